@@ -13,7 +13,21 @@ from typing import Annotated, Any
 import uvloop
 from cyclopts import App, Parameter, validators
 
-from bench import catch_up, cost, disk, etcd, flights, limits, memory, queries, report, statemap, throughput
+from bench import (
+    backup,
+    catch_up,
+    cost,
+    disk,
+    etcd,
+    flights,
+    limits,
+    memory,
+    queries,
+    report,
+    security,
+    statemap,
+    throughput,
+)
 from bench.connection import BenchmarkError
 from bench.peer import Peer
 from bench.stele import NODES, Stele
@@ -137,6 +151,44 @@ def queries_command(
         if not isinstance(stele, Stele):
             raise BenchmarkError("only Stele's queries are measured")
         await queries.run(stele, documents, seconds, lambda text: print(text, flush=True))
+
+    _with_clusters(measured, data, only="stele")
+
+
+@app.command(name="backup")
+def backup_command(*, documents: Documents = limits.QUERY_DOCUMENTS, data: Path | None = None) -> None:
+    """Measure single puts during a backup, and the size of the next backup.
+
+    Parameters
+    ----------
+    documents: number of documents in the cluster
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+
+    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
+        (stele,) = peers
+        if not isinstance(stele, Stele):
+            raise BenchmarkError("only Stele's backups are measured")
+        await backup.run(stele, documents, lambda text: print(text, flush=True))
+
+    _with_clusters(measured, data, only="stele")
+
+
+@app.command(name="security")
+def security_command(*, seconds: Seconds = limits.SECONDS_A_MEASUREMENT, data: Path | None = None) -> None:
+    """Measure what access control and TLS for clients add to a put.
+
+    Parameters
+    ----------
+    seconds: duration of each measurement
+    data: folder for the clusters' data; by default a temporary one under var/
+    """
+
+    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
+        (stele,) = peers
+        if not isinstance(stele, Stele):
+            raise BenchmarkError("only Stele's access control is measured")
+        await security.run(stele, seconds, lambda text: print(text, flush=True))
 
     _with_clusters(measured, data, only="stele")
 

@@ -7,6 +7,7 @@ latency is what one caller sees.
 
 import asyncio
 import re
+import ssl
 from array import array
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -28,6 +29,7 @@ class BenchmarkError(Exception):
 class Address:
     host: str
     port: int
+    tls: ssl.SSLContext | None = None
 
 
 @dataclass
@@ -135,7 +137,9 @@ async def measure(
     result = Measurement()
     turn = count()
     pairs = [
-        await loop.create_connection(lambda: _Caller(requests, turn, result), address.host, address.port)
+        await loop.create_connection(
+            lambda: _Caller(requests, turn, result), address.host, address.port, ssl=address.tls
+        )
         for _ in range(connections)
     ]
     began_s = perf_counter()
@@ -156,7 +160,7 @@ async def measure(
 
 async def ask(address: Address, request: bytes) -> tuple[int, bytes]:
     """Send one request over a new connection; returns status and body (with any chunk framing)."""
-    reader, writer = await asyncio.open_connection(address.host, address.port)
+    reader, writer = await asyncio.open_connection(address.host, address.port, ssl=address.tls)
     try:
         writer.write(request)
         data = b""

@@ -11,6 +11,7 @@ from bench.documents import DOCUMENT_BYTES, key
 from bench.stele import LEDGER, Stele
 
 TABLE = f"{LEDGER}/tables/numbered"
+HEAD = "| what | a second | p50 ms | p99 ms |\n|:--|--:|--:|--:|"
 QUERIES = {
     "by an index": "SELECT * FROM numbered WHERE n = ?",
     "by a document's key": "SELECT * FROM numbered BY id WHERE id = ?",
@@ -23,27 +24,28 @@ UNINDEXED = "SELECT * FROM numbered WHERE status = 'none'"
 async def run(peer: Stele, documents: int, seconds: float, report: Callable[[str], None]) -> None:
     """One connection runs queries, another one puts. The nodes and the generator share the machine."""
     leader = await peer.leader()
-    await _load(leader, documents)
-    report(f"{documents:,} documents\n\n| what | a second | p50 ms | p99 ms |\n|:--|--:|--:|--:|")
+    await load(leader, documents)
+    report(f"{documents:,} documents\n\n{HEAD}")
     await _ask(leader, _query("SELECT 1"))  # The first query starts a worker process.
     for name, statement in QUERIES.items():
         values: Sequence[int | str] = range(0, documents, max(1, documents // limits.KEYS))
         if "id" in statement:
             values = [key(int(each)) for each in values]
         requests = [_query(statement, *([each] if "?" in statement else [])) for each in values]
-        report(_line(name, await measure(leader, requests, connections=1, seconds=seconds)))
+        report(line(name, await measure(leader, requests, connections=1, seconds=seconds)))
     puts = peer.puts()
-    report(_line("puts, alone", await measure(leader, puts, connections=1, seconds=seconds)))
+    report(line("puts, alone", await measure(leader, puts, connections=1, seconds=seconds)))
     is_over = asyncio.Event()
     scanning = asyncio.create_task(_scan(leader, is_over))
-    report(_line("puts during scans", await measure(leader, puts, connections=1, seconds=seconds)))
+    report(line("puts during scans", await measure(leader, puts, connections=1, seconds=seconds)))
     is_over.set()
     report(f"\nA scan took {await scanning:.1f} s.")
     status, body = await ask(leader, _query(UNINDEXED))
     report(f"Without an index: {status} {json.loads(body).get('detail', 'no refusal')}")
 
 
-async def _load(leader: Address, documents: int) -> None:
+async def load(leader: Address, documents: int) -> None:
+    """Create the table `numbered` with an index, and fill it."""
     for method, path, body in (
         ("PUT", TABLE, b"{}"),
         ("POST", f"{TABLE}/indexes", b'{"name":"by_n","fields":["n"]}'),
@@ -77,7 +79,8 @@ def _query(statement: str, *parameters: int | str) -> bytes:
     return request("POST", f"{LEDGER}/query", body)
 
 
-def _line(name: str, result: Measurement) -> str:
+def line(name: str, result: Measurement) -> str:
+    """A row of a table with the columns of HEAD. Raises BenchmarkError if a request was refused."""
     if result.refused:
         raise BenchmarkError(result.first_refusal)
     columns = (

@@ -33,7 +33,7 @@ class Stele:
     def __init__(
         self, folder: Path, *, nodes: int = NODES, insecure: bool = False, seals: bool = True
     ) -> None:
-        self._folder = folder
+        self.folder = folder
         self._nodes = nodes
         self._flags = ["--insecure"] if insecure else []
         self._flags += [] if seals else ["--seal-interval-s", "0"]
@@ -48,16 +48,16 @@ class Stele:
 
     async def start(self) -> None:
         steled = Path(sys.executable).with_name("steled")
-        options = {"--nodes": self._nodes, "--data": self._folder / "data", "--port": self._port}
+        options = {"--nodes": self._nodes, "--data": self.folder / "data", "--port": self._port}
         arguments = [str(part) for option in options.items() for part in option] + self._flags
         self._demo = processes.start(
             [str(steled), "demo", *arguments, "--ready-file", str(self._ready_file)],
-            self._folder / "demo.log",
+            self.folder / "demo.log",
         )
         deadline_s = time.monotonic() + limits.START_TIMEOUT_S
         while not self._ready_file.exists():
             if self._demo.poll() is not None or time.monotonic() > deadline_s:
-                raise BenchmarkError(f"steled demo did not start; see {self._folder / 'demo.log'}")
+                raise BenchmarkError(f"steled demo did not start; see {self.folder / 'demo.log'}")
             await asyncio.sleep(0.1)
         leader = await self.leader()
         for path in (LEDGER, TABLE, BULK_LEDGER, f"{BULK_LEDGER}/tables/transfers"):
