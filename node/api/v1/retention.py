@@ -102,7 +102,7 @@ class RetentionAnswer(msgspec.Struct, frozen=True, kw_only=True):
 async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAnswer[RetentionAnswer]:
     """Get the retention rule and the holds of a table."""
     ledger, table = call.names
-    await views.fresh(ledger, query)
+    await views.view(call, query)
     return answer_struct(_rules(call, views.store.table_rules(ledger, table_of(table, query.table_id))))
 
 

@@ -185,6 +185,7 @@ def test_the_rules_and_documents_of_a_dropped_table_are_found_by_its_id(node: Se
     for path in ("cars/retention?", "cars/documents/ada/history?"):
         refused = node.ask("GET", f"{tables}/{path}table_id={former}")
         assert refused.slug == "table-unknown", "a role on one table shows no other"
+        assert node.ask("GET", f"/v1/ledgers/none/tables/{path}table_id={former}").slug == "ledger-unknown"
 
 
 def test_a_hold_reaches_a_dropped_table_whose_name_is_in_use_again(node: ServedNode) -> None:
