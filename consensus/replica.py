@@ -143,6 +143,14 @@ class Replica:
         return not self._stopped and self._driver is not None and self._driver.core.state.leads
 
     @property
+    def is_new_leader(self) -> bool:
+        """Whether this member leads, but may not have applied all that its predecessors committed."""
+        if not self.is_leader:
+            return False
+        state = self._started().state
+        return state.log.term_at(state.last_applied) != state.term
+
+    @property
     def leader_id(self) -> str | None:
         return None if self._stopped or self._driver is None else self._driver.core.state.leader_id
 

@@ -159,9 +159,19 @@ class Metrics:
         self._group_commands.observe(commands)
         self._group_bytes.inc(size_bytes)
 
-    def exposition(self) -> bytes:
-        """The text format of Prometheus."""
-        return generate_latest(self.registry)
+    def exposition(self, *, with_ledgers: bool) -> bytes:
+        """The text format of Prometheus, optionally without the series that name a ledger."""
+        return generate_latest(self.registry if with_ledgers else _WithoutLedgers(self.registry))
+
+
+class _WithoutLedgers(Collector):
+    def __init__(self, collector: Collector) -> None:
+        self._collector = collector
+
+    def collect(self) -> Iterator[Metric]:
+        for family in self._collector.collect():
+            if not any("ledger" in sample.labels for sample in family.samples):
+                yield family
 
 
 class Measurement(NamedTuple):

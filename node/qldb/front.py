@@ -107,6 +107,7 @@ class Front:
         """
         if await self.gate.admits_all(call):
             return
+        await self.gate.until_current()
         if _is_signed(call):
             call.principal = self.credentials.check_key(call.request.headers)
         else:
@@ -115,6 +116,7 @@ class Front:
 
     async def _by_leader(self, call: Call, body: bytes, work: Work) -> Response:
         if self.replica.is_leader:
+            await self.check_again(call)  # The request may have waited for this node's election.
             return await work(body)
         return _checked(await self.forwarder.forward(call, self.replica.leader_id, body))
 

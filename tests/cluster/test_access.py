@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 
@@ -33,6 +34,13 @@ def ask(members: Members, node_id: str, token: str, path: str, method: str = "GE
         return answer.status, json.loads(text) if text else None
     finally:
         connection.close()
+
+
+def metrics(members: Members, node_id: str) -> bytes:
+    """What a node shows to a sender without credentials."""
+    with urlopen(f"http://127.0.0.1:{members.http[node_id]}/metrics", timeout=30) as answer:
+        text: bytes = answer.read()
+    return text
 
 
 def answer_all(members: Members, path: str) -> bool:
@@ -94,6 +102,7 @@ def test_a_node_that_was_down_when_access_control_was_turned_on_answers_no_stran
     with members.running():
         members.create(members.leader())
         members.until(lambda: members.ask("n1", "GET", documents)[0] == 200, "n1 answers strangers")
+        assert b"books" in metrics(members, "n1")
         file = tmp_path / "admin.token"
         assert steled(["token", f"--config={tmp_path / 'n0.toml'}", f"--output={file}"]) == 0
         admin = file.read_text().strip()
@@ -110,6 +119,8 @@ def test_a_node_that_was_down_when_access_control_was_turned_on_answers_no_stran
         members.until(lambda: members.ask("n1", "GET", "/v1/cluster")[0] == 200, "n1 serves")
         assert {members.ask("n1", "GET", documents)[0] for _ in range(50)} == {503}
         assert members.ask("n1", "GET", "/v1/ledgers?consistency=snapshot")[0] == 503
+        assert b"stele_raft_term" in metrics(members, "n1")
+        assert b"books" not in metrics(members, "n1")
         members.start("n0")
         members.until(lambda: members.ask("n1", "GET", documents)[0] == 401, "n1 has heard of it")
 

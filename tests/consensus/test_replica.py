@@ -134,6 +134,20 @@ async def cut_off(cluster: Cluster, first: Replica) -> None:
     await until(lambda: seen == [False], "the callback was called")
 
 
+async def test_a_leader_is_new_until_it_has_applied_the_earlier_terms(tmp_path: Path) -> None:
+    async with Cluster(tmp_path) as cluster:
+        first = await cluster.leader()
+        await first.propose(b"earlier")
+        second, _ = cluster.others(first)
+        seen: list[bool] = []
+        second.on_leadership(lambda _: seen.append(second.is_new_leader))
+        await first.transfer_leadership(second.status().node_id)
+        await second.read_barrier()
+        assert seen == [True]
+        assert not second.is_new_leader
+        assert not first.is_new_leader
+
+
 async def test_everything_stopped_and_started_again_is_all_there(tmp_path: Path) -> None:
     async with Cluster(tmp_path) as cluster:
         leader = await cluster.leader()

@@ -1,7 +1,7 @@
 """Authentication and authorization of requests.
 
 A node uses the tokens and grants that it has applied. A follower may lag behind, so it asks the leader before
-it refuses credentials.
+it refuses credentials. A new leader first applies the entries of its predecessors.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import cast
 import msgspec
 import structlog
 
+from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
 from node import limits
 from node.access.http_tls import certified_principal
@@ -131,6 +132,33 @@ class Gate:
             await self.check(call)
         return self._admits_all
 
+    async def may_name_ledgers(self, call: Call) -> bool:
+        """Whether a route without contents may name ledgers to its sender, as metrics and alarms do.
+
+        False while this node cannot find out whether there is access control. Raises Problem
+        (unauthenticated, forbidden) if it learns that there is.
+        """
+        if self.is_open and not self._has_heard:
+            if self._replica.leader_id is None:
+                return False
+            try:
+                await self.admits_all(call)
+            except (NotLeader, ReadFailed):
+                return False
+            except Problem as problem:
+                if problem.status != 503:
+                    raise
+                return False
+        return call.principal.may("monitor")
+
+    async def until_current(self) -> None:
+        """On a new leader, wait for revocations that its predecessor has acknowledged.
+
+        Raises NotLeader and ReadFailed.
+        """
+        if self._replica.is_new_leader and not self.is_open:
+            await self._reads.strong()
+
     async def _hear(self, call: Call) -> None:
         """Ask the leader whether there is access control. Raises Problem (no-leader)."""
         async with self._hearing:
@@ -158,6 +186,8 @@ class Gate:
         Streams repeat this while they run, so that a revocation ends them. Raises Problem (unauthenticated,
         forbidden, overloaded, no-leader).
         """
+        if not call.route.is_without_contents:
+            await self.until_current()
         try:
             self.check_known(call)
         except Problem:

@@ -14,6 +14,7 @@ from msgspec import UNSET, Meta
 import node
 from consensus.replica import Replica
 from node.api.edge.answers import WholeAnswer, answer, answer_struct
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.problems import Problem
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
@@ -145,16 +146,18 @@ async def get_liveness(call: Call) -> WholeAnswer[schemas.Liveness]:
     permission="public",
     problems=("log-key-missing", "split-view", "not-counted", "no-margin"),
 )
-async def get_readiness(call: Call, query: ReadinessQuery, health: Health) -> WholeAnswer[schemas.Readiness]:
+async def get_readiness(
+    call: Call, query: ReadinessQuery, health: Health, gate: Gate
+) -> WholeAnswer[schemas.Readiness]:
     """Check whether the node can serve requests, or the next one may be restarted."""
     health.check()
     if query.purpose == "majority":
         await health.check_majority()
     elif query.purpose == "restart":
         await health.check_restart()
-    # Alarms name ledgers and members.
-    shown = health.alarms() if call.principal.may("monitor") else []
-    return answer_struct(schemas.Readiness(alarms=shown or UNSET))
+    alarms = health.alarms()
+    is_shown = alarms and await gate.may_name_ledgers(call)
+    return answer_struct(schemas.Readiness(alarms=alarms if is_shown else UNSET))
 
 
 @ROUTES("GET", "/version", "The versions.", permission="public")
@@ -164,10 +167,11 @@ async def get_version(call: Call) -> WholeAnswer[schemas.VersionAnswer]:
 
 
 @ROUTES("GET", "/metrics", "The metrics.", permission="monitor", content=Content(TEXT))
-async def get_metrics(call: Call, metrics: Metrics) -> web.Response:
+async def get_metrics(call: Call, metrics: Metrics, gate: Gate) -> web.Response:
     """Get the metrics in the text format of Prometheus."""
     headers = {"Content-Type": "text/plain; version=0.0.4; charset=utf-8"}
-    return web.Response(body=metrics.exposition(), headers=headers)
+    body = metrics.exposition(with_ledgers=await gate.may_name_ledgers(call))
+    return web.Response(body=body, headers=headers)
 
 
 @ROUTES(

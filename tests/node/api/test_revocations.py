@@ -15,6 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from consensus.errors import NotLeader
+from consensus.replica import Replica
 from node import limits
 from node.api.edge.answers import Response
 from node.api.edge.canonicalizer import Canonicalizer
@@ -247,3 +248,25 @@ def test_a_request_that_waited_for_a_leader_is_refused(
     answer = node.send(token, "PUT", "/v1/ledgers/cars/tables/many/documents/late", {})
     assert answer.slug == "unauthenticated"
     assert node.journals()["cars"] == size
+
+
+@pytest.mark.parametrize("is_driver", [False, True])
+def test_a_new_leader_first_applies_the_revocations_of_its_predecessor(
+    node: Guarded, monkeypatch: pytest.MonkeyPatch, is_driver: bool
+) -> None:
+    token = node.token("late", "reader", "writer")
+    key = node.send(token, "GET", "/v1/access/aws-key").json
+    unapplied, read_barrier = [revocation(node, token)], Replica.read_barrier
+
+    async def catch_up(replica: Replica) -> None:
+        if unapplied:
+            await unapplied.pop()()
+        await read_barrier(replica)
+
+    monkeypatch.setattr(Replica, "is_new_leader", property(lambda _: bool(unapplied)))
+    monkeypatch.setattr(Replica, "read_barrier", catch_up)
+    if is_driver:
+        with pytest.raises(ClientError, match="UnrecognizedClientException"):
+            Driver(node.url, "cars", key_id=key["access_key_id"], secret=key["secret_access_key"])
+    else:
+        assert node.send(token, "PUT", "/v1/ledgers/cars/tables/many/documents/late", {}).status == 401
