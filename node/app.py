@@ -409,7 +409,7 @@ class Node:
     def _make_committer(
         self, replica: Replica, clocks: Clocks, admit: Callable[[Command], None], metrics: Metrics
     ) -> Committer:
-        return Committer(
+        committer = Committer(
             replica,
             clock=clocks,
             admit=admit,
@@ -420,6 +420,8 @@ class Node:
             on_group=metrics.group,
             on_queued=None if self._tracing is None else self._tracing.committing,
         )
+        replica.on_leadership(lambda leads: committer.unlock())
+        return committer
 
     def _make_replica(self, store: Store, machine: AnnouncingMachine, tls: MutualTls | None) -> Replica:
         data_dir = self.config.data_dir

@@ -12,6 +12,9 @@ them.
 
 A single command has a timeout. Commands of streams wait as long as entries are being applied, so that
 overload slows down a bulk load without breaking it off.
+
+Transactions are optimistic. A statement that conflicts repeatedly locks its tables for a moment (`locked`),
+or steady writes would starve it.
 """
 
 from __future__ import annotations
@@ -20,13 +23,14 @@ import asyncio
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Protocol, cast
 
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
-from storage.commands import Command, encode_command, join_group
+from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
 GROUP_COMMANDS_MAX = 1_024
@@ -56,6 +60,9 @@ _CLOCK_POLL_S = 0.01
 
 SWEEP_S = 0.1
 """How often expired commands are looked for."""
+
+
+Submit = Callable[[Command], asyncio.Future[Outcome]]
 
 
 class CommitError(Exception):
@@ -190,6 +197,12 @@ class Committer:
         self._single: deque[_Pending] = deque()
         self._streamed: deque[_Pending] = deque()
         self._queues = (self._ahead, self._single, self._streamed)
+        self._locking = asyncio.Lock()
+        self._locked: frozenset[tuple[str, str]] = frozenset()
+        """Ledger and name of the locked tables."""
+        self._blocked: deque[_Pending] = deque()
+        """Single commands that write to them."""
+        self._unlocked = asyncio.Event()
         self._progress_s = -math.inf
         self._pending_size_bytes = 0
         self._streamed_size_bytes = 0
@@ -216,13 +229,14 @@ class Committer:
         Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or what `admit` raises at once; the future
         fails with NotLeader or Overloaded (nothing written) or CommitUnknown.
         """
-        return self._submit(command, self._single)
+        return self._submit(command, self._blocked if self._is_blocked(command) else self._single)
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
         self._admit(command)
-        if self.pending_commands >= self._pending_commands_max:
-            raise Overloaded(f"{self.pending_commands} commands wait for their commit")
+        waiting = self.pending_commands + len(self._blocked)
+        if waiting >= self._pending_commands_max:
+            raise Overloaded(f"{waiting} commands wait for their commit")
         encoded = encode_command(command)
         if len(encoded) > limits.COMMAND_SIZE_BYTES_MAX:
             raise CommandTooLarge(
@@ -255,6 +269,8 @@ class Committer:
         Streams use at most half of the queue, so that they never block single writes, and no more than the
         next entries can carry. Beyond that, each stream waits with one command, and they take turns.
         """
+        if self._is_blocked(command):
+            await self._unlocked.wait()
         waited = False
         while self._is_full_for_streams() or (self._waiting_for_room and not waited):
             room: asyncio.Future[None] = self._loop.create_future()
@@ -282,13 +298,58 @@ class Committer:
         Once it returns, every earlier proposal of any leader has been applied or never will be. Raises as
         `submit` and its future do.
         """
+        self.unlock()
+        await self._until_applied()
+
+    async def _until_applied(self) -> None:
         self._check_open()
         queues = (self._single, self._streamed) if self._streamed else (self._single,)
         await asyncio.gather(*(self._enqueue(b"", None, queue) for queue in queues))
 
+    @asynccontextmanager
+    async def locked(self, ledger: str, tables: Collection[str]) -> AsyncIterator[Submit]:
+        """Delay the writes of others to these tables, for at most TABLE_LOCK_S_MAX.
+
+        Within the context, earlier writes are applied. It gives a `submit` that is not delayed. The lock may
+        end early, so commands still need their conditions. Raises NotLeader, Overloaded and ShuttingDown.
+        """
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                await self._locking.acquire()
+        except TimeoutError as error:
+            raise Overloaded("too many statements conflict with concurrent writes") from error
+        self._locked = frozenset((ledger, table) for table in tables)
+        self._unlocked.clear()
+        timer = self._loop.call_later(limits.TABLE_LOCK_S_MAX, self.unlock)
+        try:
+            try:
+                await self._until_applied()
+            except CommitUnknown as error:  # Of the empty command; the caller has written nothing.
+                raise Overloaded(f"earlier writes were not confirmed: {error}") from error
+            yield lambda command: self._submit(command, self._single)
+        finally:
+            timer.cancel()
+            self.unlock()
+            self._locking.release()
+
+    def unlock(self) -> None:
+        """End the lock of tables, if any. Call it when the leadership changes."""
+        self._locked = frozenset()
+        self._unlocked.set()
+        if self._blocked:
+            self._single.extend(self._blocked)
+            self._blocked.clear()
+            self._schedule()
+
+    def _is_blocked(self, command: Command) -> bool:
+        if not self._locked or not isinstance(command, Transact):
+            return False
+        return any((command.ledger, each.table) in self._locked for each in command.operations)
+
     async def close(self, timeout_s: float) -> None:
         """Refuse new commands, wait for the present ones, then fail the rest."""
         self._closed = True
+        self.unlock()
         waiting = [item.future for queue in self._queues for item in queue]
         waiting += [item.future for group in self._in_flight.values() for item in group]
         if waiting:
@@ -332,14 +393,18 @@ class Committer:
         self._pending_size_bytes += len(encoded)
         if item.streamed:
             self._streamed_size_bytes += len(encoded)
+        if queue is not self._blocked:
+            self._schedule()
+        if self._on_queued is not None:
+            self._on_queued(future)
+        return future
+
+    def _schedule(self) -> None:
         if not self._flush_scheduled and self._may_propose() and (self._ahead or not self._expects_more()):
             self._flush_scheduled = True
             self._loop.call_soon(self._flush)
         if self._sweep is None:
             self._sweep = self._loop.call_later(SWEEP_S, self._expire)
-        if self._on_queued is not None:
-            self._on_queued(future)
-        return future
 
     def _expects_more(self) -> bool:
         """Whether to wait for the expected number of commands, at most for the delay."""
@@ -402,8 +467,9 @@ class Committer:
 
     def _take_all(self) -> list[_Pending]:
         """Remove and return all waiting commands."""
-        taken = [item for queue in self._queues for item in queue]
-        for queue in self._queues:
+        queues = (*self._queues, self._blocked)
+        taken = [item for queue in queues for item in queue]
+        for queue in queues:
             queue.clear()
         self._pending_size_bytes = self._streamed_size_bytes = 0
         return taken

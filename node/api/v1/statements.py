@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import NamedTuple, assert_never
 
@@ -32,6 +33,7 @@ from node.api.v1.writes import (
     explained,
     signatures_of,
 )
+from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.query.worker import Answer, Ask
 from stele.format.canonical import canonicalize
@@ -90,7 +92,20 @@ class Runs:
 
     def __init__(self) -> None:
         self.count = 0
+        self.tables_to_lock: Collection[str] = ()
         self._last_from_s = asyncio.get_running_loop().time() + limits.STATEMENT_RERUNS_TIMEOUT_S
+
+    @contextmanager
+    def running(self, transaction: Transaction) -> Iterator[None]:
+        """Count a run, and decide on the lock for the next one: it is useless if a run outlasts it."""
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        self.count += 1
+        yield
+        is_worth = (
+            self.count >= limits.STATEMENT_RUNS_UNLOCKED and clock() - began_s < limits.TABLE_LOCK_S_MAX
+        )
+        self.tables_to_lock = transaction.tables_read if is_worth else ()
 
     @property
     def are_over(self) -> bool:
@@ -160,35 +175,36 @@ class Statements:
         digest = b"" if repeat_key is None else request_digest(call, canonical)
         runs, is_stamped, signed = Runs(), False, signatures_of(asked.signed)
         while True:
-            await self.views.reads.strong()
-            if query.wanted_ledger:
-                self.views.store.check_identity(ledger, query.wanted_ledger)
-            before = None if repeat_key is None else self.views.store.repeated(ledger, repeat_key, digest)
-            if isinstance(before, Refused):
-                raise refusal(before)
-            if before is not None:
-                return await self._repeated(call, before, asked)
-            transaction = Transaction(self.views.store.view(ledger))
-            call.shows(transaction.view.ledger_id, transaction.read_seq)
-            runs.count += 1
-            lines, found = await self._run(transaction, call, asked)
-            if found.schema_change is not None:
-                if repeat_key is not None and not _is_key_of_earlier_client(repeat_key):
-                    raise idempotency_key_refused("a statement that creates or drops")
-                return await self._define(call, query, found.schema_change)
-            if transaction.only_reads and not signed:
-                return Done(lines, transaction.read_seq)
-            check_permissions(call, transaction)
-            if signed and transaction.written != signed.keys():
-                raise refusal(_SIGNED_OTHERS)
-            tx, at_us = self.writer.stamp_again(call) if is_stamped else self.writer.stamp(call)
-            is_stamped = True
-            command = replace(
-                transaction.command(tx, at_us, call.principal.name, self.writer.stamps, signed),
-                idempotency_key=repeat_key,
-                request_digest=digest,
-            )
-            outcome = await self.writer.committer.submit(command)
+            async with self._submitting(call, runs) as submit:
+                await self.views.reads.strong()
+                if query.wanted_ledger:
+                    self.views.store.check_identity(ledger, query.wanted_ledger)
+                before = None if repeat_key is None else self.views.store.repeated(ledger, repeat_key, digest)
+                if isinstance(before, Refused):
+                    raise refusal(before)
+                if before is not None:
+                    return await self._repeated(call, before, asked)
+                transaction = Transaction(self.views.store.view(ledger))
+                call.shows(transaction.view.ledger_id, transaction.read_seq)
+                with runs.running(transaction):
+                    lines, found = await self._run(transaction, call, asked)
+                if found.schema_change is not None:
+                    if repeat_key is not None and not _is_key_of_earlier_client(repeat_key):
+                        raise idempotency_key_refused("a statement that creates or drops")
+                    return await self._define(call, query, found.schema_change)
+                if transaction.only_reads and not signed:
+                    return Done(lines, transaction.read_seq)
+                check_permissions(call, transaction)
+                if signed and transaction.written != signed.keys():
+                    raise refusal(_SIGNED_OTHERS)
+                tx, at_us = self.writer.stamp_again(call) if is_stamped else self.writer.stamp(call)
+                is_stamped = True
+                command = replace(
+                    transaction.command(tx, at_us, call.principal.name, self.writer.stamps, signed),
+                    idempotency_key=repeat_key,
+                    request_digest=digest,
+                )
+                outcome = await submit(command)
             if isinstance(outcome, Refused) and outcome.reason in _SIGNED_OTHERWISE:
                 raise refusal(replace(outcome, reason=_SIGNED_OTHERS.reason))
             if not isinstance(outcome, Refused) or outcome.reason not in CONFLICTS:
@@ -203,6 +219,15 @@ class Statements:
         block = committed(self.writer.accepted(command, outcome))
         self.writer.shown(call, block)
         return await self._repeated(call, block, asked) if block.repeated else Done(lines, block.seq)
+
+    def _submitting(self, call: Call, runs: Runs) -> AbstractAsyncContextManager[Submit]:
+        """The context of a statement's next run, which locks its tables after repeated conflicts.
+
+        A sender cannot delay the writes to tables that it may only read.
+        """
+        ledger, committer = call.names[0], self.writer.committer
+        tables = [each for each in runs.tables_to_lock if call.principal.may("write", ledger, each)]
+        return committer.locked(ledger, tables) if tables else nullcontext(committer.submit)
 
     async def _repeated(self, call: Call, first: Committed, asked: QueryBody) -> Done:
         """The answer to a repeated request: the keys that its block has written.
@@ -253,6 +278,8 @@ class Statements:
                 command = commands.DropIndex(ledger, table, name, tx, at_us, by, salt, ledger_id)
             case _:
                 assert_never(change)
+        if isinstance(command, commands.CreateIndex):
+            await self._drop_failed(call, command)
         outcome = await self.writer.define(call, command)
         is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
         if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
@@ -286,6 +313,22 @@ class Statements:
             ) from None
         if state != "failed":
             return
+        await self._drop(call, command, created_seq)
+        if not call.principal.may("read", command.ledger, command.table):
+            detail = "documents have equal values"
+        raise Problem("unique-violation", f"index {command.index!r} was not created: {detail}")
+
+    async def _drop_failed(self, call: Call, command: commands.CreateIndex) -> None:
+        """Drop the failed index of an earlier attempt, which stays if the leader was lost meanwhile."""
+        view = self.views.store.view(command.ledger)
+        table = view.table(command.table)
+        for each in view.indexes(command.table) if table is not None and table.state == "active" else ():
+            is_same = (each.name, each.fields, each.unique) == (command.index, command.fields, command.unique)
+            if is_same and each.state == "failed":
+                await self._drop(call, command, each.created_seq)
+
+    async def _drop(self, call: Call, command: commands.CreateIndex, created_seq: int) -> None:
+        """Drop the index that block `created_seq` has defined."""
         stamps = self.writer.stamps
         at_us = stamps.now_us()
         drop = commands.DropIndex(
@@ -300,9 +343,6 @@ class Statements:
             created_seq=created_seq,
         )
         self.writer.accepted(drop, await self.writer.define(call, drop))
-        if not call.principal.may("read", command.ledger, command.table):
-            detail = "documents have equal values"
-        raise Problem("unique-violation", f"index {command.index!r} was not created: {detail}")
 
 
 _SIGNED_OTHERS = Refused(

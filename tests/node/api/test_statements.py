@@ -17,7 +17,7 @@ from node.api.v1.statements import Statements
 from node.query.reading import Page, Wanted
 from storage.commands import Operation, Transact
 from tests.node.guarded import Guarded
-from tests.node.served import Answer, ServedNode
+from tests.node.served import Answer, ServedNode, until
 
 
 @pytest.fixture(scope="module")
@@ -94,9 +94,29 @@ def test_what_others_change_meanwhile_is_not_lost(node: ServedNode) -> None:
         answers = clients.map(
             lambda _: ask(node, "UPDATE counters BY id SET n = n + 1 WHERE id = 'c'"), range(40)
         )
-        done = sum(answer.status == 200 for answer in answers)
-    assert rows(node, "SELECT VALUE n FROM counters") == [done]
-    assert done > 20
+        assert {answer.status for answer in answers} == {200}
+    assert rows(node, "SELECT VALUE n FROM counters") == [40]
+
+
+def test_steady_writes_do_not_starve_a_statement_without_an_index(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows(node, "CREATE TABLE steady")
+    rows(node, "INSERT INTO steady VALUE {'n': 0} AT 'c'")
+    monkeypatch.setattr(limits, "TABLE_LOCK_S_MAX", 60.0)
+    run = Statements._run
+    others: list[asyncio.Future[Any]] = []
+
+    async def overtaken(self: Statements, *given: Any) -> Any:
+        operation = Operation("put", "steady", f"other-{len(others)}", b"{}", bytes(32))
+        tx = b"steady%10d" % len(others)
+        others.append(self.writer.committer.submit(Transact("shop", tx, 0, "other", (operation,))))
+        return await run(self, *given)
+
+    monkeypatch.setattr(Statements, "_run", overtaken)
+    assert rows(node, "UPDATE steady SET n = 1 WHERE n = 0") == [{"documentId": "c"}]
+    until(lambda: others[-1].done(), "the delayed write is committed")
+    assert rows(node, "SELECT VALUE COUNT(*) FROM steady") == [1 + len(others)]
 
 
 def test_a_transaction_that_was_made_anew_is_found_by_its_first_id(
@@ -330,6 +350,18 @@ def test_a_unique_index_is_made_or_refused(node: ServedNode) -> None:
     rows(node, "DELETE FROM ibans BY id WHERE id = 'b'")
     rows(node, "CREATE UNIQUE INDEX ON ibans (iban)")
     assert ask(node, "INSERT INTO ibans VALUE {'iban': 'CH1'}").slug == "unique-violation"
+
+
+def test_a_unique_index_replaces_one_that_has_failed(node: ServedNode) -> None:
+    rows(node, "CREATE TABLE mails")
+    for key in "ab":
+        rows(node, f"INSERT INTO mails VALUE {{'mail': 'x'}} AT '{key}'")
+    path = "/v1/ledgers/shop/tables/mails/indexes"
+    node.ask("POST", path, {"name": "by_mail", "fields": ["mail"], "unique": True})
+    until(lambda: node.ask("GET", path).json["indexes"][0]["state"] == "failed", "the index has failed")
+    rows(node, "DELETE FROM mails BY id WHERE id = 'b'")
+    rows(node, "CREATE UNIQUE INDEX ON mails (mail)")
+    assert [each["state"] for each in node.ask("GET", path).json["indexes"]] == ["ready"]
 
 
 def test_indexes_are_made_and_dropped(node: ServedNode) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.errors import NotLeader, OutcomeUnknown, TooManyProposals
 from node import limits
@@ -443,3 +444,38 @@ async def test_clients_that_do_not_come_back_are_waited_for_once() -> None:
     committer.submit(command("alone"))
     await asyncio.sleep(0)
     assert [names for names, _ in proposer.proposed][1:] == [["late"], ["alone"]]
+
+
+class PromptProposer(HeldProposer):
+    def propose(self, payload: bytes) -> asyncio.Future[object]:
+        future = super().propose(payload)
+        self.answer(-1)
+        return future
+
+    @property
+    def ledgers(self) -> list[str]:
+        return [name for names, _ in self.proposed for name in names]
+
+
+async def test_a_lock_delays_only_the_writes_of_others_to_its_tables() -> None:
+    proposer = PromptProposer()
+    committer = Committer(proposer)
+    async with committer.locked("big", ["t"]) as submit:
+        delayed = committer.submit(large(1))
+        streamed = asyncio.ensure_future(committer.submit_patiently(large(1)))
+        await committer.submit(replace(large(1), ledger="other"))
+        await submit(large(1))
+        assert proposer.ledgers == ["other", "big"]
+    await asyncio.gather(delayed, await streamed)
+    assert proposer.ledgers == ["other", "big", "big", "big"]
+
+
+async def test_delayed_writes_do_not_outlast_settling_or_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    committer = Committer(PromptProposer())
+    async with committer.locked("big", ["t"]):
+        delayed = committer.submit(large(1))
+        await committer.settle()
+        assert delayed.done()
+    monkeypatch.setattr(limits, "TABLE_LOCK_S_MAX", 0.01)
+    async with committer.locked("big", ["t"]):
+        await asyncio.wait_for(committer.submit(large(1)), 30)
