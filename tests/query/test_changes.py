@@ -421,3 +421,27 @@ def test_a_time_that_is_kept_is_stored_as_it_was() -> None:
         "a": "2026-02-10 10:00:00",
         "b": "2026-03-01",
     }
+
+
+BALANCES = {"t": {"7": {"balance": "7.50"}, "100": {"balance": "100.00"}}}
+
+
+@pytest.mark.parametrize(
+    "condition", ["balance < '50'", "NOT '50' <= balance", "balance BETWEEN '0' AND '50'"]
+)
+def test_statements_that_write_do_not_order_numbers_by_their_characters(condition: str) -> None:
+    with pytest.raises(QueryError, match="AS DECIMAL"):
+        run(DELETE + condition, BALANCES)
+
+
+@pytest.mark.parametrize(
+    ("condition", "left"),
+    [
+        ("CAST(balance AS DECIMAL) < 50", ["100"]),
+        ("balance < CAST('50' AS STRING)", ["7"]),
+        ("id < '50'", ["7"]),
+        ("balance > '0'", []),
+    ],
+)
+def test_statements_that_write_order_texts_where_that_is_clear(condition: str, left: list[str]) -> None:
+    assert list(run(DELETE + condition, BALANCES)["t"]) == left

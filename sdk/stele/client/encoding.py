@@ -51,7 +51,8 @@ def query_parameters(parameters: Iterable[object]) -> list[object]:
             if isinstance(each, Decimal):
                 raise Invalid(
                     f"parameter {place} is a Decimal, which can mean a number or text: pass float(value) to "
-                    "compare with numbers, or str(value) for text, as documents store a Decimal"
+                    "compare with numbers. For a field that was stored from a Decimal, which is text, write "
+                    "CAST(field AS DECIMAL) in the statement"
                 )
     return found
 

@@ -67,6 +67,7 @@ from stele.query.wrong_types import (
     check_one_type,
     check_single,
     numeric,
+    ordering,
     refuse_numeric,
     typed,
 )
@@ -899,7 +900,7 @@ class Compiler:
             minus = minus if self.are_exact or self.checks_types else numeric(minus)
             return self.located(lambda row: minus(0, operand(row)), node, scope)
         if node.operator == "BETWEEN":
-            return self.located(self._between(*operands), node, scope)
+            return self.located(self._between(node, scope, *operands), node, scope)
         left, right = operands
         compute = self._binary(node, scope)
         if isinstance(node.operands[1], Literal_):
@@ -940,18 +941,36 @@ class Compiler:
         compute = self._operator((operators.BINARY if is_constant else operators.OF_JSON)[operator], node)
         if operator in _ARITHMETIC and not self.checks_types:
             return numeric(compute)
-        return self.comparing(compute) if operator in ("=", "<>") else compute
+        if operator in ("=", "<>"):
+            return self.comparing(compute)
+        return self._ordering(compute, node.operands, scope) if operator in _ORDERING else compute
+
+    def _ordering(
+        self, compare: Callable[..., Value], sides: Sequence[Node], scope: Scope
+    ) -> Callable[..., Value]:
+        """If types are checked, refuse numbers that are stored as text, unless a side is known to be text."""
+        if self.are_exact or not self.checks_types:
+            return compare
+        for each in sides:
+            variable = scope.variable(each) if isinstance(each, Name) else None
+            is_key = variable is not None and variable.is_key
+            if is_key or (isinstance(each, Cast) and type(types.example(each.type)) is str):
+                return compare
+        return ordering(compare)
 
     def _equal(self) -> Callable[[Value, Value], Value]:
         """`=` for the values of rows, which may be texts and times."""
         return self.comparing(operators.same)
 
-    def _between(self, value: Evaluate, low: Evaluate, high: Evaluate) -> Evaluate:
+    def _between(
+        self, node: Operation, scope: Scope, value: Evaluate, low: Evaluate, high: Evaluate
+    ) -> Evaluate:
         """BETWEEN. As with AND, a bound that fails has no effect if the other one is not met."""
         found = operators.BINARY if self.are_exact else operators.OF_JSON
+        operand, least, most = node.operands
         compare = [
-            (self.checked(found[operator], "BETWEEN does not take values of these types"), bound)
-            for operator, bound in ((">=", low), ("<=", high))
+            (self._ordering(self._operator(found[operator], node), (operand, side), scope), bound)
+            for operator, side, bound in ((">=", least, low), ("<=", most, high))
         ]
 
         def compute(row: Row) -> Value:

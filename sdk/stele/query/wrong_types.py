@@ -57,6 +57,23 @@ def refuse_numeric(values: Iterable[Value]) -> None:
             raise EvaluationFailed(f"{each!r} is a text: convert it to a number with CAST(… AS DECIMAL)")
 
 
+def ordering(compare: Callable[..., Value]) -> Callable[..., Value]:
+    """Wrap `<`, `>`, `<=` or `>=`: it fails where characters mislead, as in '100' < '50'."""
+
+    def certain(left: Value, right: Value) -> Value:
+        found = compare(left, right)
+        are_numbers = type(left) is str and type(right) is str and is_numeric(left) and is_numeric(right)
+        if are_numbers and found != compare(float(left), float(right)):
+            raise EvaluationFailed(
+                f"{shown(left)} and {shown(right)} are texts, whose characters are in another order than "
+                "their numbers: write CAST(… AS DECIMAL) on both sides to compare numbers, or "
+                "CAST(… AS STRING) on one to compare characters"
+            )
+        return found
+
+    return certain
+
+
 def check_one_type(values: Iterable[Value], *, scalars_only: bool = False) -> None:
     """Raise EvaluationFailed for known values of several types, which are never equal."""
     known = filter(is_known, map(plain, values))
