@@ -32,6 +32,14 @@ def test_a_hold_is_released_by_those_whom_it_names(stele: Stele, ledger: str, tm
     assert "no hold" in stele(*signing).err
 
 
+def test_a_release_that_lets_contents_expire_needs_a_confirmation(stele: Stele, ledger: str) -> None:
+    hold = stele("hold", "create", ledger, "t", "--reason", "case 17", "-o", "json").json["id"]
+    assert stele("retention", "set", ledger, "t", "--keep-days=1", "--erase-after-days=30", "--yes").code == 0
+    refused = stele("hold", "release", ledger, "t", hold)
+    assert (refused.code, "30 days" in refused.err) == (2, True)
+    assert stele("hold", "release", ledger, "t", hold, "--yes", "-o", "json").json == []
+
+
 def test_a_hold_on_a_dropped_table_names_its_id(stele: Stele, ledger: str, tmp_path: Path) -> None:
     assert stele("document", "put", ledger, "t", "ada", '{"net":4200}').code == 0
     assert stele("table", "drop", ledger, "t").code == 0

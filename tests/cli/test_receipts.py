@@ -199,3 +199,18 @@ def test_outside_witnesses_cosign(
         cosigned = stele("checkpoint", "cosign", filled, "--policy", policy)
         assert cosigned.code == 0, cosigned.err
         assert "witness.example/w1" in cosigned.out
+
+
+def test_files_of_another_ledger_do_not_pass_unnoticed(
+    stele: Stele, filled: str, policy: Path, tmp_path: Path
+) -> None:
+    other, receipt, export = f"{filled}-other", tmp_path / "receipt.json", tmp_path / "export.ndjson"
+    assert stele("ledger", "create", other).code == 0
+    assert stele("receipt", "block", other, 0, "-o", receipt, "--policy", policy).code == 0
+    assert stele("export", other, "-o", export).code == 0
+    for file in ([receipt], ["--file", export]):
+        verify = "verify", *file, "--policy", policy
+        assert "--ledger" in stele(*verify).err
+        assert stele(*verify, "--ledger", filled).code == 6
+        named = stele(*verify, "--ledger", other)
+        assert (named.code, "warning" in named.err) == (0, False)

@@ -141,7 +141,7 @@ def sign_release(
         reached = client.ledger(ledger)
         shown = saved or reached.hold(table, int(hold))
         if saved is None and not yes:
-            lines = _review(shown, f"{ledger}, with the id {reached.info().id}")
+            lines = [*_review(shown, f"{ledger}, with the id {reached.info().id}"), *_expiry(reached, shown)]
             if not is_agreed(
                 lines,
                 f"Sign the release of this hold as {name}?",
@@ -192,16 +192,39 @@ def release_hold(
     /,
     *,
     signed: Annotated[tuple[Path, ...], Parameter(negative="")] = (),
+    yes: Flag = False,
     session: Session = SESSION,
-) -> None:
+) -> int:
     """Release a hold.
+
+    Asks first if the table's retention then erases contents.
 
     Parameters
     ----------
     signed
         A file written by stele hold sign. May be repeated.
+    yes
+        Do not ask.
     """
     notes = [read_exact(str(path), _NOTE_SIZE_BYTES_MAX) for path in signed]
     with session.open() as client:
-        left = client.ledger(ledger).release_hold(table, hold, notes).holds
+        reached = client.ledger(ledger)
+        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold)))
+        if effects and not is_agreed(
+            effects, "Release this hold?", otherwise=f"{effects[0]} Give --yes to release the hold"
+        ):
+            complain("the hold stays")
+            return Exit.ERROR
+        left = reached.release_hold(table, hold, notes).holds
     session.printer().items(left, HOLD_COLUMNS)
+    return Exit.OK
+
+
+def _expiry(ledger: BlockingLedger, hold: Hold) -> Iterator[str]:
+    """What the retention does after the release; nothing if contents do not expire."""
+    days = ledger.retention(hold.table_id).erase_after_days
+    if days is not None:
+        yield (
+            f"Hold {hold.id} covers {_extent(hold)}. Without a hold, documents that have not changed for "
+            f"{days} days lose their contents within minutes, for good."
+        )

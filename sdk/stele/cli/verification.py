@@ -21,9 +21,10 @@ from stele.client import BlockingClient
 from stele.client.export import ExportHead
 from stele.client.times import time_text
 from stele.client.trust import parse_key
-from stele.verify.errors import Incomplete, InvalidTimestamp
+from stele.verify.errors import Incomplete, InvalidTimestamp, Mismatch
 from stele.verify.export import ExportReport, verify_export
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
+from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.timestamp import AUTHORITIES_SIZE_BYTES_MAX, parse_authorities
 
@@ -34,6 +35,7 @@ def verify(
     *,
     file: InputArgument | None = None,
     key: Annotated[KeyText, Parameter(name="--key")] = None,
+    ledger: str | None = None,
     timestamp_ca_file: Path | None = None,
     before: str | None = None,
     signer: Annotated[tuple[str, ...], Parameter(negative="")] = (),
@@ -56,6 +58,9 @@ def verify(
     key
         The verifier key, as --verifier-key. Without a key or policy, a ledger's key is trusted on first use,
         and of an export only the internal consistency is checked.
+    ledger
+        The ledger that the receipt or export must be of. A policy or key also covers the other ledgers of
+        its cluster.
     timestamp_ca_file
         PEM file of the authority whose timestamps are accepted (see stele receipt timestamp).
     before
@@ -74,6 +79,8 @@ def verify(
     if (what is None) == (file is None):
         raise UsageError("give either a ledger or --file")
     is_receipt = what is not None and ("." in what or "/" in what)
+    if ledger is not None and file is None and not is_receipt:
+        raise UsageError("--ledger is for receipts and exports")
     if signer and not is_receipt:
         raise UsageError("--signer is for receipts; of a journal, all signatures and rules are checked")
     if signers_required is not None and not signer:
@@ -87,15 +94,33 @@ def verify(
         authorities = read_authorities(timestamp_ca_file)
         latest = None if before is None else datetime.fromisoformat(time_text(before))
         found = verify_receipt_file(what, policy, authorities, latest, signer, signers_required)
+        _check_ledger(found["ledger"], ledger, policy)
         session.printer().item(found)
         return
     if file is not None:
-        report = verify_export_file(file, policy_of(session, key), key_option="--key")
+        policy = policy_of(session, key)
+        report = verify_export_file(file, policy, key_option="--key")
+        _check_ledger(report.name, ledger, policy)
     else:
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             report = _verify_ledger(client, str(what), session)
     session.printer().item(_report_item(report))
+
+
+def _check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) -> None:
+    """Raise Mismatch unless a file is of the ledger `wanted`; without one, only warn."""
+    name = Origin.parse(found).ledger
+    if wanted is not None:
+        if name != wanted:
+            raise Mismatch("ledger", expected=wanted, found=name)
+    elif policy is not None:
+        named = [Origin.parse(each.name).ledger for each in policy.logs]
+        if name not in named:
+            complain(
+                f"warning: the file is of ledger {name!r}, but the key or policy was made for "
+                f"{named[0]!r} of the same cluster. Say with --ledger which one you expect"
+            )
 
 
 def read_authorities(path: Path | None) -> list[Certificate]:
