@@ -399,6 +399,28 @@ def test_ranges_are_searched_in_a_sorted_copy(statement: str, step: str) -> None
     assert {"step": step} in explained
 
 
+@pytest.mark.parametrize("condition", ["u.x > t.x", "u.x <= t.x", "u.x BETWEEN t.x AND t.y"])
+def test_a_sorted_copy_compares_times_in_several_formats(condition: str) -> None:
+    texts = [
+        *random_queries.TIMES,
+        "2026-01-01T09:00:00-05:00",
+        "2026-01-01T12:00:00Z",
+        "2026-01-01 x",
+        "n/a",
+    ]
+    tables = {
+        "t": {f"{x} {y}": {"x": x, "y": y} for x in texts for y in texts},
+        "u": {x: {"x": x} for x in texts},
+    }
+    node = Indexed(tables, dict.fromkeys(tables, ()))
+    join = "SELECT VALUE [t.x, t.y, u.x] FROM t JOIN u ON …"
+    searched, scanned = (
+        sorted(plan(join.replace("…", each), tables).rows(node.tables))
+        for each in (condition, f"COALESCE({condition}, FALSE)")
+    )
+    assert searched == scanned
+
+
 def test_a_sorted_copy_finds_what_meets_the_condition() -> None:
     """Also for other types, whose comparison fails in statements that write."""
     days = [3, 1, 2.5, 2, None, "2", True, 4]

@@ -145,20 +145,28 @@ class Kept:
         # A time is compared with texts.
         if have_times or not all(type(each) in (str, int, float, bool) for each in values) or len(kinds) > 1:
             return self.all(left)
-        spans = [bound.span(each) for bound, each in zip(self._bounds, values, strict=True)]
-        start, end = (
-            bisect_left(keys, each)
-            for each in (max(span.low for span in spans), min(span.high for span in spans))
-        )
-        found = chain(rows[start:end], failed)
-        if not self._checks_types:
-            return found
         (kind,) = kinds
-        first, last = bisect_left(keys, (kind,)), bisect_left(keys, (kind + 1,))
-        return chain(found, rows[:first], rows[last:])
+        others: Iterable[Row] = ()
+        if self._checks_types:
+            others = chain(rows[: bisect_left(keys, (kind,))], rows[bisect_left(keys, (kind + 1,)) :])
+        times = [each for each in map(as_time, values) if type(each) is Timestamp]
+        if not times:
+            return chain(self._between(self._sorted(left), values), failed, others)
+        if len(times) < len(values):
+            return self.all(left)
+        # Two texts are compared as times if both are some, and otherwise by their characters.
+        parsed = self._sorted(left, as_times=True)
+        return chain(self._between(parsed, times), self._between(parsed, values), failed, others)
 
-    def _sorted(self, left: Row) -> _Sorted:
-        run, place = left[0], (id(self), "sorted")
+    def _between(self, copy: _Sorted, values: Sequence[Value]) -> list[Row]:
+        """The rows within the bounds, which have these values of one type."""
+        spans = [bound.span(each) for bound, each in zip(self._bounds, values, strict=True)]
+        low, high = max(span.low for span in spans), min(span.high for span in spans)
+        return copy.rows[bisect_left(copy.keys, low) : bisect_left(copy.keys, high)]
+
+    def _sorted(self, left: Row, *, as_times: bool = False) -> _Sorted:
+        """`as_times`: texts that are times are sorted as such."""
+        run, place = left[0], (id(self), "sorted", as_times)
         found: _Sorted | None = run.built.get(place)
         if found is not None:
             return found
@@ -172,7 +180,7 @@ class Kept:
                 failed.append(each)
                 continue
             if is_known(value):
-                pairs.append((order_key(value), each))
+                pairs.append((order_key(as_time(value) if as_times else value), each))
         pairs.sort(key=itemgetter(0))
         keys = [key for key, _ in pairs]
         time = order_key(Timestamp(1))[0]
