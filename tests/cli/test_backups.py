@@ -93,6 +93,25 @@ def test_a_flipped_byte_is_named_and_nothing_is_restored(stele: Stele, backups: 
     assert f"{path.name} is missing" in stele("backup", "verify", backups).err
 
 
+def test_a_flipped_bit_anywhere_in_a_table_is_noticed(backups: Path) -> None:
+    repository = Repository(str(backups))
+    made = repository.get(None)
+    table = backups / "backups" / f"{made.id}.json"
+    intact = table.read_bytes()
+    for place, byte in enumerate(intact):
+        table.write_bytes(intact[:place] + bytes([byte ^ 1]) + intact[place + 1 :])
+        repository.backups()
+        assert list(repository.unreadable) == [made.id], intact[: place + 1]
+
+
+def test_pruning_keeps_the_last_backup_that_has_its_files(stele: Stele, backups: Path) -> None:
+    older, newer = Repository(str(backups)).backups()
+    (own, *_) = [each for each in newer.files if each not in older.files]
+    (backups / newer.path_of(own)).unlink()
+    assert stele("backup", "prune", backups, "--keep", 1).code == 6
+    assert stele("backup", "verify", backups, "--backup", older.id).code == 0
+
+
 def test_every_backup_is_verified_and_shared_files_are_read_once(
     stele: Stele, backups: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -367,7 +386,7 @@ def test_backups_that_may_be_of_several_clusters_are_kept(stele: Stele, backups:
     repository = Repository(str(backups))
     own = repository.get(None)
     for each in repository.backups():
-        table = msgspec.structs.replace(each, cluster_id="")
+        table = msgspec.structs.replace(each, cluster_id="", sha256="")
         (backups / "backups" / f"{each.id}.json").write_bytes(msgspec.json.encode(table))
     other = msgspec.structs.replace(own, cluster_id="", database="another", files=[])
     others = [repository.complete(other).id for _ in range(2)]

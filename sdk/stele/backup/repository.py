@@ -69,11 +69,12 @@ class Origin(NamedTuple):
         return self.cluster == other.cluster and (self.id == other.id or not (self.id and other.id))
 
 
-class Backup(msgspec.Struct, frozen=True, kw_only=True):
+class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The manifest of a backup.
 
     `applied_index` is the last Raft log entry applied to it. `recoveries` are the keys of the documents that
-    `steled recover` has written. Earlier versions wrote neither these nor `cluster_id`.
+    `steled recover` has written. `sha256` covers all other members. Earlier versions wrote neither
+    these nor `cluster_id`.
     """
 
     format: str = FORMAT
@@ -85,6 +86,11 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     database: Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}$")]
     applied_index: int
     files: list[BackupFile]
+    sha256: str = ""
+
+    def with_hash(self) -> Backup:
+        unhashed = msgspec.json.encode(msgspec.structs.replace(self, sha256=""))
+        return msgspec.structs.replace(self, sha256=hashlib.sha256(unhashed).hexdigest())
 
     @property
     def size_bytes(self) -> int:
@@ -145,11 +151,13 @@ def mixed(origins: dict[Origin, list[Backup]]) -> list[Origin]:
     ]
 
 
-def _decode(content: bytes) -> Backup:
-    """Raises ValueError for another format, and MsgspecError for what is not a manifest."""
+def _decode(content: bytes, backup_id: str) -> Backup:
+    """Raises ValueError for another format or a changed manifest, and MsgspecError for what is none."""
     found = msgspec.json.decode(content, type=Backup)
     if found.format != FORMAT:
         raise ValueError(f"it has the format {found.format!r}, not {FORMAT!r}")
+    if found.id != backup_id or (found.sha256 and found != found.with_hash()):
+        raise ValueError("it has changed since the backup was made")
     return found
 
 
@@ -201,7 +209,7 @@ class Repository:
             for table in filter(None, map(_is_table, sorted(paths))):
                 content = bytes(obstore.get(self.store, table[0]).bytes())
                 try:
-                    found.append(_decode(content))
+                    found.append(_decode(content, table[1]))
                 except (msgspec.MsgspecError, ValueError) as error:
                     unreadable[table[1]] = f"{self.place}: {table[0]} is not the table of a backup: {error}"
         except (BaseError, OSError) as error:
@@ -261,6 +269,10 @@ class Repository:
             raise self.failure(error) from error
         return [each for each in backup.files if sizes.get(backup.path_of(each)) == each.size_bytes]
 
+    def has_files(self, backup: Backup) -> bool:
+        """Whether all files of the backup exist with the right size."""
+        return len(self.kept_files(backup)) == len(backup.files)
+
     def complete(self, backup: Backup) -> Backup:
         """Write the backup's manifest, after all its files.
 
@@ -269,6 +281,7 @@ class Repository:
         newest = max([*(each.id for each in self.backups()), *self.unreadable], default="")
         if backup.id <= newest:
             backup = msgspec.structs.replace(backup, id=id_at(_time_of(newest) + timedelta(milliseconds=1)))
+        backup = backup.with_hash()
         self._check_kept(backup)
         path = f"{_BACKUPS}/{backup.id}.json"
         try:
@@ -294,7 +307,7 @@ class Repository:
 
     def _check_kept(self, backup: Backup) -> None:
         """Raise RepositoryFailed unless all files of the backup exist with the right size."""
-        if len(self.kept_files(backup)) < len(backup.files):
+        if not self.has_files(backup):
             raise RepositoryFailed(
                 f"{self.place}: files were deleted or moved while the backup was made, as by stele backup "
                 "prune: make it again"

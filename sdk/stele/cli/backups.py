@@ -266,6 +266,13 @@ def prune(
         if cluster is not None and not chosen:
             raise UsageError(f"{place} holds no backup of the cluster {cluster!r}: see stele backup list")
         for origin in chosen:
+            kept = origins[origin][-keep:]
+            if not any(map(repository.has_files, kept)):
+                raise BackupInvalid(
+                    f"nothing was deleted, because files of {', '.join(each.id for each in kept)} are "
+                    "missing: make a new backup first. stele backup verify names the files"
+                )
+        for origin in chosen:
             repository.remove(origins[origin][:-keep])
         repository.remove_orphans()
         for origin in unsure:
