@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
@@ -16,6 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Met
 from prometheus_client.registry import Collector
 
 from consensus.config import ReplicaStatus, Role
+from stele.format.api_token import without_secrets
 
 if TYPE_CHECKING:
     from consensus.replica import Replica
@@ -53,11 +55,16 @@ def configure_logging(level: str, node_id: str) -> None:
             processors=[
                 _with_node(node_id),
                 structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-                structlog.processors.JSONRenderer(),
+                structlog.processors.JSONRenderer(_log_line),
             ],
         )
     )
     logging.basicConfig(handlers=[handler], level=level.upper(), force=True)
+
+
+def _log_line(event: object, **options: Any) -> str:
+    """An event as JSON. A client may send a token where it does not belong, as in a path."""
+    return without_secrets(json.dumps(event, **options))
 
 
 def _with_node(node_id: str) -> structlog.typing.Processor:

@@ -17,7 +17,7 @@ from node.config import Config
 from node.own_node import NotDone
 from node.trust.keys.key_rotation import KeyRotationFailed
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from stele.files import write_private
+from stele.files import token_in, write_private
 from stele.hardware import HardwareKeyError
 
 token_app = App(name="token", config=SOURCES)
@@ -53,6 +53,8 @@ def token(
     if not 1 <= days <= _DAYS_MAX:
         return fail(f"--days: must be 1 to {_DAYS_MAX}, got {days}", EXIT_USAGE)
     try:
+        if file is not None:
+            token_in(file)
         made = make_admin_token(settings, principal, time.time_ns() // 1000 + days * _DAY_US)
         if file is not None:
             write_private(file, f"{made}\n".encode())

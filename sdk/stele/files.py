@@ -8,6 +8,8 @@ import stat
 import sys
 from pathlib import Path
 
+from stele.format.api_token import key_id_of
+
 if sys.platform != "win32":
     import pwd
 
@@ -47,6 +49,20 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
             temporary.unlink(missing_ok=True)
         raise
     _sync_directory(path.parent)
+
+
+def token_in(path: Path) -> str | None:
+    """The key id of the API token in a file that a new token is to replace; None if there is no content.
+
+    Raises FileExistsError for other content, which would be lost, and OSError.
+    """
+    if not path.is_file() or not path.stat().st_size:
+        return None
+    with path.open("rb") as file:
+        key_id = key_id_of(file.read(1024).decode(errors="replace").strip())
+    if key_id is None:
+        raise FileExistsError(f"{path} exists and has no API token: give another file")
+    return key_id
 
 
 def owned_by_other(directory: Path) -> str | None:

@@ -115,3 +115,15 @@ def test_an_auditor_proves_what_it_may_not_read(
         assert checked.json["result"] == "verified"
     got = stele("receipt", "get", "cars", "t", "nothing", "--without-data", "--policy", policy)
     assert json.loads(got.out)["kind"] == "absence"
+
+
+def test_a_new_token_replaces_only_one_of_its_principal(stele: Stele, tmp_path: Path) -> None:
+    file, other = tmp_path / "mover.token", tmp_path / "ca.pem"
+    other.write_text("a certificate")
+    assert stele("token", "create", "mover", "-o", other).code == 2
+    assert other.read_text() == "a certificate"
+    assert [stele("token", "create", each, "-o", file).code for each in ("mover", "mover", "else")] == [
+        0,
+        0,
+        2,
+    ]

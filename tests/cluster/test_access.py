@@ -194,6 +194,7 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
         assert {admins for admins, _ in answers} <= {200, 503}
         assert {revoked for _, revoked in answers} <= {401, 503}
 
+    assert ask(members, leader, made, f"/v1/ledgers/{admin}")[0] == 401
     secrets = [each.rpartition("_")[2] for each in (admin, made)]
     for node_id in members.http:
         assert not any(secret in members.log(node_id) for secret in secrets)

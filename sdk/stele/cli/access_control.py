@@ -13,7 +13,7 @@ from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.client.models import Role
-from stele.files import write_private
+from stele.files import token_in, write_private
 
 TOKEN_COLUMNS = ("id", "principal", "expires_at", "revoked")
 GRANT_COLUMNS = ("principal", "role", "ledger", "table")
@@ -48,7 +48,14 @@ def create_token(
     """
     if not 1 <= days <= DAYS_MAX:
         raise UsageError(f"--days: must be 1 to {DAYS_MAX}, got {days}")
+    try:
+        replaced = None if file is None else token_in(file)
+    except FileExistsError as error:
+        raise UsageError(f"--output: {error}") from error
     with connection.open() as client:
+        for each in client.tokens() if replaced else ():
+            if each.id == replaced and each.principal != principal and not each.revoked:
+                raise UsageError(f"--output: {file} has a token of {each.principal}: give another file")
         token = client.create_token(principal, datetime.now(UTC) + timedelta(days=days))
         if not any(grant.principal == principal for grant in client.grants()):
             complain(f"{principal} has no role yet: stele grant add {principal} reader")

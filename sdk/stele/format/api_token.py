@@ -16,7 +16,7 @@ _SECRET_SIZE_BYTES = 32
 KEY_ID_PATTERN = f"[0-9a-f]{{{2 * _KEY_ID_SIZE_BYTES}}}"
 HASH_PATTERN = "[0-9a-f]{64}"
 
-_match_token = re.compile(f"stele_({KEY_ID_PATTERN})_[0-9a-f]{{{2 * _SECRET_SIZE_BYTES}}}").fullmatch
+_TOKEN = re.compile(f"stele_({KEY_ID_PATTERN})_[0-9a-f]{{{2 * _SECRET_SIZE_BYTES}}}")
 
 
 def new_token() -> str:
@@ -26,8 +26,13 @@ def new_token() -> str:
 
 def key_id_of(token: str) -> str | None:
     """The public part of a token; None for malformed text."""
-    found = _match_token(token)
+    found = _TOKEN.fullmatch(token)
     return None if found is None else found[1]
+
+
+def without_secrets(text: str) -> str:
+    """The text with only the key ids of the tokens in it."""
+    return _TOKEN.sub(r"stele_\1_...", text)
 
 
 def token_hash(token: str) -> str:
