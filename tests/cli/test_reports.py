@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -11,6 +12,7 @@ import pytest
 from msgspec import UNSET
 
 from stele.client import BlockingLedger, NotFound, SignedCheckpoint
+from stele.format.canonical import canonicalize
 from stele.report.changes import Change, Changes
 from stele.report.findings import Period, Report, examine, now
 from stele.report.page import page
@@ -167,6 +169,29 @@ def test_a_report_without_the_journal_of_keys_is_not_verified(
     made = stele("report", "create", ledger, "--begin", "2026-01-01", "--file", tmp_path / "report")
     assert made.code == 6, made.err
     assert "the server denies this ledger" in (tmp_path / "report.html").read_text()
+
+
+def test_a_report_without_the_contents_of_keys_is_not_verified(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    export = BlockingLedger.export
+
+    def withholding(ledger: BlockingLedger, *span: int) -> Iterator[bytes]:
+        for line in export(ledger, *span):
+            block = json.loads(line)
+            hidden = [
+                each for each in block.get("revisions", ()) if each["leaf"]["table"].startswith("keys@")
+            ]
+            for each in hidden:
+                del each["salt"], each["data"]
+            yield canonicalize(block) if hidden else line
+
+    monkeypatch.setattr(BlockingLedger, "export", withholding)
+    made = stele("report", "create", ledger, "--begin", "2026-01-01", "--file", tmp_path / "report")
+    assert made.code == 6, made.err
+    html = (tmp_path / "report.html").read_text()
+    assert "withholds" in html
+    assert "No key was changed" not in html
 
 
 @pytest.mark.parametrize("period", ["--begin 2026-01-01 --end 2025-01-01", "--begin 2999-01-01"])

@@ -230,6 +230,9 @@ def examine(
         found.root = "" if result.root is None else result.root.hex()
         found.state_root = "" if result.state_root is None else result.state_root.hex()
         found.signed_by = [log.name]
+        if ledger == "$system" and (result.withheld or result.erased):
+            found.verdict, found.checked = "NOT VERIFIED", 0
+            found.fault = "the server withholds contents of this ledger, which everybody may read"
     if coverage is not None:
         found.timestamps = coverage.finish()
         if coverage.fault and not found.fault:
