@@ -178,3 +178,26 @@ def test_statements_end_with_a_semicolon_that_is_none_of_their_text() -> None:
         assert is_complete(typed)
     for typed in ("SELECT 1", "SELECT ';", "SELECT 1; SELECT", "SELECT 1 /* ;"):
         assert not is_complete(typed)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "BEGIN TRANSACTION\nDELETE FROM t WHERE year = 1998;\nDELETE FROM t;\nCOMMIT;",
+        "BEGIN; COMMIT\nDELETE FROM t;",
+        "BEGIN READ ONLY; DELETE FROM t; COMMIT;",
+        "BEGIN; ROLLBACK TO SAVEPOINT s; DELETE FROM t; ROLLBACK;",
+        "BEGIN; COMMIT AND CHAIN; DELETE FROM t; ROLLBACK;",
+    ],
+)
+def test_no_part_of_a_statement_is_ignored(stele: Stele, cars: str, tmp_path: Path, script: str) -> None:
+    file = tmp_path / "script.sql"
+    file.write_text(script)
+    assert stele("shell", cars, "--file", file).code == 2
+    assert stele("query", cars, "SELECT VALUE COUNT(*) FROM t", "-o", "json").json == [2]
+
+
+def test_texts_in_a_script_keep_their_line_ends(stele: Stele, cars: str, tmp_path: Path) -> None:
+    file = tmp_path / "script.sql"
+    file.write_bytes(b"-- first\r\\timing\r\nBEGIN WORK;\r\nSELECT VALUE 'a\r\nb\rc';\r\nCOMMIT;\r\n")
+    assert stele("shell", cars, "--file", file, "-o", "json").json == ["a\r\nb\rc"]

@@ -54,7 +54,7 @@ def shell(
 
 def _script(shell: Shell, path: str) -> int:
     with opened(path) as source:
-        for step in steps_of(io.TextIOWrapper(source.begin(), encoding="utf-8")):
+        for step in steps_of(io.TextIOWrapper(source.begin(), encoding="utf-8", newline="")):
             try:
                 shell.run(step)
                 sys.stdout.flush()

@@ -21,7 +21,7 @@ from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.models import IndexInfo
 from stele.client.times import time_text
-from stele.query.tokens import first_word
+from stele.query.tokens import first_word, spans
 
 SAMPLE_DOCUMENTS = 100
 """Documents that `\\d` reads to find their fields."""
@@ -97,8 +97,10 @@ class Shell:
             return
         word = first_word(step.text)
         if word in ("BEGIN", "START"):
+            _check_alone(step.text, word)
             self._begin()
         elif word in ("COMMIT", "ROLLBACK"):
+            _check_alone(step.text, word)
             self._end(commits=word == "COMMIT")
         else:
             self._last_statement = step.text
@@ -262,6 +264,18 @@ class Shell:
             return any(True for _ in self._ledger.history(table, key, limit=1, verify=False))
         except NotFound:
             return False
+
+
+def _check_alone(statement: str, word: str) -> None:
+    """Raise UsageError if BEGIN, COMMIT or ROLLBACK has options, or lacks its semicolon."""
+    _, *rest = [statement[start:end] for kind, start, end in spans(statement) if kind != "space"]
+    if rest and rest[0].upper() in ("TRANSACTION", "WORK"):
+        rest = rest[1:]
+    if rest:
+        raise UsageError(
+            f"expected a semicolon before {rest[0][:40]}: {word} takes no options. Transactions are "
+            "serializable, and have no savepoints"
+        )
 
 
 def _counts(words: str) -> tuple[int, int]:
