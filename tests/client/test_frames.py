@@ -39,3 +39,8 @@ def test_columns_are_all_fields_with_their_types(library: FrameLibrary) -> None:
 def test_values_of_several_types_are_kept(library: FrameLibrary, values: list[object]) -> None:
     found = list(frame_of([{"id": "x", "p": each} for each in values], library)["p"])
     assert [None if str(each) in ("None", "<NA>") else each for each in found] == values
+
+
+@pytest.mark.parametrize("library", ["pandas", "polars"])
+def test_large_integers_stay_exact_beside_missing_values(library: FrameLibrary) -> None:
+    assert int(frame_of([{"a": 2**53 + 1}, {}], library)["a"][0]) == 2**53 + 1

@@ -212,6 +212,7 @@ def test_schema_changes_come_back_for_the_node(statement: str, change: SchemaCha
         ("UPDATE t SET c = {}, c.d = 1", "column 22: c.d is set twice"),
         ("UPDATE t SET c = {}, c[UPPER('d')].e = 1", "column 22: c.….e is set twice"),
         ("UPDATE t SET b[0] = 1 SET b[0] = 2", "column 27: b.0 is set twice"),
+        ("DELETE FROM t ORDER BY 1 LIMIT 1", "ORDER BY takes a field"),
         ("DELETE t", "expected FROM"),
         ("CREATE INDEX ON t (a DESC)", "an index has no direction"),
         ("UPDATE read_only SET a = 1", "you may read table 'read_only', but not write it"),

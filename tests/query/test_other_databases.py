@@ -276,6 +276,7 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ("db.cars.deleteMany({$or: [{id: 1}, {id: 2}]})", "expected the end of the statement"),
         # Some databases would delete one document, others all.
         ("WITH cars AS (SELECT * FROM cars WHERE id = 1) DELETE FROM cars", "cars is a query of WITH here"),
+        ("SELECT NOW() - INTERVAL '1 day' * 2", "write DATE_ADD(day"),
         ("SELECT NOW() - INTERVAL '1 fortnight'", "write an interval as in '1 day'"),
         (f"SELECT NOW() - INTERVAL '{'1' * 20_000} days'", "write an interval as in '1 day'"),
         ("SELECT DATE_TRUNC('month', day) FROM cars", "write TO_STRING(day, 'yyyy-MM')"),

@@ -17,9 +17,9 @@ def frame_of(rows: Sequence[Any], library: FrameLibrary) -> Any:
     """
     found = import_module(library)
     items = [row if isinstance(row, dict) else {"_1": row} for row in rows]
+    names = dict.fromkeys(name for item in items for name in item)
+    columns = {name: [item.get(name) for item in items] for name in names}
     if library == "polars":
-        names = dict.fromkeys(name for item in items for name in item)
-        columns = {name: [item.get(name) for item in items] for name in names}
         return found.DataFrame(
             [
                 found.Series(
@@ -28,8 +28,14 @@ def frame_of(rows: Sequence[Any], library: FrameLibrary) -> Any:
                 for name, values in columns.items()
             ]
         )
-    # Otherwise integer columns with missing values become floats.
-    return found.DataFrame(items).convert_dtypes()
+    # Otherwise integer columns with missing values become floats, which round large ones.
+    frame = found.DataFrame(items).convert_dtypes()
+    for name, values in columns.items():
+        known = [each for each in values if each is not None]
+        if known and all(type(each) is int for each in known):
+            fits = all(abs(each) < 1 << 63 for each in known)
+            frame[name] = found.Series(values, dtype="Int64" if fits else object)
+    return frame
 
 
 def _have_one_type(values: Sequence[Any]) -> bool:

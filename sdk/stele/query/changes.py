@@ -278,6 +278,10 @@ class ChangeCompiler:
             joined = Join("inner", joined, node.others, at=node.others.at)
             self._end = scope.width + 2
         limited = node.order if node.limit is not None else ()
+        for key in limited:
+            if isinstance(key.expression, Literal_):
+                message = "ORDER BY takes a field here: a constant would choose arbitrary documents"
+                raise self._compiler.wrong(message, key.expression)
         ranged, inner = self._compiler.ordered_source(
             joined,
             scope.nested(),

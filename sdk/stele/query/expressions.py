@@ -260,6 +260,9 @@ class Parser:
         parts = _INTERVAL_PART.findall(text)
         if not parts or _INTERVAL_PART.sub("", text).strip():
             raise QueryInvalid("write an interval as in '1 day' or '2 hours 30 minutes'", self.text, at)
+        if self.next_is("*", "/", "%"):
+            detail = "an interval cannot be multiplied or divided: write DATE_ADD(day, -2 * n, time)"
+            raise QueryInvalid(detail, self.text, self.token.at)
         for count, unit in parts:
             part, times = ("DAY", 7) if unit.upper() == "WEEK" else (unit.upper(), 1)
             found = Call("DATE_ADD", (Literal_(sign * int(count) * times), found), part, at=at)
