@@ -365,18 +365,19 @@ class Repository:
 
     def remove_orphans(self) -> int:
         """Delete files that no backup names, as attempts that broke off leave them. Those of the last day may
-        belong to one that is being made. Returns how many."""
+        belong to one that is being made, and stay. Returns their number."""
         named = {backup.path_of(file) for backup in self._all_backups() for file in backup.files}
         before = datetime.now(UTC) - ORPHANED_AFTER
         try:
             found = [
-                each["path"]
+                each
                 for page in obstore.list(self.store, _FILES)
                 for each in page
-                if each["path"] not in named and each["last_modified"] < before
+                if each["path"] not in named
             ]
-            if found:
-                obstore.delete(self.store, found)
+            old = [each["path"] for each in found if each["last_modified"] < before]
+            if old:
+                obstore.delete(self.store, old)
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        return len(found)
+        return len(found) - len(old)

@@ -274,7 +274,11 @@ def prune(
                 )
         for origin in chosen:
             repository.remove(origins[origin][:-keep])
-        repository.remove_orphans()
+        if recent := repository.remove_orphans():
+            complain(
+                f"kept {recent} files of an unfinished backup, which may still be running. They can contain "
+                "erased contents: prune again after a day"
+            )
         for origin in unsure:
             complain(
                 f"kept {len(origins[origin])} backups of an earlier version, which may be of another cluster "
