@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+
 from node.config import ConfigInvalid
 from node.ledger.committer import CommitError
 from stele.format.errors import InvalidSignedWrite
-from stele.format.signed_write import SignerKey
+from stele.format.signed_write import ED25519, SignerKey
 from storage.commands import Command, PlaceHold, RequestApproval, SetApprovals
 from storage.errors import LedgerUnknown, TableUnknown
 from storage.store import Store
@@ -34,7 +36,7 @@ class Approvers:
             _read(path)
 
     def admit(self, command: Command) -> None:
-        """Raise ApproversRefused for a rule or hold with two keys of one person.
+        """Raise ApproversRefused for a rule or hold with two keys of one person, or a weak one.
 
         With a file, also for one with other keys, or without a spare one.
         """
@@ -56,9 +58,13 @@ class Approvers:
 
     def _check(self, what: str, keys: Sequence[str], required: int) -> None:
         try:
-            people = Counter(SignerKey.parse(each).name for each in dict.fromkeys(keys))
+            parsed = [SignerKey.parse(each) for each in dict.fromkeys(keys)]
         except InvalidSignedWrite as error:
             raise ApproversRefused(str(error)) from error
+        for each in parsed:
+            if each.type == ED25519 and _has_small_order(each.public_key):
+                raise ApproversRefused(f"anybody can sign for the key of {each.name}: create another one")
+        people = Counter(each.name for each in parsed)
         for name, count in people.items():
             if count > 1 and required > 1:
                 raise ApproversRefused(
@@ -89,6 +95,21 @@ class Approvers:
                 f"{what} requires {required} signatures of {people} people, so that one of them could "
                 "block it: name at least one more"
             )
+
+
+def _has_small_order(public_key: bytes) -> bool:
+    """Whether an Ed25519 key is a point of small order, which X25519 refuses.
+
+    RFC 7748, section 4.1, has the map between the curves.
+    """
+    prime = (1 << 255) - 19
+    y = int.from_bytes(public_key, "little") % (1 << 255)
+    u = (1 + y) * pow(1 - y, prime - 2, prime) % prime
+    try:
+        X25519PrivateKey.generate().exchange(X25519PublicKey.from_public_bytes(u.to_bytes(32, "little")))
+    except ValueError:
+        return True
+    return False
 
 
 def _read(path: Path) -> frozenset[SignerKey]:

@@ -214,3 +214,12 @@ def test_files_of_another_ledger_do_not_pass_unnoticed(
         assert stele(*verify, "--ledger", filled).code == 6
         named = stele(*verify, "--ledger", other)
         assert (named.code, "warning" in named.err) == (0, False)
+
+
+def test_a_receipt_without_a_revision_has_no_signer(
+    stele: Stele, filled: str, policy: Path, tmp_path: Path
+) -> None:
+    file, key_file = tmp_path / "absence.json", tmp_path / "ada.pem"
+    key = stele("approval", "key", "--sign-as", "ada", "--key-file", key_file, "-o", "json").json["key"]
+    assert stele("receipt", "get", filled, "t", "never", "-o", file, "--policy", policy).code == 0
+    assert stele("verify", file, "--policy", policy, "--signer", key).code == 6

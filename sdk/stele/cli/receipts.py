@@ -18,7 +18,7 @@ from stele.cli.sources import read_whole
 from stele.files import write_whole
 from stele.verify.approvals import RequiredSigners
 from stele.verify.entry import Fact
-from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed
+from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
 from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
@@ -131,6 +131,8 @@ def verify_receipt_file(
         except InvalidSignature as error:
             raise InputError(f"--signer: {error}") from error
     report = verify_receipt(text, policy, authorities, demanded)
+    if signers and (report.proven is None or report.proven.revision is None):
+        raise Unsigned("--signer: the receipt shows no revision, so nothing in it is signed")
     if before is not None and (report.existed_at is None or report.existed_at >= before):
         found = "no timestamp" if report.existed_at is None else report.existed_at.isoformat()
         raise InvalidTimestamp(

@@ -30,6 +30,7 @@ from stele.report.timestamps import Coverage
 from stele.text import restored
 from stele.verify.errors import Mismatch
 from stele.verify.note import VerifierKey, open_note
+from stele.verify.origin import Origin
 
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
@@ -203,7 +204,7 @@ def _examined(
         made_by = "anybody"
     trust = "--policy FILE" if connection.policy else f"--verifier-key {journal.log_key or 'KEY'}"
     return Report(
-        cluster=status.cluster,
+        cluster=Origin.parse(parse_key(journal.log_key).name).cluster if journal.log_key else status.cluster,
         made_at=made_at,
         made_by=made_by,
         period=period,

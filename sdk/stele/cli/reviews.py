@@ -35,7 +35,8 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
         if value not in (None, ()):
             yield f"{name.ljust(8)}  {value if isinstance(value, str) else _encode(value).decode()}"
     before: dict[str, Any] = {}
-    after: dict[str, Any] = request.data or {}
+    # Only the signature of a put covers `data`.
+    after: dict[str, Any] = (request.data or {}) if request.op == "put" else {}
     is_proved = session.trusts
     if request.op == "rules":
         what = "the present rules"

@@ -24,7 +24,7 @@ _percent_encoded = re.compile(r"(?:[A-Za-z0-9\-._~:\[\]@!$'()*+,=&/?|]|%[0-9A-Fa
 
 def is_key_uri(text: object) -> bool:
     """Whether a setting is the URI of a key in hardware rather than a file."""
-    return str(text).startswith(_SCHEME)
+    return str(text).lower().startswith(_SCHEME)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +51,7 @@ class KeyUri:
         """
         if not is_key_uri(text):
             raise KeyUriInvalid(f"{text[:64]!r} does not begin with {_SCHEME}")
-        path, _, query = text.removeprefix(_SCHEME).partition("?")
+        path, _, query = text[len(_SCHEME) :].partition("?")
         found: dict[str, str | bytes | None] = {}
         for name, value in (*_attributes(path, ";"), *_attributes(query, "&")):
             field, decode = _FIELDS.get(name, (None, bytes))

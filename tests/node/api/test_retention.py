@@ -11,6 +11,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.format.note import SigningKey, sign_note
+from stele.verify.note import ED25519, VerifierKey
 from storage.store import ExpiringTable, Store
 from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
@@ -211,3 +212,13 @@ def test_a_hold_reaches_a_dropped_table_whose_name_is_in_use_again(node: ServedN
     note = sign_note(hold["release_text"], judge)
     assert node.ask("POST", f"{base}/holds/{hold['id']}/release", {"notes": [note]}).json["holds"] == []
     assert node.ask("POST", "/v1/ledgers/reused/erasures", wanted).status == 202
+
+
+@pytest.mark.parametrize(
+    "point", ["01" + "00" * 31, "00" * 32, "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc85"]
+)
+def test_a_hold_names_no_key_for_which_anybody_can_sign(node: ServedNode, point: str) -> None:
+    key = str(VerifierKey("judge", ED25519, bytes.fromhex(point)))
+    hold = {"reason": "case 20", "release_keys": [key], "release_quorum": 1}
+    refused = node.ask("POST", f"/v1/ledgers/{node.ledger('weak')}/tables/cars/holds", hold)
+    assert "anybody can sign" in refused.json["detail"]
