@@ -602,7 +602,7 @@ class Model:
 
     def _retention(self, case: Case, name: str, table_name: str) -> None:
         """GET or PUT of a retention, also for dropped tables."""
-        case.parameters(*(("table_id",) if case.request.method == "GET" else ()))
+        case.parameters(*(("table_id", "consistency", "min_seq") if case.request.method == "GET" else ()))
         ledger = self._ledger(case, name)
         table = self._of_id(case, ledger, self._any_table(case, ledger, table_name))
         body = case.body(64 << 10) if case.request.method == "PUT" else None
