@@ -70,14 +70,15 @@ class Checkpoints:
         self._cluster = cluster
         self._log_keys = log_keys
         self._key_history = key_history
-        self._origins: dict[bytes, str] = {}
+        self._origins: dict[tuple[str, bytes], str] = {}
+        """By name and id: an import chooses its id, which may be that of a deleted ledger."""
         # For each ledger, the newest checkpoint that all these keys have signed.
         self._signed: _Signed = {}
         # Ledger number and size of checkpoints that may not be on disk yet. They are not served.
         self._on_the_way: set[tuple[int, int]] = set()
 
     def origin(self, info: LedgerInfo) -> str:
-        origin = self._origins.get(info.id)
+        origin = self._origins.get((info.name, info.id))
         if origin is None:
             if len(self._origins) > 2 * LEDGERS_MAX:
                 # Most of these ledgers were deleted. Both are only caches.
@@ -86,7 +87,7 @@ class Checkpoints:
             origin = f"{self._cluster}/{info.name}"
             if self._store.checkpoints.name_was_used(info.name):
                 origin += f".{info.id.hex()}"
-            self._origins[info.id] = origin
+            self._origins[info.name, info.id] = origin
         return origin
 
     def verifier_key(self, ledger: str) -> str:

@@ -158,6 +158,15 @@ class LedgerMachine:
         waiting = sorted(state.approval_requests.items())
         return [tx for tx, request in waiting if not is_outdated(state, transition, request)]
 
+    def refusal_of_id(self, name: str, ledger_id: str) -> Refused | None:
+        """The refusal to create a ledger with the id (in hex) of another one.
+
+        Cosignatures, timestamps and signed writes name a ledger by its id.
+        """
+        if any(each.row.id.hex() == ledger_id and each.name != name for each in self.ledgers.values()):
+            return Refused("import-refused", f"another ledger of this cluster has the id {ledger_id}")
+        return None
+
     def write_back(self) -> None:
         """Writes all changes of the state maps, so that the next start need not redo them.
 
@@ -309,6 +318,9 @@ class LedgerMachine:
                 "ledger-limit", f"the cluster has {limits.LEDGERS_MAX} ledgers, the most it can have"
             )
         header = parse_header(block.header)
+        taken = self.refusal_of_id(name, header.ledger)
+        if taken is not None and transition.required_version >= STRICT_VERSION:
+            return taken
         number = self._next_ledger
         row = rows.LedgerRow(number, bytes.fromhex(header.ledger), header.at_us, protected, importing)
         state_map = StateMap(self.disk, number, self._write_back)

@@ -10,6 +10,7 @@ from msgspec import Meta, Raw
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
+from node.api.edge.failures import refusal
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.problems import Problem
@@ -37,6 +38,7 @@ class _Revision(msgspec.Struct, frozen=True):
 
 class _Header(msgspec.Struct, frozen=True):
     kind: str
+    ledger: str
     seq: int
 
 
@@ -93,6 +95,8 @@ async def import_blocks(
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise Problem("invalid-json", f"line {number} is not an exported block: {error}") from error
         block, last_seq = await _block(call, bodies, parsed, number), header.seq
+        if header.kind == "genesis":
+            await _check_id(writer, ledger, header.ledger)
         size_bytes, rows = size_bytes + len(line), rows + 1 + len(block.revisions)
         is_full = size_bytes > limits.COMMAND_SIZE_BYTES_MAX // 2 or rows > OPERATIONS_PER_TRANSACTION_MAX
         # An erasure is committed alone, because `apply` bounds the revisions that an entry may look up.
@@ -110,6 +114,14 @@ async def import_blocks(
             _check_end(writer, ledger, last_seq)
         seq = await commit(finish=True)
     return answer_struct(schemas.Imported(size=seq + 1))
+
+
+async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:
+    """Raise Problem for the id of another ledger, which replicas of earlier versions do not refuse."""
+    await writer.reads.strong()
+    taken = writer.store.machine.refusal_of_id(ledger, ledger_id)
+    if taken is not None:
+        raise refusal(taken)
 
 
 def _check_end(writer: Writer, ledger: str, last_seq: int) -> None:

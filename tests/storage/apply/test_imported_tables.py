@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from stele.format.hold import release_key, release_text
 from stele.format.signed_write import Approvals
@@ -195,3 +196,13 @@ def test_a_copy_of_a_ledger_with_a_corrected_time_is_kept_as_long() -> None:
     source.apply(CorrectTime(LEDGER, source.random.randbytes(16), "tester", "the clock was ten days ahead"))
     copy = Replica(source=source)
     assert copy.state.row.keep_days == source.state.row.keep_days == 40
+
+
+def test_an_import_cannot_take_the_id_of_another_ledger() -> None:
+    replica = Replica()
+    replica.apply(RequireVersion(LATEST_VERSION))
+    genesis = replica.exported(0)
+    renamed = replace(genesis, header=genesis.header.replace(f'"{LEDGER}"'.encode(), b'"sandbox"'))
+    (outcome,) = replica.apply(Import("sandbox", (renamed,)))
+    assert isinstance(outcome, Refused)
+    assert "has the id" in outcome.detail
