@@ -167,9 +167,12 @@ class _Blocks:
             self.report.add(where, f"it erased {wanted} revisions, but the content of {len(named)} is gone")
 
     def check_erased(self) -> None:
-        """Checks, at the end, that nothing else is erased."""
+        """Checks, at the end, that nothing else is erased, except by blocks that an import still awaits."""
+        awaited = range(self.result.tree.size, self.row.awaits + 1) if self.row.importing else range(0)
         for (table, key), versions in self.result.erased.items():
             for version, seq in versions.items():
+                if seq in awaited:
+                    continue
                 self.report.add(
                     f"ledger {self.name!r} document {key!r} of {table!r}, version {version}",
                     f"its content is gone, but block {seq} did not erase it",

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from node.upkeep.recovery import recover
 from storage.apply.imported import import_blocks
 from storage.check import fsck
 from storage.outcomes import Outcome
@@ -221,3 +222,30 @@ def test_an_import_holds_up_other_writes_for_a_moment_at_a_time(
     assert other.ask("POST", f"/v1/ledgers/{ledger}/import", body).status == 200
     assert any(len(each) > 1 for each in sizes)
     assert all(len(each) == 1 or sum(each) <= 4 for each in sizes)
+
+
+def test_no_import_obtains_checkpoints_of_another_ledger(other: ServedNode) -> None:
+    victim = f"/v1/ledgers/{other.ledger('victim')}"
+    name = victim.rpartition("/")[2]
+    genesis = other.ask("GET", f"{victim}/export").body.splitlines()[1].replace(name.encode(), b"sandbox")
+    assert other.ask("GET", f"{victim}/checkpoint").status == 200
+    assert other.ask("POST", "/v1/ledgers/sandbox/import?finish=true", genesis).slug == "import-refused"
+    assert other.ask("PUT", victim, {"deletion_protection": False}).status == 200
+    assert other.ask("DELETE", victim).status == 204
+    assert other.ask("POST", "/v1/ledgers/sandbox/import?finish=true", genesis).status == 200
+    assert other.ask("GET", "/v1/ledgers/sandbox/checkpoint").body.startswith(b"other/sandbox\n")
+
+
+def test_a_node_with_an_unfinished_import_can_be_recovered(
+    stele: Stele, export: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path, {"cluster": "unfinished"}).start()
+    monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+    assert stele("import", export, "--until-seq", 4).code == 4
+    node.stop()
+    assert fsck.check(node.config.data_dir).findings == []
+    recover(node.config, "a drill", lambda: None)
+    node = ServedNode(tmp_path, {"cluster": "unfinished"}).start()
+    monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+    assert stele("import", export).code == 0
+    node.stop()
