@@ -315,7 +315,18 @@ def test_nodes_that_were_replaced_do_not_back_up_beside_the_recovered_cluster(
     repository = Repository(str(backups))
     repository.complete(msgspec.structs.replace(repository.get(None), recoveries=("n3-1",)))
     refused = stele("backup", "create", backups)
-    assert (refused.code, "was recovered from this one" in refused.err) == (1, True)
+    assert (refused.code, "replaces this one" in refused.err) == (1, True)
+
+
+def test_a_second_restore_replaces_the_first(
+    stele: Stele, backups: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    repository = Repository(str(backups))
+    abandoned = {"recoveries": ("n3-100", "n4-200"), "applied_index": 10**9}
+    repository.complete(msgspec.structs.replace(repository.get(None), **abandoned))
+    monkeypatch.setattr("stele.cli.backups._recoveries", lambda client: ("n5-300",))
+    made = stele("backup", "create", backups, "-o", "json")
+    assert repository.get(None).id == made.json["id"]
 
 
 def test_a_damaged_table_leaves_the_other_backups_usable(stele: Stele, backups: Path, tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import combinations
 from pathlib import Path
@@ -100,14 +100,23 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return file_path(self.database, file.name, file.modified_us)
 
 
-def _by_content(backup: Backup) -> tuple[str, str, int, int, str]:
+def generation(recoveries: Sequence[str]) -> tuple[int, int]:
+    """Sort key of a cluster and those recovered from it: the one that was recovered last replaces all others.
+
+    `recoveries` are of the form "<node>-<seconds since the epoch>".
+    """
+    times = [each.rpartition("-")[2] for each in recoveries]
+    return max((int(each) for each in times if each.isdecimal()), default=0), len(recoveries)
+
+
+def _by_content(backup: Backup) -> tuple[str, str, tuple[int, int], int, str]:
     """Sort backups by cluster, then by what they contain.
 
     A recovered cluster replaces the former one, also if its log is shorter. Earlier versions did not record
     recoveries, so their backups are sorted by date.
     """
     index = backup.applied_index if backup.cluster_id else 0
-    return backup.cluster, backup.cluster_id, len(backup.recoveries), index, backup.id
+    return backup.cluster, backup.cluster_id, generation(backup.recoveries), index, backup.id
 
 
 def with_less(backups: Iterable[Backup]) -> Iterator[tuple[Backup, Backup]]:

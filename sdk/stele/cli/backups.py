@@ -22,6 +22,7 @@ try:
         RepositoryFailed,
         RepositoryUnreachable,
         by_origin,
+        generation,
         mixed,
         with_less,
     )
@@ -93,9 +94,9 @@ def create(
                 f"{place} holds backups of another cluster, {', '.join(others)}, and this is {own}: give "
                 "each cluster a place of its own, such as another folder"
             )
-        if any(not set(recoveries).issuperset(each.recoveries) for each in backups):
+        if any(generation(each.recoveries) > generation(recoveries) for each in backups):
             raise RepositoryFailed(
-                f"{place} holds backups of a cluster that was recovered from this one and replaces it: end "
+                f"{place} holds backups of a cluster that was recovered later and replaces this one: end "
                 "these nodes, or back them up to another folder"
             )
         chosen = node or _follower(status, backups)

@@ -38,9 +38,9 @@ def usage(
             (
                 {
                     "ledger": name,
-                    "tables": len(each.tables),
-                    "documents": sum(table.documents for table in each.tables),
-                    "revisions": sum(table.revisions for table in each.tables),
+                    "tables": len(tables := [table for table in each.tables if table.table != "$tables"]),
+                    "documents": sum(table.documents for table in tables),
+                    "revisions": sum(table.revisions for table in tables),
                     "content_size_bytes": each.content_size_bytes,
                     "blocks_size_bytes": each.blocks_size_bytes,
                     "quota_size_bytes": each.quota_size_bytes or None,
