@@ -31,6 +31,7 @@ from stele.client import (
     RequiredSigners,
     Rollback,
     SigningKey,
+    SteleError,
     TrustPolicy,
     Unchanged,
     VerificationFailed,
@@ -105,6 +106,31 @@ async def test_statements_that_write_are_signed(client: Client, ledger: str) -> 
     assert await signed.query(upsert, "k5") == [{"n": 9}]
     with pytest.raises(Invalid, match="an object"):
         await signed.query("INSERT INTO cars VALUE 5")
+
+
+async def test_concurrent_signed_statements_see_each_other(client: Client, ledger: str) -> None:
+    signed = client.ledger(ledger, signer=ADA)
+    await signed.put("cars", "x", {"n": 100})
+
+    async def subtract(transaction: Transaction) -> None:
+        statement = "UPDATE cars BY id SET n = n - ? WHERE id = 'x'"
+        await asyncio.gather(*[transaction.query(statement, each) for each in (10, 1)])
+
+    await signed.transact(subtract)
+    assert (await signed.get("cars", "x")).data == {"n": 89}
+
+
+async def test_half_a_signed_statement_is_not_committed(client: Client, ledger: str) -> None:
+    signed = client.ledger(ledger, signer=ADA)
+    await signed.write([Put("cars", "a", {"text": ""}), Put("cars", "b", {"text": "x" * 600_000})])
+
+    async def double(transaction: Transaction) -> None:
+        with pytest.raises(SteleError):
+            await transaction.query("UPDATE cars SET copy = text")
+
+    with pytest.raises(Invalid, match="wrote nothing"):
+        await signed.transact(double)
+    assert (await signed.get("cars", "a")).data == {"text": ""}
 
 
 async def test_signed_statements_do_not_wait_for_a_quiet_table(
@@ -193,13 +219,13 @@ async def test_no_node_chooses_the_table_that_a_statement_changes(
     here, signed = client.ledger(ledger), client.ledger(ledger, signer=ADA)
     await here.create_table("Cars")
     await here.write([Put("cars", "a", {"n": 1}), Put("Cars", "a", {"n": 2}), Put("default", "b", {"n": 3})])
-    query = Transaction.query
+    query = Transaction._query
     tables: list[str] = []
 
-    async def forged(self: Transaction, statement: str, *parameters: object) -> list[Any]:
+    async def forged(self: Transaction, statement: str, *parameters: Any) -> list[Any]:
         return tables if "information_schema" in statement else await query(self, statement, *parameters)
 
-    monkeypatch.setattr(Transaction, "query", forged)
+    monkeypatch.setattr(Transaction, "_query", forged)
     total = "UPDATE cars AS c BY id SET c.n = (SELECT VALUE d.n FROM default AS d) WHERE id = 'a'"
     replaced = "INSERT INTO cars VALUE {'n': 0} AT 'a' ON CONFLICT DO REPLACE EXCLUDED"
     for shown, statement, error in (

@@ -127,12 +127,12 @@ async def operations_of(
         readable = {
             name: Table(partial(all_of, name), partial(one, name)) for name in written.intersection(tables)
         }
-        prepared = plan(statement, readable)
-        if prepared.past_tables:
+        if parse(statement).past_tables:
             raise Invalid(
                 "a signed statement reads only the present: query AS OF, history(), _ql_committed_… and "
                 "information_schema before, and pass the results as parameters"
             )
+        prepared = plan(statement, readable)
         prepared.check_parameters(len(parameters))
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()
         given = msgspec.json.decode(encode_json(query_parameters(parameters)))

@@ -112,6 +112,10 @@ class Transaction:
         Takes them with the values that another evaluation of the statement needs.
         """
         self._is_aborted = False
+        self._turn = asyncio.Lock()
+        """Serializes writes and statements, because a signed statement takes many requests."""
+        self._is_partial = False
+        """Whether a signed statement has made only some of its writes."""
         self._path = f"{ledger_path}/sessions/{begun.session}"
         self._send = call
         self._written = written
@@ -144,6 +148,10 @@ class Transaction:
 
     async def put(self, table: str, key: str, data: Json) -> None:
         """Write a document."""
+        async with self._turn:
+            await self._put(table, key, data)
+
+    async def _put(self, table: str, key: str, data: Json) -> None:
         body = encode_json(data, "data")
         await self._call("PUT", document_path(self._path, table, key), body)
         if self._sign is not None:
@@ -151,6 +159,10 @@ class Transaction:
 
     async def delete(self, table: str, key: str) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
+        async with self._turn:
+            await self._delete(table, key)
+
+    async def _delete(self, table: str, key: str) -> None:
         try:
             await self._call("DELETE", document_path(self._path, table, key))
         except NotFound as error:
@@ -187,8 +199,12 @@ class Transaction:
         evaluated here, so that only their own changes are signed. They then read the whole table, unless the
         statement states the keys.
         """
-        if self._sign is not None and may_change(statement) and first_word(statement) not in DEFINING:
-            return await self._change(statement, parameters)
+        async with self._turn:
+            if self._sign is not None and may_change(statement) and first_word(statement) not in DEFINING:
+                return await self._change(statement, parameters)
+            return await self._query(statement, parameters)
+
+    async def _query(self, statement: str, parameters: Sequence[object] = ()) -> list[Any]:
         body = encode_json({"statement": statement, "parameters": query_parameters(parameters)})
         # Not retried: the statement may write.
         return (await self._call("POST", f"{self._path}/query", body, repeat=False)).decode(QueryRows).rows
@@ -218,7 +234,7 @@ class Transaction:
                     proved.append((each.key, data))
             return proved
 
-        tables = await self.query(
+        tables = await self._query(
             "SELECT VALUE name FROM information_schema.user_tables WHERE status = 'ACTIVE'"
         )
         if self.look is not None:
@@ -228,11 +244,14 @@ class Transaction:
                     raise VerificationFailed(f"the server {'hides' if exists else 'invents'} table {name!r}")
         changes, now, new_keys = await operations_of(statement, parameters, tables, get, page)
         self._evaluated = {"now": now, "new_keys": new_keys}
+        was_partial = self._is_partial
         for each, _ in changes:
             if isinstance(each, Put):
-                await self.put(each.table, each.key, each.data)
+                await self._put(each.table, each.key, each.data)
             else:
-                await self.delete(each.table, each.key)
+                await self._delete(each.table, each.key)
+            self._is_partial = True
+        self._is_partial = was_partial
         return [row for _, row in changes]
 
     async def _proved(self, table: str, key: str, shown: dict[str, Any] | None) -> dict[str, Any] | None:
@@ -253,11 +272,18 @@ class Transaction:
         """Commit all writes in one block, unless anything that was read has changed.
 
         Raises ConditionFailed and TransactionEnded, after which nothing was written, OutcomeUnknown, and
-        Invalid after `abort`.
+        Invalid after `abort`, or after a signed statement that failed between its writes.
         """
+        async with self._turn:
+            await self._commit()
+
+    async def _commit(self) -> None:
         self._check_not_aborted()
         if self.failure is not None:
             raise self.failure
+        if self._is_partial:
+            await self.abort()
+            raise Invalid("a statement failed after some of its writes, so the transaction wrote nothing")
         body, signed = None, list[dict[str, Any]]()
         try:
             if self._sign is not None and self._writes:
