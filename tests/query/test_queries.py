@@ -264,7 +264,11 @@ def test_literals_and_comments_can_be_left_out() -> None:
     for statement, shown in (
         (
             "INSERT INTO t VALUE {'name' : 'Ada', 'n': [1.5, -2]} AT 'x''y' -- Ada",
-            "INSERT INTO t VALUE {? : ?, ?: [?, -?]} AT ?",
+            "INSERT INTO t VALUE {? : ?, ?: [?, ?]} AT ?",
+        ),
+        (
+            "UPDATE t SET ill = true, a = -250, b = b - 1, c = NULL WHERE t.true IS NOT NULL AND d IS FALSE",
+            "UPDATE t SET ill = ?, a = ?, b = b - ?, c = ? WHERE t.true IS NOT NULL AND d IS ?",
         ),
         (
             "SELECT \"a b\" /* Ada */ FROM t WHERE d > DATE '2020-01-01' AND i = `2020T`",

@@ -11,6 +11,7 @@ from difflib import get_close_matches
 
 import msgspec
 
+from stele.format.limits import INTEGER_MAX
 from stele.query.compiler import Compiler, Row
 from stele.query.errors import EvaluationFailed
 from stele.query.schema import Index
@@ -106,7 +107,7 @@ def _moment(node: Node, compiler: Compiler) -> Callable[[Row], Moment]:
 
     def moment(row: Row) -> Moment:
         value = plain(evaluate(row))
-        if type(value) is int and value >= 0:
+        if type(value) is int and 0 <= value <= INTEGER_MAX:
             return Moment(seq=value)
         try:
             found = Timestamp.parse(value) if isinstance(value, str) else value

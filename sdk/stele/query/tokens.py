@@ -112,15 +112,31 @@ def behind_with(words: Iterable[str]) -> str:
 def without_literals(text: str) -> str:
     """The statement without comments, and with a question mark for each literal.
 
-    That includes names of fields in single quotes, as in `{'name': 1}`, which can be personal data.
+    That includes names of fields in single quotes, as in `{'name': 1}`, which can be personal data, and
+    the signs of numbers. `IS NULL` and `IS MISSING` stay, as operators.
     """
-    kept = []
+    kept: list[str] = []
+    before: list[tuple[str, int]] = [("", 0)] * 2
+    """The tokens so far, in capitals, each with its position in `kept`."""
     for kind, begin, end in spans(text):
-        if kind == "space":
-            kept.append(" ")
-        else:
-            kept.append("?" if kind in ("number", "ion", "text") else text[begin:end])
+        part = " " if kind == "space" else text[begin:end]
+        if kind != "space":
+            (second_last, _), (last, place) = before[-2:]
+            is_tested = "IS" in (last, second_last if last == "NOT" else "")
+            constants = ("TRUE", "FALSE") if is_tested else ("TRUE", "FALSE", "NULL", "MISSING")
+            if kind in ("number", "ion", "text") or (part.upper() in constants and last != "."):
+                part = "?"
+                if last in ("+", "-") and _begins_operand(second_last):
+                    del kept[place:], before[-1]
+            before.append((part.upper(), len(kept)))
+        kept.append(part)
     return "".join(kept).strip()
+
+
+def _begins_operand(last: str) -> bool:
+    """Whether an operand follows this token, so that a minus is a sign."""
+    is_operator = not (last[-1:].isalnum() or last.endswith(("?", ")", "]", "}", '"', "_", "$", ">>")))
+    return is_operator or (last in RESERVED - {"END", "NULL", "MISSING"}) or last in ("VALUE", "RETURNING")
 
 
 RESERVED = words(
