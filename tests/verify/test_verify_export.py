@@ -425,3 +425,18 @@ def test_a_hold_does_not_end_without_the_signatures_that_it_names() -> None:
                 verify_export(journal.export(), VERIFIER)
         else:
             assert verify_export(journal.export(), VERIFIER).unsigned_releases == (ledger is None)
+
+
+@pytest.mark.parametrize(("held", "is_valid"), [("other", True), ("ada", False)])
+def test_nothing_on_hold_is_erased(held: str, is_valid: bool) -> None:
+    journal = Journal()
+    table = journal.create_table("cars")
+    hold = {"id": 2, "by": "tester", "reason": "lawsuit", "key": held}
+    entry = {"name": "cars", "indexes": [], "state": "active", "created_seq": 1, "holds": [hold]}
+    journal.append([Write("$tables@0", "cars", entry)])
+    journal.append([Write(table, "ada", {"n": 1})])
+    journal.erase(table, "ada", 0)
+    if is_valid:
+        assert verify_export(journal.export(), VERIFIER).erased == 1
+    else:
+        assert "on hold 2" in str(refused(journal.export()))

@@ -161,6 +161,8 @@ class ApprovalHistory:
         """By table id. Tables whose rules were not seen are absent."""
         self.holds: dict[str, tuple[Hold, ...]] = {}
         """By table name."""
+        self._table_ids: dict[str, str] = {}
+        """The id of the newest table with each name."""
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""
 
@@ -223,4 +225,11 @@ class ApprovalHistory:
                     self.unsigned_releases += 1
             except InvalidSignedWrite as error:
                 raise Unapproved(f"block {seq}: table {table}: {error}") from None
-        self.holds[name] = entry.holds
+        self.holds[name], self._table_ids[name] = entry.holds, table
+
+    def check_not_held(self, erasure: shape.Erasure, seq: int) -> None:
+        """Raise Unapproved if block `seq` erases contents that a hold keeps."""
+        name = erasure.table.partition("@")[0]
+        for hold in self.holds.get(name, ()):
+            if (hold.table_id or self._table_ids[name]) == erasure.table and hold.covers(erasure.key):
+                raise Unapproved(f"block {seq} erases document {erasure.key!r}, which is on hold {hold.id}")

@@ -99,6 +99,8 @@ class Chain:
         _expect(seq, "info", sha256(information).hexdigest(), block.header.info)
         self.erasures.check_block(block, seq)
         signers_of_erasure(self.ledger, block.info, block.header.at)
+        if isinstance(block.info.erasure, shape.Erasure):
+            self.approvals.check_not_held(block.info.erasure, seq)
         self.corrections = after(self.corrections, block, self.last_at)
         # The block's own three members have a colon each.
         colons = 3 + header.count(b":") + information.count(b":") + self._check_revisions(block)
