@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
+from node.upkeep.clocks import Clocks
 from stele.client import BlockingLedger, NotFound, SignedCheckpoint
 from stele.format.canonical import canonicalize
 from stele.report.changes import Change, Changes
@@ -18,7 +20,10 @@ from stele.report.findings import Period, Report, examine, now
 from stele.report.page import page
 from stele.verify import shape
 from stele.verify.history import CATALOGUE
+from storage.retention import DAY_US
 from tests.cli.conftest import Stele
+from tests.node.guarded import Guarded
+from tests.node.served import ServedNode
 from tests.verify.journal import VERIFIER, sample
 
 ALWAYS = Period("2000-01-01T00:00:00.000000Z", "2999-01-01T00:00:00.000000Z")
@@ -230,3 +235,61 @@ def test_a_tampered_block_is_on_the_first_page() -> None:
     assert f"block {place - 1}" in html
     assert "version 0 of 'people' in $tables" in found.suspect
     assert "What came later is unknown." in html
+
+
+def test_a_report_has_the_alarms_of_the_nodes(stele: Stele, tmp_path: Path) -> None:
+    node = ServedNode(tmp_path).start()
+    former = node.config.data_dir / "damaged-20261225T180000Z"
+    former.mkdir()
+    (former / "000017.sst").touch()
+    try:
+        command = "report", "create", node.ledger("alarmed"), "--begin", "2026-01-01", "--endpoints", node.url
+        assert stele(*command, "--file", tmp_path / "report").code == 0
+    finally:
+        node.stop()
+    assert "is a former database" in (tmp_path / "report.html").read_text()
+
+
+def test_a_report_has_what_happened_while_the_clock_was_ahead(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path).start()
+    name = node.ledger("ahead")
+
+    def report() -> tuple[int, bool]:
+        command = "report", "create", name, "--begin", "2026-01-01", "--endpoints", node.url
+        assert stele(*command, "--file", tmp_path / "report").code == 0
+        found = json.loads((tmp_path / "report.json").read_text())["journal"]
+        return found["transactions"], "dated after this report" in (tmp_path / "report.html").read_text()
+
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
+            assert node.ask("PUT", f"/v1/ledgers/{name}/tables/cars/documents/a", {}).status == 201
+        assert report() == (2, True)
+        assert stele("ledger", "correct-time", name, "--reason", "ahead", "--endpoints", node.url).code == 0
+        assert report() == (2, False)
+    finally:
+        node.stop()
+
+
+def test_an_auditor_s_report_has_the_newest_writes(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They are not sealed yet."""
+    node = Guarded(tmp_path, {"access_control": True}).start()
+    try:
+        for path in ("", "/tables/t"):
+            node.send(node.admin, "PUT", f"/v1/ledgers/fresh{path}")
+        for count, scope in enumerate(({}, {"ledger": "fresh"}, {}), start=1):
+            monkeypatch.setenv("STELE_TOKEN", node.token(f"auditor{count}", "auditor", days=1, **scope))
+            node.send(node.admin, "PUT", "/v1/ledgers/fresh/tables/t/documents/a", {})
+            command = "report", "create", "fresh", "--begin", "2026-01-01", "--endpoints", node.url
+            made = stele(*command, "--file", tmp_path / "report")
+            assert made.code == 0, made.err
+            report = json.loads((tmp_path / "report.json").read_text())
+            assert report["journal"]["transactions"] == 1 + count
+            assert ("unknown" in report["alarms"][-1]) == bool(scope)
+            assert scope or f"granted to auditor{count}" in report["access"]["changes"]["events"][-1]["what"]
+    finally:
+        node.stop()

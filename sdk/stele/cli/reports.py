@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import shlex
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +21,16 @@ from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
 from stele.cli.verification import read_authorities
-from stele.client import BlockingClient, Forbidden, NotFound, Unauthenticated, VerificationFailed
+from stele.client import (
+    BlockingClient,
+    ClusterStatus,
+    Forbidden,
+    MemberStatus,
+    NotFound,
+    SteleError,
+    Unauthenticated,
+    VerificationFailed,
+)
 from stele.client.times import time_text
 from stele.client.trust import parse_key
 from stele.files import write_whole
@@ -28,6 +39,7 @@ from stele.report.findings import JournalReport, Period, Report, examine, now
 from stele.report.page import page
 from stele.report.timestamps import Coverage
 from stele.text import restored
+from stele.verify.corrections import Corrections
 from stele.verify.errors import Mismatch
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
@@ -35,6 +47,7 @@ from stele.verify.origin import Origin
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
 REPORT_SIZE_BYTES_MAX = 64 << 20
+_ALARMS_TIMEOUT_S = 5.0
 _SIGNED = "stele.report/v1"
 _KEYS_DENIED = JournalReport(
     ledger="$system", fault="the server denies this ledger, which every cluster has and everybody may read"
@@ -196,12 +209,14 @@ def _examined(
     def coverage(log: VerifierKey) -> Coverage:
         return Coverage(log.name, authorities, client.ledger(ledger).timestamps, made_at)
 
-    journal = _journal(client, ledger, period, coverage)
+    journal = _journal(client, ledger, period, made_at, coverage)
     status = client.cluster(consistency="strong")
     try:
         made_by = client.whoami().principal
     except (NotFound, Unauthenticated, Forbidden):
         made_by = "anybody"
+    # After wrong clocks, any recovery may be later than the ledger's first block.
+    begun_at = "" if journal.corrections or journal.ahead else journal.begun_at
     trust = "--policy FILE" if connection.policy else f"--verifier-key {journal.log_key or 'KEY'}"
     return Report(
         cluster=Origin.parse(parse_key(journal.log_key).name).cluster if journal.log_key else status.cluster,
@@ -210,9 +225,9 @@ def _examined(
         period=period,
         trust="policy" if connection.policy else "verifier key" if connection.verifier_key else "first use",
         journal=journal,
-        keys=_own(client, "$system", period, journal.begun_at) or _KEYS_DENIED,
-        access=_own(client, "$access", period),
-        alarms=[each.detail for each in status.warnings],
+        keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
+        access=_own(client, "$access", period, made_at),
+        alarms=asyncio.run(_alarms(connection, status)),
         repeat=[
             f"stele {command} --endpoints {connection.endpoints} {trust}"
             for command in (f"verify {shlex.quote(ledger)}", f"audit {shlex.quote(ledger)} --copy FOLDER")
@@ -220,12 +235,27 @@ def _examined(
     )
 
 
+async def _alarms(connection: Connection, status: ClusterStatus) -> list[str]:
+    """The warnings of the cluster, and the alarms of each member or why they are unknown."""
+
+    async def of(member: MemberStatus) -> list[str]:
+        try:
+            async with connection.open_one(member.http, timeout_s=_ALARMS_TIMEOUT_S) as client:
+                await client.metrics()  # Raises Forbidden, where `alarms` would show none.
+                return [f"{member.id}: {each}" for each in await client.alarms()]
+        except SteleError as error:
+            return [f"{member.id}: its alarms are unknown: {error}"]
+
+    found = await asyncio.gather(*map(of, status.members))
+    return [*(each.detail for each in status.warnings), *chain.from_iterable(found)]
+
+
 def _own(
-    client: BlockingClient, ledger: str, period: Period, recoveries_since: str = ""
+    client: BlockingClient, ledger: str, period: Period, made_at: str, recoveries_since: str = ""
 ) -> JournalReport | None:
     """One of the cluster's own ledgers; None if it does not exist or may not be read."""
     try:
-        return _journal(client, ledger, period, recoveries_since=recoveries_since)
+        return _journal(client, ledger, period, made_at, recoveries_since=recoveries_since)
     except (NotFound, Forbidden):
         return None
 
@@ -234,13 +264,17 @@ def _journal(
     client: BlockingClient,
     name: str,
     period: Period,
+    made_at: str,
     coverage: Callable[[VerifierKey], Coverage] | None = None,
     *,
     recoveries_since: str = "",
 ) -> JournalReport:
     ledger = client.ledger(name)
     try:
-        checkpoint = ledger.checkpoint()
+        size, checkpoint = ledger.info().size, ledger.checkpoint()
+        if checkpoint.size < size:
+            ledger.block(size - 1, verify=True)  # Its proof waits for a seal of the newest writes.
+            checkpoint = ledger.checkpoint()
         log = parse_key(ledger.verifier_key())
     except VerificationFailed as error:
         return JournalReport(ledger=name, fault=str(error))
@@ -251,8 +285,22 @@ def _journal(
                 yield line
                 bar.update(number, completed=number)
 
-        stamps = None if coverage is None else coverage(log)
-        found = examine(name, lines(), log, period, stamps, recoveries_since=recoveries_since)
+        def examined(corrections: Corrections) -> JournalReport:
+            stamps = None if coverage is None else coverage(log)
+            return examine(
+                name,
+                lines(),
+                log,
+                period,
+                stamps,
+                recoveries_since=recoveries_since,
+                corrections=corrections,
+                made_at=made_at,
+            )
+
+        found = examined(())
+        if found.corrections:
+            found = examined(found.corrections)
     found.size = checkpoint.size
     if found.verdict == "verified" and found.root != checkpoint.root.hex():
         found.verdict, found.fault = "NOT VERIFIED", "the journal is not the one whose checkpoint is signed"

@@ -26,7 +26,8 @@ from stele.client.times import moment_of
 from stele.client.transport import Request
 from stele.verify.document import with_data
 from stele.verify.entry import Moment
-from stele.verify.receipt import ReceiptReport, verify_receipt
+from stele.verify.origin import Origin
+from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
 
 
 class Receipts(ProvedReads):
@@ -92,6 +93,9 @@ class Receipts(ProvedReads):
         Raises NotFound while there is none: the cluster requests timestamps at intervals, if configured.
         """
         guard = await self.guard()
+        of = parse_receipt(receipt).ledger
+        if Origin.parse(of).ledger != self.name:
+            raise Invalid(f"the receipt is of ledger {of}, not of {self.name}")
         report = verify_receipt(receipt, guard.policy)
         size = report.checkpoint.size
         query = {"from_size": str(size), "limit": "1"}

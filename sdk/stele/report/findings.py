@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Literal
 
 import msgspec
@@ -14,12 +14,16 @@ from stele.qldb.outline import imported_block_hash
 from stele.report.changes import Changes, describe_recovery, listed
 from stele.report.timestamps import Coverage, Timestamps
 from stele.verify import shape
+from stele.verify.corrections import Corrections
 from stele.verify.errors import VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.note import VerifierKey
 
 LISTED_MAX = 10_000
 """Events of one kind that a report lists. It states how many more there are."""
+
+_CLOCKS_DIFFER_MAX = timedelta(minutes=1)
+"""How far the cluster's clocks may be ahead of the auditor's without a warning."""
 
 SUSPECT_DOCUMENTS_MAX = 5
 """Documents named for an invalid block."""
@@ -105,6 +109,10 @@ class JournalReport(msgspec.Struct, kw_only=True):
     log_key: str = ""
     signed_by: list[str] = []
     withheld: int = 0
+    corrections: Corrections = ()
+    """Block and time of all corrections of the time, also outside the period."""
+    ahead: int = 0
+    """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
     transactions: int = 0
     imported: int = 0
     """Those of the transactions that were imported from Amazon QLDB."""
@@ -171,12 +179,17 @@ def examine(
     coverage: Coverage | None = None,
     *,
     recoveries_since: str = "",
+    corrections: Corrections = (),
+    made_at: str = "",
 ) -> JournalReport:
     """Verify an export under the log's key, and collect events of the period.
 
     `lines` must be in order. `coverage` finds the timestamps of the blocks. Recoveries before
-    `recoveries_since` are left out. Failed verification is a finding, not an exception. Raises only the
-    errors of reading `lines` and timestamps.
+    `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
+    the period of blocks before them. `made_at` is the time of the report.
+
+    Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
+    timestamps.
     """
     found = JournalReport(ledger=ledger, log_key=str(log))
     line = b""
@@ -186,6 +199,7 @@ def examine(
     signers: Counter[str] = Counter()
     tables: Counter[tuple[str, str]] = Counter()
     changes = Changes(ledger)
+    latest = now(_CLOCKS_DIFFER_MAX)
     try:
         for number, line in enumerate(lines):
             verifier.feed(line)
@@ -194,9 +208,14 @@ def examine(
             found.checked = verifier.blocks_done
             block = _decode_block(line)
             found.begun_at = found.begun_at or block.header.at
-            is_of_period = period.holds(block.header.at)
+            if block.header.kind == "correction":
+                found.corrections += ((block.header.seq, block.header.at),)
+            at = min([block.header.at, *(then for seq, then in corrections if block.header.seq < seq)])
+            is_ahead = bool(made_at) and at > latest
+            found.ahead += is_ahead
+            is_of_period = period.end >= made_at if is_ahead else period.holds(at)
             if coverage is not None:
-                coverage.append(block.header.seq, block.header.at, verifier.root, is_of_period=is_of_period)
+                coverage.append(block.header.seq, at, verifier.root, is_of_period=is_of_period)
             for revision in block.revisions:
                 change = changes.describe(revision)
                 if change is not None and is_of_period:
@@ -276,10 +295,12 @@ def _note_events(found: JournalReport, block: shape.Block) -> None:
         signers = [each.key for each in info.signed.signatures] if isinstance(info.signed, Signed) else []
         found.erasures.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
     if isinstance(info.correction, shape.Correction):
-        what = f"time taken back from {info.correction.previous_at}"
+        what = (
+            f"time taken back from {info.correction.previous_at}; blocks with later times count as made now"
+        )
         found.time_corrections.add(Event(header.seq, header.at, info.by, what, info.correction.reason))
 
 
-def now() -> str:
-    """The present time, in the format of blocks."""
-    return datetime.now(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+def now(later: timedelta = timedelta(0)) -> str:
+    """The present time, or one so much `later`, in the format of blocks."""
+    return (datetime.now(UTC) + later).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
