@@ -71,7 +71,7 @@ class Checkpoints:
         self._log_keys = log_keys
         self._key_history = key_history
         self._origins: dict[tuple[str, bytes], str] = {}
-        """By name and id: an import chooses its id, which may be that of a deleted ledger."""
+        """By name and id, so that no ledger can get the origin of another one."""
         # For each ledger, the newest checkpoint that all these keys have signed.
         self._signed: _Signed = {}
         # Ledger number and size of checkpoints that may not be on disk yet. They are not served.

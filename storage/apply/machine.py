@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from itertools import chain
 
 import msgspec
 
@@ -158,13 +159,20 @@ class LedgerMachine:
         waiting = sorted(state.approval_requests.items())
         return [tx for tx, request in waiting if not is_outdated(state, transition, request)]
 
-    def refusal_of_id(self, name: str, ledger_id: str) -> Refused | None:
-        """The refusal to create a ledger with the id (in hex) of another one.
+    def refusal_of_id(self, name: str, ledger_id: str, dropped: Mapping[str, bytes]) -> Refused | None:
+        """The refusal to import a ledger with the id (in hex) that one of another name has or had.
 
-        Cosignatures, timestamps and signed writes name a ledger by its id.
+        Cosignatures, timestamps, signed writes and caches tell ledgers apart by their ids. `dropped` has the
+        ids that the present entry has deleted, by name.
         """
-        if any(each.row.id.hex() == ledger_id and each.name != name for each in self.ledgers.values()):
-            return Refused("import-refused", f"another ledger of this cluster has the id {ledger_id}")
+        stored = self.disk.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
+        known = chain(
+            ((each.name, each.row.id) for each in self.ledgers.values()),
+            dropped.items(),
+            ((key.removeprefix(keys.DROPPED_LEDGERS).decode(), ids) for key, ids in stored),
+        )
+        if any(other != name and _has_id(ids, ledger_id) for other, ids in known):
+            return Refused("import-refused", f"another ledger of this cluster has or had the id {ledger_id}")
         return None
 
     def write_back(self) -> None:
@@ -296,9 +304,11 @@ class LedgerMachine:
 
         The cluster has signed checkpoints of the deleted one, which the import could contradict.
         """
-        ledger_id = bytes.fromhex(parse_header(block.header).ledger)
-        dropped = self._dropped_ids(transition, name)
-        if ledger_id in (dropped[start : start + 16] for start in range(0, len(dropped), 16)):
+        ledger_id = parse_header(block.header).ledger
+        taken = self.refusal_of_id(name, ledger_id, transition.dropped_ids)
+        if taken is not None and transition.required_version >= STRICT_VERSION:
+            return taken
+        if _has_id(self._dropped_ids(transition, name), ledger_id):
             detail = f"ledger {name!r} was deleted from this cluster; import it into another one"
             return Refused("import-refused", detail)
         return self._begin_ledger(transition, name, block, protected=True, importing=True)
@@ -318,9 +328,6 @@ class LedgerMachine:
                 "ledger-limit", f"the cluster has {limits.LEDGERS_MAX} ledgers, the most it can have"
             )
         header = parse_header(block.header)
-        taken = self.refusal_of_id(name, header.ledger)
-        if taken is not None and transition.required_version >= STRICT_VERSION:
-            return taken
         number = self._next_ledger
         row = rows.LedgerRow(number, bytes.fromhex(header.ledger), header.at_us, protected, importing)
         state_map = StateMap(self.disk, number, self._write_back)
@@ -368,6 +375,11 @@ class LedgerMachine:
         """The ids of all deleted ledgers that had this name, one after the other."""
         known = transition.dropped_ids.get(name)
         return (self.disk.get(keys.dropped_ledger(name)) or b"") if known is None else known
+
+
+def _has_id(ids: bytes, ledger_id: str) -> bool:
+    """Whether ids of ledgers, one after the other, include this one, which is in hex."""
+    return any(ids[start : start + 16].hex() == ledger_id.lower() for start in range(0, len(ids), 16))
 
 
 def _write(

@@ -232,8 +232,7 @@ def test_no_import_obtains_checkpoints_of_another_ledger(other: ServedNode) -> N
     assert other.ask("POST", "/v1/ledgers/sandbox/import?finish=true", genesis).slug == "import-refused"
     assert other.ask("PUT", victim, {"deletion_protection": False}).status == 200
     assert other.ask("DELETE", victim).status == 204
-    assert other.ask("POST", "/v1/ledgers/sandbox/import?finish=true", genesis).status == 200
-    assert other.ask("GET", "/v1/ledgers/sandbox/checkpoint").body.startswith(b"other/sandbox\n")
+    assert other.ask("POST", "/v1/ledgers/sandbox/import?finish=true", genesis).slug == "import-refused"
 
 
 def test_a_node_with_an_unfinished_import_can_be_recovered(

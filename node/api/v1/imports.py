@@ -119,7 +119,7 @@ async def import_blocks(
 async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:
     """Raise Problem for the id of another ledger, which replicas of earlier versions do not refuse."""
     await writer.reads.strong()
-    taken = writer.store.machine.refusal_of_id(ledger, ledger_id)
+    taken = writer.store.machine.refusal_of_id(ledger, ledger_id, {})
     if taken is not None:
         raise refusal(taken)
 

@@ -18,6 +18,7 @@ from storage.commands import (
     Command,
     CorrectTime,
     CreateTable,
+    DropLedger,
     DropTable,
     Erase,
     Import,
@@ -27,6 +28,7 @@ from storage.commands import (
     RequestApprovalOnce,
     RequireVersion,
     SetApprovals,
+    SetLedger,
     SetRetention,
     SignApproval,
     SignedRelease,
@@ -198,11 +200,18 @@ def test_a_copy_of_a_ledger_with_a_corrected_time_is_kept_as_long() -> None:
     assert copy.state.row.keep_days == source.state.row.keep_days == 40
 
 
-def test_an_import_cannot_take_the_id_of_another_ledger() -> None:
+@pytest.mark.parametrize("deleted", ["never", "before", "in the same entry"])
+def test_an_import_cannot_take_the_id_of_another_ledger(deleted: str) -> None:
     replica = Replica()
     replica.apply(RequireVersion(LATEST_VERSION))
     genesis = replica.exported(0)
     renamed = replace(genesis, header=genesis.header.replace(f'"{LEDGER}"'.encode(), b'"sandbox"'))
-    (outcome,) = replica.apply(Import("sandbox", (renamed,)))
+    deletion = (SetLedger(LEDGER, deletion_protection=False), DropLedger(LEDGER))
+    if deleted == "before":
+        replica.apply(*deletion)
+    *_, outcome = replica.apply(
+        *(deletion if deleted == "in the same entry" else ()), Import("sandbox", (renamed,))
+    )
+    assert (LEDGER in replica.machine.ledgers) == (deleted == "never")
     assert isinstance(outcome, Refused)
-    assert "has the id" in outcome.detail
+    assert "had the id" in outcome.detail
