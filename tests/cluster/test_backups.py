@@ -41,3 +41,14 @@ async def test_a_backup_waits_for_what_was_acknowledged_before_and_needs_a_leade
     members.kill(other)
     with pytest.raises(Unavailable, match=f"{behind} reaches no leader.* back up another node"):
         await applied_index_of_copy(members, behind)
+
+
+async def test_an_idle_cluster_is_backed_up_after_a_change_of_leader(members: Members) -> None:
+    members.until_whole()
+    leader = members.leader()
+    members.create(leader)
+    members.ask(leader, "GET", f"{CARS}/none?proof=true")  # Afterwards, no seal is due.
+    assert members.ask(leader, "POST", "/v1/cluster/transfer")[0] == 200
+    members.leader()
+    for node_id in members.http:
+        assert await applied_index_of_copy(members, node_id) > 0

@@ -12,6 +12,7 @@ from typing import cast
 import msgspec
 from aiohttp import web
 
+from consensus.replica import Replica
 from node import limits
 from node.api.edge.answers import begin_stream
 from node.api.edge.bodies import Bodies
@@ -23,7 +24,6 @@ from node.api.v1.restarts import LeadersView
 from node.api.v1.schemas import BackedUpFile, BackupHead, BackupRequest
 from node.background import on_thread
 from node.config import Config
-from node.ledger.applied import AnnouncingMachine
 from storage.errors import DiskSpaceShort
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
@@ -46,7 +46,7 @@ class Completeness:
 
     config: Config
     leaders_view: LeadersView
-    machine: AnnouncingMachine
+    replica: Replica
 
     async def reached(self) -> None:
         """Wait until this node has applied what the leader has. Raises Problem (no-leader, not-caught-up)."""
@@ -59,15 +59,17 @@ class Completeness:
                 "others (stele cluster status), or back up another node. After the permanent loss of a "
                 "majority, run steled recover",
             )
-        caught_up = await self.machine.wait_until(
-            lambda: self.machine.applied_index >= leader.applied_index, limits.BACKUP_CATCH_UP_TIMEOUT_S
-        )
-        if not caught_up:
-            raise Problem(
-                "not-caught-up",
-                f"{node_id} has applied the log up to entry {self.machine.applied_index}, and the leader up "
-                f"to {leader.applied_index}: wait until it has caught up, or back up another node",
-            )
+        clock = asyncio.get_running_loop().time
+        deadline_s = clock() + limits.BACKUP_CATCH_UP_TIMEOUT_S
+        # Not the index of the store, which skips the entries of elections and membership changes.
+        while (applied_index := self.replica.status().applied_index) < leader.applied_index:
+            if clock() >= deadline_s:
+                raise Problem(
+                    "not-caught-up",
+                    f"{node_id} has applied the log up to entry {applied_index}, and the leader up to "
+                    f"{leader.applied_index}: wait until it has caught up, or back up another node",
+                )
+            await asyncio.sleep(limits.LEADER_POLL_S)
 
 
 @ROUTES(
