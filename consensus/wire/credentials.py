@@ -80,12 +80,12 @@ class Reloaded(Generic[Made]):
             self._made, self._refused, self._again_s = made, "", math.inf
 
     def _fingerprint(self) -> _Fingerprint:
-        """Changes when a file is written or replaced; empty while a file is missing."""
+        """Changes with the content or the permissions of a file; empty while a file is missing."""
         try:
             found = [path.stat() for path in self._files]
         except OSError:
             return ()
-        return tuple((each.st_mtime_ns, each.st_ino, each.st_size) for each in found)
+        return tuple((each.st_ctime_ns, each.st_ino, each.st_size) for each in found)
 
 
 def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
