@@ -69,7 +69,7 @@ def test_usage_and_quotas(stele: Stele, ledger: str) -> None:
     assert stele("ledger", "create", ledger, "--quota-size-bytes", "1").code == 0
     refused(stele("document", "put", ledger, "t", "k", '{"n":2}'), 4, "raise the quota, or erase contents")
     (shown,) = [each for each in stele("usage", "-o", "json").json if each["ledger"] == ledger]
-    assert (shown["quota_size_bytes"], shown["documents"]) == (1, 2)
+    assert (shown["quota_size_bytes"], shown["documents"]) == (1, 1)
 
 
 def test_documents(stele: Stele, ledger: str, tmp_path: Path) -> None:

@@ -248,9 +248,16 @@ async def test_erasures_and_new_rules_are_approved(
     node: ServedNode, approvers: tuple[Watched, Watched]
 ) -> None:
     rules = node.ask("GET", "/v1/ledgers/deeds/tables/parcels/approval-rules").json["rules"]
+    table = "/v1/ledgers/deeds/tables/plots"  # The other tests need their document and rules.
+    for path, body in (
+        ("", None),
+        (f"/documents/{quote(ODD_KEY)}", {}),
+        ("/approval-rules", {"rules": rules}),
+    ):
+        assert node.ask("PUT", table + path, body).status < 300
     for path in (
-        request(node, op="erase", key=ODD_KEY, versions=[0], reason="asked for"),
-        request(node, op="rules", rules=[{**each, "required": 1} for each in rules]),
+        request(node, table="plots", op="erase", key=ODD_KEY, versions=[0], reason="asked for"),
+        request(node, table="plots", op="rules", rules=[{**each, "required": 1} for each in rules]),
     ):
         for each, said in zip(approvers, (".signed", "h1 >> text=Approved"), strict=True):
             await each.open(path)
