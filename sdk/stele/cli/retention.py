@@ -14,7 +14,7 @@ from msgspec import UNSET
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
-from stele.client import BlockingLedger, NotFound, Revision, SteleError
+from stele.client import BlockingLedger, NotFound, SteleError
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
 
@@ -145,14 +145,14 @@ def explain_retention(
         if newest is None:
             raise NotFound(f"there is no document {key!r} in table {table!r}")
         erased: int | None = None
-        content: Revision | None = None
+        content_at: datetime | None = None
+        # After a correction of the time, an older revision can have the latest one.
         for each in chain([newest], revisions):
             if each.op == "put" and each.erased is None:
-                content = each
-                break
+                content_at = max(content_at or each.at, each.at).astimezone(UTC)
             erased = each.erased if erased is None else erased
     last_changed = f"{newest.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
-    if content is None:
+    if content_at is None:
         fate = f"erased by block {erased}"
         session.printer().item(
             {"document": key, "last_changed": last_changed, "can_be_erased": fate, "will_be_erased": fate}
@@ -164,10 +164,10 @@ def explain_retention(
         if each.table_id == rules.table_id and _covers(each.key, each.prefix, key)
     ]
     written = newest.at.astimezone(UTC)
-    erasable = (
-        None if rules.keep_days is None else content.at.astimezone(UTC) + timedelta(days=rules.keep_days)
-    )
+    erasable = None if rules.keep_days is None else content_at + timedelta(days=rules.keep_days)
     expires = None if rules.erase_after_days is None else written + timedelta(days=rules.erase_after_days)
+    if expires is not None and erasable is not None:
+        expires = max(expires, erasable)
     approval = next((each for each in approvals if each.operation == "erase"), None)
     by = (
         "by a principal with the role eraser"

@@ -15,7 +15,7 @@ from rich.live import Live
 from rich.table import Table
 
 from stele.cli.connection import CONNECTION, Connection
-from stele.client import Client, ClusterStatus, SteleError
+from stele.client import Client, ClusterStatus, Forbidden, SteleError
 from stele.client.models import MemberStatus
 
 _SAMPLE = re.compile(r"^(stele_[a-z_]+)(?:\{(.*)\})? ([-+0-9.eE]+|\+Inf)$", re.MULTILINE)
@@ -119,12 +119,15 @@ async def _status(client: Client) -> ClusterStatus:
 
 async def _look(connection: Connection, member: MemberStatus) -> tuple[str, tuple[_Reading | None, str]]:
     """A node's metrics, and its alarms or the reason why it does not answer."""
+    reading = None
     try:
         async with connection.open_one(member.http, timeout_s=2.0) as client:
-            text, alarms = await asyncio.gather(client.metrics(), client.alarms())
+            reading = _Reading.parse(await client.metrics(), time.monotonic())
+            return member.id, (reading, "; ".join(await client.alarms()))
+    except Forbidden:
+        raise
     except SteleError as error:
-        return member.id, (None, str(error))
-    return member.id, (_Reading.parse(text, time.monotonic()), "; ".join(alarms))
+        return member.id, (reading, str(error))
 
 
 def _table(
