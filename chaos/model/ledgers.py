@@ -1008,6 +1008,9 @@ class Model:
             table = ledger.table(name)
             if table and table.dropped is None:
                 case.problems |= table.forbids(changed)
+                case.problems |= table.rules.forbid(
+                    *(each["op"] for each in operations if each["table"] == name)
+                )
 
     def _get_transaction(self, case: Case, name: str, tx: str) -> None:
         case.parameters()
