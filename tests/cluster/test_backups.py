@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 
@@ -45,10 +46,8 @@ async def test_a_backup_waits_for_what_was_acknowledged_before_and_needs_a_leade
 
 async def test_an_idle_cluster_is_backed_up_after_a_change_of_leader(members: Members) -> None:
     members.until_whole()
-    leader = members.leader()
-    members.create(leader)
-    members.ask(leader, "GET", f"{CARS}/none?proof=true")  # Afterwards, no seal is due.
-    assert members.ask(leader, "POST", "/v1/cluster/transfer")[0] == 200
-    members.leader()
-    for node_id in members.http:
-        assert await applied_index_of_copy(members, node_id) > 0
+    indexes = [-1, 0]
+    while indexes[-1] != indexes[-2]:  # At first, the nodes still write keys and seals.
+        assert len(indexes) < 100
+        assert members.ask(members.leader(), "POST", "/v1/cluster/transfer")[0] == 200
+        indexes.append(await asyncio.wait_for(applied_index_of_copy(members, members.leader()), 60))

@@ -47,6 +47,7 @@ class Completeness:
     config: Config
     leaders_view: LeadersView
     replica: Replica
+    store: Store
 
     async def reached(self) -> None:
         """Wait until this node has applied what the leader has. Raises Problem (no-leader, not-caught-up)."""
@@ -61,8 +62,7 @@ class Completeness:
             )
         clock = asyncio.get_running_loop().time
         deadline_s = clock() + limits.BACKUP_CATCH_UP_TIMEOUT_S
-        # Not the index of the store, which skips the entries of elections and membership changes.
-        while (applied_index := self.replica.status().applied_index) < leader.applied_index:
+        while (applied_index := self._applied_index()) < max(1, leader.applied_index):
             if clock() >= deadline_s:
                 raise Problem(
                     "not-caught-up",
@@ -70,6 +70,13 @@ class Completeness:
                     f"{leader.applied_index}: wait until it has caught up, or back up another node",
                 )
             await asyncio.sleep(limits.LEADER_POLL_S)
+
+    def _applied_index(self) -> int:
+        """The last applied entry; 0 while the store of a new cluster is empty, and cannot be copied.
+
+        The store's own index skips the entries of elections and membership changes.
+        """
+        return self.replica.status().applied_index if self.store.machine.applied_index else 0
 
 
 @ROUTES(
