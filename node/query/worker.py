@@ -261,6 +261,9 @@ def _run(ask: Ask, read_pages: ReadPages, send: _Send) -> Answer | Refusal:
         readers = Tables(ask.tables, read_on, values, lacking, ask.scanned_max)
         context = RunContext(ask.transaction, None if ask.now is None else Timestamp.at(ask.now))
         shown = without_literals(ask.statement)
+        if ask.rows_max is None:  # The client may end a stream early, and with it this process.
+            used = [each for each in _observed(prepared.readings, readers) if each.index is not None]
+            send(Read([replace(each, statements=0) for each in used]))
         try:
             if prepared.changes is not None:
                 changed = _changed(prepared.changed(readers, parameters, context), ask, values)

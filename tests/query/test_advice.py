@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stele.query.advice import Observed, advise
 from stele.query.schema import Index
+from stele.query.selection import plan
 
 
 def test_indexes_are_missing_unused_or_redundant() -> None:
@@ -39,3 +40,10 @@ def test_indexes_are_missing_unused_or_redundant() -> None:
         ("redundant", "DROP INDEX vin ON cars", "by_vin (vin, year) begins with the same fields"),
         ("unused", 'DROP INDEX "by-colour" ON cars', "no statement has used it since yesterday"),
     ]
+
+
+def test_an_index_for_one_side_of_an_or_is_not_unused() -> None:
+    indexes = {"t": [Index("by_a", ("a",))]}
+    (reading,) = plan("SELECT * FROM t WHERE a = 1 OR d = 2", ["t"], indexes=indexes).readings
+    observed = Observed("t", reading.conditions, None, reading.wanted, 1, 5_000)
+    assert [each.statement for each in advise([observed], indexes, "yesterday")] == ["CREATE INDEX ON t (d)"]

@@ -45,12 +45,16 @@ def advise(observed: Sequence[Observed], indexes: Mapping[str, Sequence[Index]],
     found = [*_missing(observed, indexes)]
     for table, known in sorted(indexes.items()):
         used = {each.index for each in observed if each.table == table}
+        # With OR, an index is used only once each side has one.
+        lacks_one = any(
+            each.table == table and each.kind == "missing" and " OR " in each.reason for each in found
+        )
         for index in known:
             wider = next((each for each in known if _is_covered(index, each, known)), None)
             if wider is not None:
                 kind: Literal["unused", "redundant"] = "redundant"
                 reason = f"{wider.name} ({', '.join(wider.fields)}) begins with the same fields"
-            elif index.name not in used and not index.unique:
+            elif index.name not in used and not index.unique and not lacks_one:
                 kind, reason = "unused", f"no statement has used it since {since}"
             else:
                 continue

@@ -60,9 +60,10 @@ class Table(msgspec.Struct, frozen=True):
 def index_name(fields: Sequence[str]) -> str:
     """The default name of an index.
 
-    Made from letters and digits of its fields, up to the maximum length.
+    Made from letters and digits of its fields, up to the maximum length. Others than ASCII's are replaced by
+    their code points.
     """
-    text = "_".join(("by", *fields))
+    text = "".join(each if each.isascii() else f"{ord(each):x}" for each in "_".join(("by", *fields)))
     return "".join(each if each.isascii() and each.isalnum() else "_" for each in text)[:NAME_LENGTH_MAX]
 
 

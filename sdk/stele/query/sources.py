@@ -230,6 +230,8 @@ class SourceCompiler(Compiler):
         ors = [[_usable(arm, wishes.is_for_all) for arm in arms] for arms in alternatives]
         wanted = () if past is not None else wanted_index(indexes, lacking, order, access, ors)
         conditions = " AND ".join([each.text for each in found])
+        if wanted and ors and not conditions:
+            conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
         if access.arms:
             with self.steps.inside("MULTI-INDEX OR"):
                 for arm in access.arms:
