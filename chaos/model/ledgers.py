@@ -608,8 +608,10 @@ class Model:
         body = case.body(64 << 10) if case.request.method == "PUT" else None
         if body is not None and not is_retention(body):
             case.refuse("invalid-field")
-        elif body is not None and table and not table.rules.allow(body):
-            case.refuse("rule-refused")
+        elif body is not None and table:
+            case.problems |= table.rules.forbid_expiry(body)
+            if not table.rules.allow(body):
+                case.refuse("rule-refused")
         if case.refused() or ledger is None or table is None:
             return
         if body is not None:

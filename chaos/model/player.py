@@ -84,7 +84,7 @@ class Player:
                     continue
                 request = request._replace(target=_own_ledger.sub(rf"\1{run}", request.target))
                 played.append(step)
-                answers[step.number] = answer = self._ask(request, step.number)
+                answers[step.number] = answer = self._built(request, self._ask(request, step.number))
                 model.check(request, answer)
                 answered(step, answer)
         except Wrong as wrong:
@@ -104,6 +104,17 @@ class Player:
             if answer.problem not in _nothing_done or time.monotonic() > deadline_s:
                 raise Unsettled(answer.shown())
             time.sleep(0.05)
+
+    def _built(self, request: Request, answer: Answer) -> Answer:
+        """The answer as if a new index had been built at once, as those of small tables are."""
+        if (request.method, request.names[-1:], answer.status) != ("POST", ("indexes",), 201):
+            return answer
+        deadline_s = time.monotonic() + RETRY_S
+        while answer.json["state"] == "building" and time.monotonic() < deadline_s:
+            time.sleep(0.05)
+            path = f"{request.target.partition('?')[0]}/{answer.json['name']}"
+            answer = answer._replace(body=self._ask(Request("GET", path), 0).body)
+        return answer
 
     def _exchange(self, request: Request, number: int) -> Answer:
         self.requests += 1

@@ -35,6 +35,12 @@ class Rules:
             return "held"
         return "retained" if self.keep_days else ""
 
+    def forbid_expiry(self, body: dict[str, Any]) -> set[str]:
+        """The problem with a retention under which contents expire sooner, if any."""
+        days = body.get("erase_after_days")
+        is_sooner = days is not None and (self.erase_after_days is None or days < self.erase_after_days)
+        return self.forbid("erase") if is_sooner else set()
+
     def allow(self, body: dict[str, Any]) -> bool:
         """Whether the table's retention can be changed to this one."""
         keep_days, erase_after_days = body["keep_days"], body.get("erase_after_days", self.erase_after_days)
