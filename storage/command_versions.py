@@ -117,6 +117,8 @@ def _version_of_fields(command: Command) -> int:
             return 6 if command.copy_nonce else max(map(_version_of_block, command.blocks), default=0)
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
+        case Load() if command.signed and any(each.op == "delete" for each in command.operations):
+            return 6  # Earlier versions store wrong signatures after a delete that they leave out.
         case Transact():
             if any(each is not None and each.signed.nonce is not None for each in command.signed):
                 return 6

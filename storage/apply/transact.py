@@ -23,6 +23,7 @@ from storage.apply.approved import lines_refused, write_refusal
 from storage.apply.changes import TooManyChanges
 from storage.apply.forgetting import key_forgotten
 from storage.apply.transition import Transition
+from storage.command_versions import STRICT_VERSION
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact
 from storage.errors import InvariantBroken, TableDropped
 from storage.index.writes import changes_of, forbidden_lines, write_changes
@@ -119,6 +120,9 @@ def commit(
     ):
         operations = [operation for at, operation in enumerate(operations) if at not in found]
         missing = tuple([msgspec.structs.replace(each, index=indexes[at]) for at, each in found.items()])
+        # Earlier versions shift the signatures of later lines, and all replicas must make the same block.
+        if transition.required_version >= STRICT_VERSION:
+            indexes = [index for at, index in enumerate(indexes) if at not in found]
         changes = changes_of(state, transition, operations) if state.indexed else ()
     if isinstance(changes, Refused):
         return changes

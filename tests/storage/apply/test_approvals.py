@@ -14,7 +14,7 @@ from stele.format.signed_write import ApprovalRule, Signed, erasure_statement
 from stele.format.signing import sign_statement, signed_by
 from stele.format.times import format_time
 from storage.check import fsck
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import STRICT_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
     DropLedger,
@@ -33,6 +33,7 @@ from storage.commands import (
     SignedOperation,
     StreamPart,
 )
+from storage.journal.blocks import decode_leaf
 from storage.outcomes import LedgerChanged, Outcome
 from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
@@ -174,6 +175,18 @@ def _signed_load(driver: Driver, *lines: tuple[Operation, SignedOperation | None
         stream=StreamPart(1),
         signed=tuple([signed for _, signed in lines]),
     )
+
+
+def test_lines_keep_their_signatures_after_a_delete_that_is_left_out(guarded: Driver) -> None:
+    guarded.one(RequireVersion(STRICT_VERSION))
+    put = guarded.put("cars", "b", {"n": 2})
+    signed = signed_operation(guarded, put, [ALICE, BOB], 0)
+    load = _signed_load(guarded, (guarded.delete("cars", "none"), None), (put, signed))
+    assert least_version(load) == STRICT_VERSION
+    outcome = committed(guarded.one(load))
+    assert [each.index for each in outcome.missing] == [0]
+    (leaf,) = guarded.store.journal(LEDGER).block(outcome.seq).leaves
+    assert decode_leaf(leaf).signed == signed.signed
 
 
 def test_signed_lines_of_a_load_are_written_with_their_signatures(guarded: Driver) -> None:
