@@ -424,6 +424,11 @@ def test_a_time_that_is_kept_is_stored_as_it_was() -> None:
     }
 
 
+def test_no_misspelt_order_chooses_the_documents() -> None:
+    with pytest.raises(QueryError, match="no matching document has a value"):
+        run("DELETE FROM t ORDER BY yaer LIMIT 1", {"t": {"a": {"year": 2}, "b": {"year": 1}}})
+
+
 BALANCES = {"t": {"7": {"balance": "7.50"}, "100": {"balance": "100.00"}}}
 
 

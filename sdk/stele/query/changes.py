@@ -310,9 +310,21 @@ class ChangeCompiler:
             if node.others is not None:
                 documents = groupby(found, itemgetter(scope.width + 1))
                 return (each for _, rows_of_one in islice(documents, count) for each in rows_of_one)
-            return ordered(found, lambda each: each, keys, limited, count) if keys else islice(found, count)
+            if not keys:
+                return islice(found, count)
+            found = self._with_any(found, keys[0], limited[0].expression)
+            return ordered(found, lambda each: each, keys, limited, count)
 
         return table, matching, inner
+
+    def _with_any(self, rows: Iterable[Row], key: Callable[[Row], Value], node: Node) -> Iterator[Row]:
+        """The rows. Fails if there are several and all lack the sort key, whose name may be misspelt."""
+        count, has_key = 0, False
+        for each in rows:
+            count, has_key = count + 1, has_key or key(each) is not MISSING
+            yield each
+        if count > 1 and not has_key and self._compiler.is_writing:
+            raise self._failed("no matching document has a value for ORDER BY: check the field's name", node)
 
     def _check_absent(self, node: Update | Delete, scope: Scope) -> None:
         """Refuse `x.y IS NULL` without the table before it, unless the statement sets `x`.
