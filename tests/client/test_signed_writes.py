@@ -193,6 +193,34 @@ async def test_signatures_expire(client: Client, ledger: str, monkeypatch: pytes
         await signed.put("cars", "a", {})
 
 
+async def test_no_node_repeats_what_a_signed_statement_counts(
+    client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    signed = client.ledger(ledger, signer=ADA)
+    await signed.put("cars", "a", {"n": 0})
+    assert await signed.query("DELETE FROM cars BY id WHERE id = 'no/key'") == []
+    scan = Transaction.scan
+
+    async def repeating(self: Transaction, table: str, **options: Any) -> AsyncGenerator[Any, None]:
+        async for each in scan(self, table, **options):
+            yield each
+            yield each
+
+    monkeypatch.setattr(Transaction, "scan", repeating)
+    with pytest.raises(VerificationFailed, match="repeats"):
+        await signed.query("INSERT INTO cars VALUE {'n': (SELECT COUNT(*) FROM cars)}")
+
+
+async def test_no_node_changes_a_retention_that_is_set(
+    client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here = client.ledger(ledger)
+    await here.set_retention("cars", keep_days=1, erase_after_days=9000)
+    monkeypatch.setattr("stele.client.retention.encode_json", lambda wanted: b'{"keep_days":2}')
+    with pytest.raises(VerificationFailed, match="retention"):
+        await here.set_retention("cars", keep_days=3650)
+
+
 async def test_no_node_chooses_what_a_statement_signs(
     client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -38,7 +38,8 @@ class Retentions(SignedWrites):
         """Set how many days the content of each revision is kept.
 
         The number can only be increased. Documents without a change for `erase_after_days` lose their
-        contents; by default this number stays, and None removes it. Raises Conflict, NotFound.
+        contents; by default this number stays, and None removes it. With a policy, the result is proved.
+        Raises VerificationFailed, Conflict, NotFound.
         """
         wanted: dict[str, int | None] = {"keep_days": keep_days}
         if not isinstance(erase_after_days, UnsetType):
@@ -47,6 +48,12 @@ class Retentions(SignedWrites):
         answer = await self._call(
             Request("PUT", self._table_path(table) + "/retention", body=body, once=True)
         )
+        if self._trust is not None:
+            proven = (await self.proved_table(table)).retention
+            if proven is None or any(getattr(proven, name) != days for name, days in wanted.items()):
+                raise VerificationFailed(
+                    f"table {table!r} does not have the retention that was sent: find out who has changed it"
+                )
         return answer.decode(TableRules)
 
     async def place_hold(

@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
+from itertools import pairwise
 from types import TracebackType
 from typing import Any
 
@@ -45,6 +46,8 @@ from stele.client.models import (
     TransactionDocument,
 )
 from stele.client.transport import Request
+from stele.format.errors import InvalidName
+from stele.format.names import check_document_key
 from stele.query.tokens import DEFINING, first_word, may_change
 
 ANY_KEY = "-"
@@ -216,6 +219,10 @@ class Transaction:
 
         async def get(table: str, key: str) -> Read | None:
             try:
+                check_document_key(key)
+            except InvalidName:
+                return None
+            try:
                 data = (await self.get(table, key)).data
             except NotFound:
                 data = None
@@ -224,6 +231,9 @@ class Transaction:
 
         async def page(table: str, after: str) -> list[Read]:
             found = [each async for each in self.scan(table, after=after or None, limit=PAGE_SIZE_MAX)]
+            keys = [after.encode(), *(each.key.encode() for each in found)]
+            if any(key >= following for key, following in pairwise(keys)):
+                raise VerificationFailed(f"the server repeats or reorders documents of {table!r}")
             proved: list[Read] = []
             for start in range(0, len(found), PROOFS_AT_ONCE):
                 part = found[start : start + PROOFS_AT_ONCE]

@@ -108,6 +108,18 @@ def approvals_of(entry: Mapping[str, object]) -> Approvals | None:
     return None if found is None else shape.convert(found, Approvals, "approval rules of a table")
 
 
+class Retention(msgspec.Struct, frozen=True):
+    """The days for which a table keeps contents, and after which it erases them."""
+
+    keep_days: int
+    erase_after_days: int | None = None
+
+
+def retention_of(entry: Mapping[str, object]) -> Retention | None:
+    """The retention in a table's document of the catalogue. Raises Malformed."""
+    return shape.convert(entry, _Entry, "retention of a table").retention
+
+
 def holds_of(entry: Mapping[str, object]) -> tuple[Hold, ...]:
     """The holds in a table's document of the catalogue. Raises Malformed."""
     return shape.convert(entry, _Entry, "holds of a table").holds
@@ -142,6 +154,7 @@ class _Entry(msgspec.Struct):
     holds: tuple[Hold, ...] = ()
     released_by: tuple[Signature, ...] = ()
     released_in: str | None = None
+    retention: Retention | None = None
 
 
 _decode_entry = msgspec.json.Decoder(_Entry).decode

@@ -18,9 +18,11 @@ from stele.format.signed_write import Approvals
 from stele.verify import shape
 from stele.verify.approvals import (
     RequiredSigners,
+    Retention,
     approvals_of,
     check_approved,
     holds_of,
+    retention_of,
     signers_of_leaf,
 )
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, policy_of
@@ -52,8 +54,8 @@ class Proven:
 
     `table` is the id of the table with this name, None if there was none. `revision` is the revision in
     question, possibly a delete; None if there was none, or if a dropped table hides it. For a history,
-    `older` has the revisions before `revision`, down to version 0. `approvals` and `holds` are the table's
-    present ones, if the current revision was in question.
+    `older` has the revisions before `revision`, down to version 0. `approvals`, `holds` and `retention` are
+    the table's present ones, if the current revision was in question.
     """
 
     checkpoint: Checkpoint
@@ -63,15 +65,17 @@ class Proven:
     older: tuple[Fact, ...] = ()
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
+    retention: Retention | None = None
 
 
 class _Table(NamedTuple):
-    """The id and state of a table, with its approval rules and holds."""
+    """The id and state of a table, with its rules."""
 
     id: str | None
     state: TableState
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
+    retention: Retention | None = None
 
 
 class _Known:
@@ -138,7 +142,14 @@ class ProofVerifier:
         table_id, state, *_ = found_table
         if table_id is None or state == "dropped":
             _expect_nothing(parsed.document, f"table {table!r} is {state}")
-            return Proven(evidence.checkpoint, table_id, state, None, holds=found_table.holds)
+            return Proven(
+                evidence.checkpoint,
+                table_id,
+                state,
+                None,
+                holds=found_table.holds,
+                retention=found_table.retention,
+            )
         found = current_fact(evidence, parsed.document, Subject(table_id, key))
         self._check_signers(found_table, key, found)
         return Proven(
@@ -148,6 +159,7 @@ class ProofVerifier:
             found,
             approvals=found_table.approvals,
             holds=found_table.holds,
+            retention=found_table.retention,
         )
 
     def revision(
@@ -290,6 +302,7 @@ class ProofVerifier:
             "active" if state == "active" else "dropped",
             approvals_of(data),
             holds_of(data),
+            retention_of(data),
         )
 
     def _check_signers(self, table: _Table, key: str, *facts: Fact | None) -> None:
