@@ -38,7 +38,9 @@ from storage.apply.erasure import chosen_revisions, erase_rows
 from storage.apply.seal import update_map
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Transition
+from storage.command_versions import STRICT_VERSION
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
+from storage.index.definition import RESTORING
 from storage.index.definition import check as check_index
 from storage.journal.blocks import Leaf, decode_leaf, table_number
 from storage.ledger_state import (
@@ -116,6 +118,9 @@ def import_blocks(
         for table in state.tables.values():
             if table.indexes:
                 begin_indexes(state, transition, table)
+            for each in table.indexes.values():
+                if each.definition.unique and transition.required_version >= STRICT_VERSION:
+                    transition.indexes.set_progress(each, RESTORING)
     return Committed(state.size - 1, state.last_at, bytes(16), ())
 
 

@@ -167,7 +167,7 @@ def refusal(
     for operation in operations:
         if operation.table != checked:
             checked = operation.table
-            refused = _table_refusal(state, checked)
+            refused = _table_refusal(state, checked) or _restoring_refusal(state.tables[checked])
             if refused is not None:
                 return refused
             has_rules = has_rules or state.tables[checked].approvals is not None
@@ -222,6 +222,17 @@ def _table_refusal(state: LedgerState, name: str) -> Refused | None:
         return Refused("table-unknown", f"there is no table {name!r}")
     if not table.active:
         return Refused("table-dropped", f"table {name!r} was dropped")
+    return None
+
+
+def _restoring_refusal(table: TableState) -> Refused | None:
+    for index in table.kept_indexes:
+        if index.is_restoring:
+            detail = (
+                f"unique index {index.definition.name!r} of table {table.name!r} is rebuilt after an import: "
+                "repeat this when `stele index list` shows it as ready"
+            )
+            return Refused("overloaded", detail)
     return None
 
 

@@ -50,7 +50,8 @@ class IndexDefinition(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Progress(msgspec.Struct, array_like=True, frozen=True):
     """Build progress of an index: how many documents are in it, up to the key `after`.
 
-    A view of block `ready_seq` or a later one can use it. `detail` says why building failed.
+    A view of block `ready_seq` or a later one can use it. `detail` says why building failed, or is that of
+    RESTORING.
     """
 
     state: State = "building"
@@ -61,6 +62,9 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
 
 
 BEGUN: Final = Progress()
+RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to its table wait")
+"""The first progress of an imported unique index, whose constraint must hold from the first write on."""
+
 encode_progress = msgspec.msgpack.Encoder().encode
 decode_progress = msgspec.msgpack.Decoder(Progress).decode
 
@@ -87,6 +91,10 @@ class Index:
     def is_kept(self) -> bool:
         """Whether writes keep it up to date."""
         return self.progress.state != "failed"
+
+    @property
+    def is_restoring(self) -> bool:
+        return self.progress.state == "building" and self.progress.detail == RESTORING.detail
 
     def values_of(self, document: Document) -> list[Any]:
         """The document's value of each field; None if it is null or missing."""

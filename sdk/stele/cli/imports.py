@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -9,11 +10,11 @@ import msgspec
 from cyclopts import App
 
 from stele.cli.connection import SESSION, InputArgument, Session
-from stele.cli.exits import InputError, UsageError
+from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
 from stele.cli.verification import journal_lines, policy_of, verify_export_file
-from stele.client import Conflict, NotFound
+from stele.client import BlockingLedger, Conflict, NotFound
 from stele.client.export import ExportHead
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
@@ -22,6 +23,8 @@ import_app = App(name="import")
 import_app.command(
     "stele.cli.qldb_imports:import_qldb", name="qldb", help="Import a journal that Amazon QLDB exported."
 )
+
+_POLL_S = 0.1
 
 CHUNK_SIZE_BYTES = 1 << 20
 """Of lines per request."""
@@ -95,7 +98,23 @@ def import_journal(
                 raise InputError(f"{file} has no block from before that end")
             # The last block once more: the cluster finishes the ledger only if it ends with this block.
             size = ledger.import_blocks(last_line, finish=True)
+        _wait_for_unique_indexes(ledger)
     session.printer().item({"ledger": head.name, "ledger_id": head.ledger, "size": size})
+
+
+def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
+    """Tables take writes once their unique indexes are rebuilt."""
+    for table in [each.name for each in ledger.tables() if each.state == "active"]:
+        with progress_bar(f"Indexing {table}", "documents") as bar:
+            while True:
+                unique = [each for each in ledger.indexes(table) if each.unique]
+                if all(each.state != "building" for each in unique):
+                    break
+                bar.update(sum(each.documents_done for each in unique))
+                time.sleep(_POLL_S)
+        for each in unique:
+            if each.state == "failed":
+                complain(f"warning: unique index {each.name} of {table} is not in force: {each.detail}")
 
 
 class _End(NamedTuple):

@@ -215,3 +215,17 @@ def test_an_import_cannot_take_the_id_of_another_ledger(deleted: str) -> None:
     assert (LEDGER in replica.machine.ledgers) == (deleted == "never")
     assert isinstance(outcome, Refused)
     assert "had the id" in outcome.detail
+
+
+def test_an_imported_unique_index_holds_from_the_first_write_on() -> None:
+    source = Replica()
+    source.apply(source.create_index("u", "n", unique=True), source.write(("a", {"n": 1})))
+    copy = Replica(seed=2, source=source)
+    copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, (), finish=True))
+    copy.restart()
+    outcomes = copy.apply(copy.write(("b", {"n": 1})), copy.build("u"), copy.write(("b", {"n": 1})))
+    assert [each.reason for each in outcomes if isinstance(each, Refused)] == [
+        "overloaded",
+        "unique-violation",
+    ]
+    assert isinstance(copy.apply(copy.write(("b", {"n": 2})))[0], Committed)
