@@ -1157,7 +1157,7 @@ class Model:
             case.refuse(problem)
         if table:
             case.problems |= table.rules.forbid("erase")
-        if self._repeated(case, ledger, repr(body), body["table"].partition("@")[0]):
+        if self._repeated(case, ledger, repr(body)):
             return
         if case.refused():
             return

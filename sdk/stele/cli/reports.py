@@ -20,7 +20,7 @@ from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
-from stele.cli.verification import read_authorities
+from stele.cli.verification import present_checkpoint, read_authorities
 from stele.client import (
     BlockingClient,
     ClusterStatus,
@@ -271,10 +271,7 @@ def _journal(
 ) -> JournalReport:
     ledger = client.ledger(name)
     try:
-        size, checkpoint = ledger.info().size, ledger.checkpoint()
-        if checkpoint.size < size:
-            ledger.block(size - 1, verify=True)  # Its proof waits for a seal of the newest writes.
-            checkpoint = ledger.checkpoint()
+        checkpoint = present_checkpoint(ledger)
         log = parse_key(ledger.verifier_key())
     except VerificationFailed as error:
         return JournalReport(ledger=name, fault=str(error))

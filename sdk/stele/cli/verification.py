@@ -17,7 +17,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import Bar, progress_bar
 from stele.cli.receipts import verify_receipt_file
 from stele.cli.sources import Source, opened, read_whole
-from stele.client import BlockingClient
+from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unavailable
 from stele.client.export import ExportHead
 from stele.client.times import time_text
 from stele.client.trust import parse_key
@@ -140,10 +140,22 @@ def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:
     return None if key is None else TrustPolicy((parse_key(key),))
 
 
+def present_checkpoint(ledger: BlockingLedger) -> SignedCheckpoint:
+    """The newest checkpoint, once it covers all acknowledged writes. Warns if they cannot be sealed."""
+    size, checkpoint = ledger.info().size, ledger.checkpoint()
+    if checkpoint.size >= size:
+        return checkpoint
+    try:
+        ledger.block(size - 1, verify=True)  # Its proof waits for a seal.
+    except Unavailable as error:
+        complain(f"warning: the last {size - checkpoint.size} blocks are not sealed, and left out: {error}")
+    return ledger.checkpoint()
+
+
 def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) -> ExportReport:
     journal = client.ledger(ledger)
     connection.trusted_key(client, ledger)
-    checkpoint = journal.checkpoint()  # Raises unless it extends the one remembered.
+    checkpoint = present_checkpoint(journal)  # Raises unless it extends the one remembered.
     key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
     lines = journal.export(0, checkpoint.size)
     first = next(lines, b"")
