@@ -184,6 +184,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     The expired idempotency keys of its first `forgotten_size` blocks have no rows any more. The last of them
     expired at `forgotten_until`, in microseconds since the epoch.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
+    `awaited` counts the revisions that were imported without contents, and whose erasure has not come yet.
     """
 
     number: int
@@ -197,6 +198,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     forgotten_size: int = 0
     forgotten_until: int = 0
     copy_id: str | None = None
+    awaited: int = 0
 
 
 class Sealed(msgspec.Struct, array_like=True, frozen=True):

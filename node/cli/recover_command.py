@@ -31,6 +31,7 @@ def recover_cluster(
     reason: str,
     config: ConfigFile = None,
     reset_log_key: Annotated[bool, Parameter(negative="")] = False,
+    unchecked_ledger: Annotated[tuple[str, ...], Parameter(negative="")] = (),
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
 
@@ -45,10 +46,13 @@ def recover_cluster(
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
+    unchecked_ledger
+        A ledger that is not verified, so that its damage does not keep the others from being recovered. May
+        be repeated.
     """
     try:
         with show_progress() as show:
-            check = partial(_first_fault, settings, show)
+            check = partial(_first_fault, settings, show, unchecked_ledger)
             done = recover(settings, reason, check, reset_log_key=reset_log_key)
     except (
         NotRecovered,
@@ -68,6 +72,12 @@ def recover_cluster(
     return EXIT_OK
 
 
-def _first_fault(settings: Config, show: Progress) -> str | None:
-    findings = fsck.check(settings.data_dir, show, fault_of_log).findings
-    return f"{findings[0].where}: {findings[0].what}" if findings else None
+def _first_fault(settings: Config, show: Progress, unchecked: tuple[str, ...]) -> str | None:
+    findings = fsck.check(settings.data_dir, show, fault_of_log, unchecked).findings
+    if not findings:
+        return None
+    where, what = findings[0]
+    way_out = (
+        ", or recover the other ledgers with --unchecked-ledger NAME" if where.startswith("ledger ") else ""
+    )
+    return f"{where}: {what}. Use another backup{way_out}"

@@ -20,6 +20,7 @@ from storage.apply.transition import Transition
 from storage.commands import Erase
 from storage.errors import InvariantBroken
 from storage.index.erasing import erase_from_indexes
+from storage.journal.blocks import table_number
 from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
 from storage.outcomes import Committed, Refused
 from storage.view import newest_up_to
@@ -156,6 +157,19 @@ def chosen_revisions(
     if not chosen:
         return Refused("already-erased", f"all of this is erased from {what} since block {erased}")
     return table_id, number, chosen, [key_hash for key_hash in requests.values() if key_hash is not None]
+
+
+def count_erased_by(state: LedgerState, transition: Transition, erasure: Erasure, seq: int) -> int:
+    """How many of the revisions that an erasure names are marked as erased by block `seq`."""
+    stem = keys.revisions_of_table(state.number, table_number(erasure.table)) + erasure.key.encode() + b"\0"
+    wanted = frozenset(erasure)
+    oldest, count = min(wanted), 0
+    for _, row in transition.revisions(stem, _start(state, transition, stem, wanted)):
+        revision = rows.decode_revision(row)
+        if revision.version < oldest:
+            break
+        count += revision.version in wanted and revision.erased_by == seq
+    return count
 
 
 _OVERLOADED = Refused("overloaded", "concurrent erasures take too long; repeat this one")

@@ -34,7 +34,8 @@ from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.block_times import keep_longer
 from storage.apply.catalogue import begin_indexes
-from storage.apply.erasure import chosen_revisions, erase_rows
+from storage.apply.erasure import chosen_revisions, count_erased_by, erase_rows
+from storage.apply.retained import rules_of
 from storage.apply.seal import update_map
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Transition
@@ -110,6 +111,9 @@ def import_blocks(
     if command.finish and state.row.importing:
         if state.row.awaits >= state.size:
             detail = f"block {state.row.awaits} has erased contents of earlier ones: import at least up to it"
+            return Refused("import-refused", detail)
+        if state.row.awaited:
+            detail = f"{state.row.awaited} revisions lack contents that no block has erased: export again"
             return Refused("import-refused", detail)
         # Entries of earlier versions have no nonce.
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
@@ -229,10 +233,19 @@ def _erasure(
     refused = erasure_refusal(state, transition, number, erasure, signed, header.at_us)
     if refused is not None:
         raise (_Busy if refused.reason == "overloaded" else _Wrong)(f"block {header.seq}: {refused.detail}")
+    chosen = [] if isinstance(found, Refused) else found[2]
+    if transition.required_version >= STRICT_VERSION:
+        _, holds = rules_of(state, transition, erasure.table, number)
+        if any(each.covers(erasure.key) for each in holds):
+            raise _Wrong(f"block {header.seq} erases document {erasure.key!r}, which is on hold")
+        announced = count_erased_by(state, transition, erasure, header.seq)
+        if announced + len(chosen) != len(tuple(erasure)):
+            raise _Wrong(f"block {header.seq} erases revisions that another block has erased")
+        awaited = max(0, state.row.awaited - announced)  # Earlier versions did not count.
+        _set_row(state, transition, msgspec.structs.replace(state.row, awaited=awaited))
     extend_journal(
         state, transition, block.header, rows.StoredBlock(block.header, block.information), header.at_us
     )
-    chosen = [] if isinstance(found, Refused) else found[2]
     erase_rows(state, transition, index, header.seq, erasure, number, chosen)
 
 
@@ -259,9 +272,11 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     )
     if stored.header != block.header or list(stored.leaves) != leaves:
         raise _Wrong(f"block {header.seq} has an id or a commitment that is not in lowercase hex")
-    awaits = max([each.erased_by or 0 for each in block.revisions], default=0)
-    if awaits > state.row.awaits:
-        _set_row(state, transition, msgspec.structs.replace(state.row, awaits=awaits))
+    erased_by = [each.erased_by for each in block.revisions if each.erased_by is not None]
+    if erased_by:
+        awaits = max(state.row.awaits, *erased_by)
+        awaited = state.row.awaited + len(erased_by) * (transition.required_version >= STRICT_VERSION)
+        _set_row(state, transition, msgspec.structs.replace(state.row, awaits=awaits, awaited=awaited))
     for place, (table, leaf, revision) in enumerate(checked):
         _write(state, transition, header, tx, place, table, leaf, revision)
     extend_journal(state, transition, block.header, stored, header.at_us)

@@ -9,7 +9,7 @@ journal's end) must be what the journal says. fsck opens the database read-only 
 from __future__ import annotations
 
 import fcntl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -40,10 +40,16 @@ CheckLog = Callable[[RaftRows], str | None]
 """Returns what is wrong with the Raft log in these rows, or None."""
 
 
-def check(path: Path, progress: Progress | None = None, check_log: CheckLog | None = None) -> FsckReport:
+def check(
+    path: Path,
+    progress: Progress | None = None,
+    check_log: CheckLog | None = None,
+    unchecked: Container[str] = (),
+) -> FsckReport:
     """Checks the store in the data directory `path` and reports every row that is wrong.
 
-    `check_log` checks the Raft log, whose records storage cannot decode.
+    `check_log` checks the Raft log, whose records storage cannot decode. `unchecked` are names of ledgers
+    to leave out.
 
     A file that RocksDB itself finds damaged (each of its blocks carries a checksum) is a finding too,
     named by file and offset. Raises `StoreInUse` while a node runs on the directory, `NotAStore` when it
@@ -63,7 +69,7 @@ def check(path: Path, progress: Progress | None = None, check_log: CheckLog | No
             if stored_format != STORE_FORMAT:
                 report.add("store format", other_format(stored_format))
                 return report
-            _check_store(engine, report, progress or _silent)
+            _check_store(engine, report, progress or _silent, unchecked)
             fault = None if check_log is None else check_log(engine.raft_rows)
             if fault is not None:
                 report.add("Raft log", fault)
@@ -95,7 +101,7 @@ def _silent(_what: str, _done: int, _total: int) -> None:
     """Progress that goes nowhere."""
 
 
-def _check_store(engine: Engine, report: FsckReport, progress: Progress) -> None:
+def _check_store(engine: Engine, report: FsckReport, progress: Progress, unchecked: Container[str]) -> None:
     numbers: set[int] = set()
     for key, value in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
         name = key[len(keys.LEDGERS) :].decode(errors="replace")
@@ -105,8 +111,9 @@ def _check_store(engine: Engine, report: FsckReport, progress: Progress) -> None
             report.add(f"ledger {name!r}", f"its row is unreadable: {error}")
             continue
         numbers.add(row.number)
-        report.ledgers += 1
-        _check_ledger(engine, report, progress, name, row)
+        if name not in unchecked:
+            report.ledgers += 1
+            _check_ledger(engine, report, progress, name, row)
     _check_counters(engine, report, numbers)
     _check_deletions(engine, report, numbers)
     _check_strays(engine, report, numbers)

@@ -15,6 +15,7 @@ from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind
 from consensus.membership import Member, encode
 from consensus.raft.recovery import members_of
+from node.cli.main import app as steled
 from node.config import ConfigInvalid, Peer
 from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log
 from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key
@@ -23,6 +24,7 @@ from stele.cli.main import run
 from stele.client import BlockingClient, LedgerReplaced, PositionLost, TrustPolicy, VerificationFailed
 from stele.files import write_private
 from stele.report.findings import now
+from storage import keys
 from storage.errors import NotAStore, RestoreUnfinished
 from storage.store import Store
 from tests.node.served import ServedNode
@@ -278,3 +280,22 @@ def test_only_the_log_key_proves_that_a_recovery_gave_a_node_up() -> None:
     others = [recovery_proof(key, "n0", "n2"), recovery_proof(Ed25519PrivateKey.generate(), "n0", "n1")]
     assert proof not in others
     assert recovery_proof(None, "n0", "n1") == b"", "it proves nothing"
+
+
+def test_one_damaged_ledger_does_not_keep_the_others_from_being_recovered(
+    stopped: ServedNode, capsys: pytest.CaptureFixture[str]
+) -> None:
+    folder = stopped.directory / "restored"
+    shutil.copytree(stopped.config.data_dir / "store", folder / "store")
+    store = Store.open(folder)
+    batch, view = store.engine.batch(), store.view("cars")
+    batch.delete(
+        keys.transaction(store.machine.ledgers["cars"].number, view.revisions("$tables", 0).revisions[0].tx)
+    )
+    store.engine.write(batch, sync=True)
+    store.close()
+    command = ["recover", "--reason=a fire", "--node-id=n3", f"--data-dir={folder}", "--insecure"]
+    command += [f"--log-key-file={stopped.config.log_key_file}"]
+    assert steled(command) == 2
+    assert "--unchecked-ledger" in capsys.readouterr().err
+    assert steled([*command, "--unchecked-ledger=cars"]) == 0

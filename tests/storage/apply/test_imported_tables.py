@@ -229,3 +229,35 @@ def test_an_imported_unique_index_holds_from_the_first_write_on() -> None:
         "unique-violation",
     ]
     assert isinstance(copy.apply(copy.write(("b", {"n": 2})))[0], Committed)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+def test_an_import_ends_only_if_erasures_account_for_all_missing_contents(is_honest: bool) -> None:
+    source = Replica()
+    source.apply(source.write(("a", {"n": 1}), ("b", {"n": 2})))
+    source.apply(Erase(LEDGER, TABLE, "a", None, "asked for", b"e" * 16, source.now, "tester"))
+    blocks = [source.exported(seq) for seq in range(source.state.size)]
+    erased, kept = blocks[-2].revisions
+    if not is_honest:
+        withheld = replace(kept, salt=b"", payload=b"", erased_by=erased.erased_by)
+        blocks[-2] = replace(blocks[-2], revisions=(erased, withheld))
+    copy = Replica(seed=2, source=Replica())
+    copy.apply(RequireVersion(LATEST_VERSION))
+    (outcome,) = copy.apply(Import(LEDGER, tuple(blocks), finish=True))
+    assert isinstance(outcome, Committed) == is_honest
+    assert copy.state.size == source.state.size
+
+
+def test_no_erasure_of_a_document_on_hold_is_imported(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = Replica()
+    source.apply(source.write(("a", {"n": 1})))
+    source.apply(
+        PlaceHold(LEDGER, TABLE, "a", None, "a case", (), 0, b"h" * 16, source.now, "tester", bytes(32))
+    )
+    monkeypatch.setattr("storage.apply.erasure.contents_kept", lambda *_: None)
+    source.apply(Erase(LEDGER, TABLE, "a", None, "asked for", b"e" * 16, source.now, "tester"))
+    copy = Replica(seed=2, source=Replica())
+    blocks = tuple([source.exported(seq) for seq in range(source.state.size)])
+    _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, blocks))
+    assert isinstance(outcome, Refused)
+    assert "on hold" in outcome.detail
