@@ -245,7 +245,8 @@ class Transaction:
         self.grow(len(key) + len(document or b""))
         if self._operations > OPERATIONS_PER_TRANSACTION_MAX:
             raise TransactionTooLarge(
-                f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents: split it"
+                f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, so it has ended: "
+                "split it"
             )
 
     def add_statement(self, text: str, sent: bytes) -> None:
@@ -299,7 +300,7 @@ class Transaction:
         if self._size_bytes > limits.TRANSACTION_SIZE_BYTES_MAX:
             raise TransactionTooLarge(
                 f"a transaction may have {limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and "
-                "statements: split it"
+                "statements, so it has ended: split it"
             )
 
     def _read(self, table: str, key: str) -> Revision | None:

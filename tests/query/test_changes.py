@@ -424,6 +424,13 @@ def test_a_time_that_is_kept_is_stored_as_it_was() -> None:
     }
 
 
+def test_elements_cannot_set_one_field_to_different_values() -> None:
+    tables = {"t": {"a": {"n": 1, "l": [1, 2]}}}
+    assert run("FROM t AS x, x.l AS e SET x.n = x.n + 1", tables)["t"]["a"]["n"] == 2
+    with pytest.raises(QueryError, match="several matches"):
+        run("FROM t AS x, x.l AS e SET x.n = x.n + e", tables)
+
+
 def test_no_misspelt_order_chooses_the_documents() -> None:
     with pytest.raises(QueryError, match="no matching document has a value"):
         run("DELETE FROM t ORDER BY yaer LIMIT 1", {"t": {"a": {"year": 2}, "b": {"year": 1}}})

@@ -218,6 +218,9 @@ class ChangeCompiler:
         slot, key = scope.width, scope.width + 1
         returned = self._returned(node, inner, slot, node.source.key)
 
+        assigned = [each for each in node.edits if node.nested and isinstance(each, Assign)]
+        fixed = [(self._edit(each, inner), each) for each in assigned if self._is_fixed(each, inner)]
+
         def edited(elements: Sequence[Row]) -> Value:
             document = elements[0][slot]
             for edit, removes in edits:
@@ -233,9 +236,20 @@ class ChangeCompiler:
                 others = elements[1:] if node.others is not None else ()
                 if any(order_key(edited([each])) != order_key(document) for each in others):
                     raise self._failed(f"document {name!r} has several matches, with different values", node)
+                for edit, assign in fixed:
+                    if len({order_key(edit(each[slot], each)) for each in elements}) > 1:
+                        raise self._failed(
+                            f"document {name!r} has several matches, with different values", assign
+                        )
                 yield Change(table, name, document, returned(elements[0], elements[0][slot], document))
 
         return changes
+
+    def _is_fixed(self, edit: Assign, scope: Scope) -> bool:
+        """Whether an edit sets the same field for all elements of a nested collection."""
+        if self._compiler.are_exact:
+            return False
+        return not any(isinstance(_identity(step), Node) for _, step in self._places(edit.target, scope))
 
     def _check_assigned(self, node: Update, scope: Scope) -> None:
         """Refuse to set a field twice, or with a part of it, because one of the values would be lost."""
