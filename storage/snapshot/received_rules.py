@@ -57,6 +57,9 @@ def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, Ledge
             f"version {store.required_version}, with which commands are checked more strictly"
         )
     for name, own in store.machine.ledgers.items():
+        # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
+        if own.is_copy:
+            continue
         if own.row.keep_days or any(each.holds or _rules_of(each) for each in own.tables.values()):
             _Comparison(store, received, own, ledgers.get(name)).check()
 

@@ -16,10 +16,12 @@ from storage.commands import (
     ChangeApprovals,
     DropLedger,
     Erase,
+    Import,
     PlaceHold,
     ReleaseHold,
     RequestApprovalOnce,
     RequireVersion,
+    Seal,
     SetLedger,
     SetRetention,
     SignApproval,
@@ -32,6 +34,8 @@ from storage.snapshot.received_check import carry_own_rows
 from storage.store import Store
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed
+from tests.storage.index.replica import LEDGER as IMPORTED
+from tests.storage.index.replica import TABLE, Replica
 
 ADA, BEN = signers("ada", "ben")
 Protect = Callable[[Driver], object]
@@ -101,6 +105,20 @@ def without_rules(leader: Driver) -> None:
         table.retention, table.holds, table.approvals = None, (), None
     state = leader.store.machine.ledgers[LEDGER]
     state.row = msgspec.structs.replace(state.row, keep_days=0)
+
+
+def test_an_import_that_fails_stops_no_follower(tmp_path: Path) -> None:
+    source, follower = Replica(), Driver(tmp_path / "follower")
+    source.apply(SetRetention(IMPORTED, TABLE, 30, None, bytes(16), source.now, "tester", bytes(32)))
+    source.apply(Seal(IMPORTED, source.state.row.id, b"s" * 16, source.now, "tester", 0, bytes(32)))
+    *blocks, seal = [source.exported(seq) for seq in range(source.state.size)]
+    committed(follower.one(Import(IMPORTED, tuple(blocks))))
+    leader = leader_of(follower, tmp_path)
+    wrong = seal.header.replace(source.state.map.root.hex().encode(), b"0" * 64)
+    leader.one(Import(IMPORTED, (msgspec.structs.replace(seal, header=wrong),)))
+    assert leader.store.ledger(IMPORTED) is None
+    follower.store.machine.check_time = lambda at_us: pytest.fail("the follower relies on a time")
+    install(leader, follower)
 
 
 def test_commands_are_not_checked_less_strictly_after_a_snapshot(follower: Driver, tmp_path: Path) -> None:
