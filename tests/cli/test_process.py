@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
@@ -236,3 +237,20 @@ def test_an_error_is_one_line_without_a_traceback(stele: Stele, arguments: list[
     failing = start(*arguments, "--endpoints", "127.0.0.1:9", "--timeout-s", "0.2", stdin=subprocess.DEVNULL)
     out, err = failing.communicate(timeout=TIMEOUT_S)
     assert (failing.returncode, out, err.count(b"\n")) == (5, b"", 1)
+
+
+def test_watch_does_not_resume_after_a_change_that_it_could_not_print(
+    stele: Stele, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = json.loads(stele("watch", ledger, "--from", "0", "--limit", "1").out)
+    printed: list[object] = []
+
+    def until_full(change: object) -> object:
+        if printed:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        printed.append(change)
+        return {}
+
+    assert stele("document", "put", ledger, "t", "k", "{}").code == 0
+    monkeypatch.setattr("stele.cli.watch.item_of", until_full)
+    assert f"--after {first['position']}" in stele("watch", ledger, "--from", "0").err

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import io
+import select
 import signal
 import sys
 import threading
-from typing import Annotated
+from typing import Annotated, BinaryIO
 
 import msgspec
 from cyclopts import Parameter
@@ -15,6 +17,8 @@ from stele.cli.connection import CONNECTION, Connection, Unverified
 from stele.cli.exits import complain
 from stele.cli.output import item_of
 from stele.client import Gone
+
+_LINE_SIZE_BYTES = 8 << 20
 
 
 def watch(
@@ -42,6 +46,10 @@ def watch(
         End after this many changes.
     """
     position, shown = None, 0
+    # A whole line is buffered before its position is noted, also if Python's own output is unbuffered.
+    out: BinaryIO = sys.stdout.buffer
+    if sys.stdout is sys.__stdout__:
+        out = io.BufferedWriter(io.FileIO(out.fileno(), "w", closefd=False), _LINE_SIZE_BYTES)
     # An interrupt while waiting for the client's thread may surface as another exception.
     interrupts: list[int] = []
 
@@ -55,21 +63,32 @@ def watch(
     try:
         with connection.open_unproved("a stream of changes", unverified=unverified) as client:
             for change in client.ledger(ledger).changes(*table, from_seq=from_seq, after=after):
+                if not table or change.revisions or change.erasure is not None:
+                    out.write(msgspec.json.encode(item_of(change)) + b"\n")
+                    shown += 1
                 position = change.position
-                if table and not change.revisions and change.erasure is None:
-                    continue
-                sys.stdout.buffer.write(msgspec.json.encode(item_of(change)) + b"\n")
-                sys.stdout.flush()
-                shown += 1
+                out.flush()
                 if shown == limit:
                     return
     except (Exception, KeyboardInterrupt) as error:
         # The reader of a pipe may not have got all changes that were written to it.
         if position is not None and not isinstance(error, (BrokenPipeError, Gone)):
-            complain(f"to resume from here, add --after {position}")
+            last = position if _is_flushed(out) else "and the position in the last whole line"
+            complain(f"to resume from here, add --after {last}")
         if interrupts and not isinstance(error, KeyboardInterrupt):
             raise KeyboardInterrupt from error
         raise
     finally:
         if is_main:
             signal.signal(signal.SIGINT, before)
+
+
+def _is_flushed(out: BinaryIO) -> bool:
+    """Flush standard output, unless it fails or its reader does not keep up."""
+    try:
+        if sys.stdout is sys.__stdout__ and not select.select([], [out], [], 0)[1]:
+            return False
+        out.flush()
+    except OSError:
+        return False
+    return True
