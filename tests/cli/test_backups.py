@@ -429,3 +429,11 @@ def test_a_backup_that_is_made_while_another_is_pruned_is_not_left_incomplete(
     with pytest.raises(RepositoryFailed, match="make it again"):
         repository.remove([oldest])
     assert [each.id for each in repository.backups()] == [newest.id]
+
+
+def test_a_mistyped_url_is_no_directory(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert stele("backup", "create", "s3:/bucket/folder").code == 1
+    assert not (tmp_path / "s3:").exists()

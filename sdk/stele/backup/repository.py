@@ -25,6 +25,7 @@ _FILES = "files"
 ORPHANED_AFTER = timedelta(days=1)
 
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
+_has_scheme = re.compile("(s3|gs|az|https?):").match
 _is_table = re.compile(f"{_BACKUPS}/({_ID})[.]json").fullmatch
 
 FileName = Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}([.][a-z]{1,8})?$")]
@@ -192,6 +193,10 @@ class Repository:
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest `backups` could not decode, and why, by id."""
         self._is_local = "://" not in place
+        if self._is_local and _has_scheme(place):
+            raise RepositoryFailed(
+                f"{place} is no URL, which has two slashes; a directory begins with ./ here"
+            )
         try:
             if self._is_local and not create and not Path(place).exists():
                 raise RepositoryFailed(f"there is no directory {place}")
@@ -216,7 +221,10 @@ class Repository:
             paths = [each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page]
             # Other files, such as .DS_Store, come from programs that showed or copied the folder.
             for table in filter(None, map(_is_table, sorted(paths))):
-                content = bytes(obstore.get(self.store, table[0]).bytes())
+                try:
+                    content = bytes(obstore.get(self.store, table[0]).bytes())
+                except FileNotFoundError:  # It was pruned since it was listed.
+                    continue
                 try:
                     found.append(_decode(content, table[1]))
                 except (msgspec.MsgspecError, ValueError) as error:
