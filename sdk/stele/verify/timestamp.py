@@ -48,9 +48,7 @@ def stated_by(response: bytes) -> tuple[datetime, str]:
     """
     decoded, stated = _decoded(response)
     try:
-        signers = {(each.issuer, each.serial_number) for each in decoded.signed_data.signer_infos}
-        known = [x509.load_der_x509_certificate(each) for each in decoded.signed_data.certificates]
-        names = [each.subject for each in known if (each.issuer, each.serial_number) in signers]
+        names = [each.subject for each in _of_signer(decoded)]
     except ValueError as error:
         raise InvalidTimestamp(f"the timestamp does not hold: {error}") from None
     name = [str(each.value) for each in names[0]] if names else ["no name"]
@@ -65,10 +63,23 @@ def verify_timestamp(response: bytes, text: str, authorities: Sequence[x509.Cert
     """
     decoded, stated = _decoded(response)
     try:
+        # The library could check the signature with one certificate, and the key's purpose with another.
+        if len(_of_signer(decoded, authorities)) > 1:
+            raise ValueError("several certificates claim to be that of its signer")
         VerifierBuilder(roots=list(authorities)).build().verify_message(decoded, text.encode())
     except (WrongToken, ValueError) as error:
         raise InvalidTimestamp(f"the timestamp does not hold: {error}") from None
     return stated.gen_time.astimezone(UTC)
+
+
+def _of_signer(decoded: TimeStampResponse, others: Sequence[x509.Certificate] = ()) -> set[x509.Certificate]:
+    """The certificates with the signer's issuer and serial number. Raises ValueError.
+
+    Those in the token are not signed, so anybody can add one.
+    """
+    signers = {(each.issuer, each.serial_number) for each in decoded.signed_data.signer_infos}
+    known = [*map(x509.load_der_x509_certificate, decoded.signed_data.certificates), *others]
+    return {each for each in known if (each.issuer, each.serial_number) in signers}
 
 
 def check_size(response: bytes) -> None:

@@ -29,7 +29,7 @@ from stele.verify.errors import InvalidTimestamp
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
-from stele.verify.timestamp import parse_authorities
+from stele.verify.timestamp import parse_authorities, verify_timestamp
 from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 
@@ -201,6 +201,28 @@ def test_a_report_shows_which_blocks_an_authority_has_seen(
     assert known["stamps"][-1]["size"] == size
     assert (known["checked"], unchecked["checked"], unknown["covered"]) == (True, False, 0)
     assert unknown["authorities"][0]["invalid"] == len(known["stamps"])
+
+
+def test_a_second_certificate_of_the_signer_is_refused(authority: Authority) -> None:
+    (authority.folder / "text").write_text("a checkpoint")
+    openssl = ["openssl", "ts", "-query", "-cert", "-data", str(authority.folder / "text")]
+    query = subprocess.run(openssl, check=True, capture_output=True).stdout
+    roots = parse_authorities(authority.ca_file.read_bytes())
+    assert verify_timestamp(in_der_order(authority.reply(query)), "a checkpoint", roots)
+    (real,) = parse_authorities((authority.folder / "signer.pem").read_bytes())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "a qualified authority with a longer name")])
+    alike = (
+        x509.CertificateBuilder(
+            real.issuer, name, real.public_key(), real.serial_number, extensions=[*real.extensions]
+        )
+        .not_valid_before(real.not_valid_before_utc)
+        .not_valid_after(real.not_valid_after_utc)
+        .sign(rsa.generate_private_key(65537, 2048), hashes.SHA256())
+    )
+    with authority.ca_file.open("ab") as chain:
+        chain.write(alike.public_bytes(serialization.Encoding.PEM))
+    with pytest.raises(InvalidTimestamp, match="several certificates"):
+        verify_timestamp(in_der_order(authority.reply(query)), "a checkpoint", roots)
 
 
 def test_gaps_and_timestamps_of_another_journal_are_reported(authority: Authority) -> None:
