@@ -199,13 +199,18 @@ def principal_uri(cluster: str, principal: str) -> str:
     return f"urn:stele:{cluster}:principal:{principal}"
 
 
+def expiry_s(certificate: Mapping[str, Any]) -> float:
+    """When a client certificate expires, in seconds since the epoch."""
+    return _expires_s(certificate["notAfter"])
+
+
 def certified_principal(certificate: Mapping[str, Any], cluster: str) -> str | None:
     """The principal that a verified client certificate names.
 
     The certificate has the format of ssl.SSLSocket.getpeercert. None unless it names exactly one principal of
     this cluster, and if it has expired since the connection was made.
     """
-    if time() >= _expires_s(certificate["notAfter"]):
+    if time() >= expiry_s(certificate):
         return None
     prefix = principal_uri(cluster, "")
     names = certificate.get("subjectAltName", ())

@@ -42,11 +42,15 @@ class NodeRequests:
         mac = self._mac(method, target, said)
         return None if mac is None else f"{SCHEME} {said}:{mac}"
 
-    def principal(self, method: str, target: str, credentials: str) -> str | None:
-        """The principal of a request; None for an invalid MAC or an expired header."""
+    def principal(self, method: str, target: str, credentials: str, age_s: float = 0.0) -> str | None:
+        """The principal of a request that arrived `age_s` ago.
+
+        None for an invalid MAC, or a header that had expired by then.
+        """
         said, _, sent = credentials.rpartition(":")
         principal, _, at = said.rpartition(":")
-        if not re.fullmatch("[0-9]{1,12}", at) or abs(int(at) - self._clock_us() / 1_000_000) > _VALID_S:
+        arrived_s = self._clock_us() / 1_000_000 - age_s
+        if not re.fullmatch("[0-9]{1,12}", at) or abs(int(at) - arrived_s) > _VALID_S:
             return None
         mac = self._mac(method, target, said)
         if mac is None or not hmac.compare_digest(mac.encode(), sent.encode("utf-8", "replace")):

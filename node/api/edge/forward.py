@@ -13,7 +13,7 @@ import asyncio
 import io
 import ssl
 from collections.abc import AsyncIterator, Callable
-from typing import Any
+from typing import Any, cast
 
 import aiohttp
 import msgspec
@@ -27,15 +27,22 @@ from consensus.replica import Replica
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX
 from node import limits
 from node.access.aws_signature import parse_signature
-from node.access.http_tls import HttpTls
+from node.access.http_tls import HttpTls, expiry_s
 from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY, NODE
 from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
-from node.api.edge.connection import check_client, unless_client_leaves
+from node.api.edge.connection import Connection, check_client, unless_client_leaves
 from node.api.edge.problems import CONTENT_TYPE as PROBLEM_TYPE
 from node.api.edge.problems import SERVER, TYPE_PREFIX, Problem
-from node.api.edge.route import FORWARDED, FORWARDED_ID, FORWARDED_KEY, FORWARDED_REGION, Call
+from node.api.edge.route import (
+    FORWARDED,
+    FORWARDED_EXPIRY,
+    FORWARDED_ID,
+    FORWARDED_KEY,
+    FORWARDED_REGION,
+    Call,
+)
 from stele.client.connections import impatient_socket
 from stele.client.limits import HANDSHAKE_TIMEOUT_S
 
@@ -309,6 +316,9 @@ class Forwarder:
             vouched = self._node_requests.header(call.method, call.raw_path, call.principal.name)
             if vouched is not None:
                 headers["Authorization"] = vouched
+            certificate = cast(Connection, call.request.protocol).certificate
+            if certificate is not None and signature is None:
+                headers[FORWARDED_EXPIRY] = f"{expiry_s(certificate):.0f}"
         if call.tx is not None:
             headers[FORWARDED_ID] = call.tx.hex()
         # Content-Encoding is not forwarded, so the answer must not be compressed.

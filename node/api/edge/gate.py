@@ -7,6 +7,7 @@ it refuses credentials. A new leader first applies the entries of its predecesso
 from __future__ import annotations
 
 import asyncio
+from time import time
 from typing import cast
 
 import msgspec
@@ -33,7 +34,7 @@ from node.access.roles import (
 from node.api.edge.connection import Connection
 from node.api.edge.forward import Forwarder
 from node.api.edge.problems import Problem
-from node.api.edge.route import FORWARDED_KEY, Call
+from node.api.edge.route import FORWARDED_EXPIRY, FORWARDED_KEY, Call
 from node.config import Config
 from node.ledger.reads import Reads
 
@@ -191,11 +192,8 @@ class Gate:
         try:
             self.check_known(call)
         except Problem:
-            if (
-                not self.is_open
-                and call.principal.name == NOBODY.name
-                and call.header("Authorization") is None
-            ):
+            # Only this node sees the client's certificate, which may have expired since its admission.
+            if not self.is_open and call.header("Authorization") is None and self._certified(call) is None:
                 raise
         else:
             return
@@ -257,7 +255,10 @@ class Gate:
         if scheme == SCHEME:
             if self._registry.is_void(call.header(FORWARDED_KEY) or ""):
                 return None  # The node that checked the signature did not know this yet.
-            name = self._node_requests.principal(call.method, call.raw_path, credentials)
+            expires = call.header(FORWARDED_EXPIRY) or ""
+            if expires.isascii() and expires.isdecimal() and time() >= float(expires):
+                return None
+            name = self._node_requests.principal(call.method, call.raw_path, credentials, call.age_s)
             return None if name is None else _WITH_LOG_KEY.get(name) or self._named(name)
         return None
 

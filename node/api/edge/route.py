@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_type_hints
 
 import msgspec
@@ -30,6 +31,9 @@ FORWARDED_ID = "X-Stele-Transaction"
 FORWARDED_KEY = "X-Stele-Access-Key"
 """Request header with the access key that signed a forwarded request, in place of its signature."""
 
+FORWARDED_EXPIRY = "X-Stele-Certificate-Expiry"
+"""When the certificate of a forwarded request's client expires, in seconds since the epoch."""
+
 FORWARDED_REGION = "X-Stele-Region"
 """Request header with the AWS region that the signature of a forwarded request named."""
 
@@ -38,6 +42,7 @@ class Call:
     """A request while it is handled."""
 
     __slots__ = (
+        "_arrived_s",
         "body",
         "ledger_id",
         "names",
@@ -54,6 +59,7 @@ class Call:
     )
 
     def __init__(self, request: web.BaseRequest, request_id: str) -> None:
+        self._arrived_s = monotonic()
         self.request = request
         self.request_id = request_id
         self.raw_path = ""
@@ -88,6 +94,11 @@ class Call:
         if self.read_seq is not None:
             headers["Stele-Read-Seq"] = str(self.read_seq)
         return headers
+
+    @property
+    def age_s(self) -> float:
+        """The time since the request's head arrived."""
+        return monotonic() - self._arrived_s
 
     @property
     def method(self) -> str:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPSConnection
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 
 import pytest
@@ -18,6 +19,8 @@ from consensus.wire import credentials
 from node import certificates, limits
 from node.access import http_tls
 from node.access.http_tls import HttpTls
+from node.access.node_requests import NodeRequests
+from node.api.edge import gate, route
 from node.certificates import (
     Validity,
     create_client,
@@ -173,6 +176,51 @@ def test_an_open_connection_ends_with_its_certificate(
     assert status() == 401
     assert connection.sock is used
     connection.close()
+
+
+@pytest.mark.parametrize("expires", [False, True])
+def test_long_requests_at_a_follower_last_as_long_as_their_certificate(
+    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch, expires: bool
+) -> None:
+    first, name = cluster[0], f"long-{expires}"
+    ledger = f"/v1/ledgers/{name}"
+    for path in (ledger, f"{ledger}/tables/t", f"/v1/access/grants/{name}/admin".lower()):
+        assert first.send(first.admin, "PUT", path).status == 201
+    follower = next(each for each in cluster if not each.node.services.replica.is_leader)
+    tls = trusting(folder, certificates.create_client(folder, "stele", name.lower(), days=1))
+    load, stream = (HTTPSConnection("127.0.0.1", follower.port, context=tls, timeout=60) for _ in range(2))
+    stream.request("GET", f"{ledger}/stream?from=2")
+    events = stream.getresponse()
+
+    later_s = 2 * 86_400 if expires else 3_600
+    principal = NodeRequests.principal
+
+    def later(requests: NodeRequests, *given: Any) -> str | None:
+        return principal(
+            NodeRequests(requests._log_key, lambda: requests._clock_us() + later_s * 10**6), *given
+        )
+
+    def lines() -> Iterator[bytes]:
+        yield b'{"key":"early","data":{}}\n'
+        assert any(b"early" in line for line in events)
+        # An hour later, or after the certificate has expired.
+        for module in (http_tls, gate):
+            monkeypatch.setattr(module, "time", lambda: time.time() + later_s)
+        monkeypatch.setattr(route, "monotonic", lambda: time.monotonic() + later_s)
+        monkeypatch.setattr(NodeRequests, "principal", later)
+        yield b'{"key":"late","data":{}}\n'
+
+    load.request("POST", f"{ledger}/bulk?table=t", lines())
+    assert (b"unauthenticated" in load.getresponse().read()) == expires
+    late = first.send(first.admin, "GET", f"{ledger}/tables/t/documents/late")
+    assert late.status == (404 if expires else 200)
+    first.send(first.admin, "PUT", f"{ledger}/tables/t/documents/later", {})
+    assert (
+        next(b"late" not in line for line in events if b"late" in line or b"unauthenticated" in line)
+        == expires
+    )
+    load.close()
+    stream.close()
 
 
 def test_what_is_said_to_those_who_come_otherwise(cluster: list[Guarded]) -> None:
