@@ -324,7 +324,7 @@ class ChangeCompiler:
             if node.others is not None:
                 documents = groupby(found, itemgetter(scope.width + 1))
                 return (each for _, rows_of_one in islice(documents, count) for each in rows_of_one)
-            if not keys:
+            if not keys or not limited:
                 return islice(found, count)
             found = self._with_any(found, keys[0], limited[0].expression)
             return ordered(found, lambda each: each, keys, limited, count)
