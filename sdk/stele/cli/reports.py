@@ -111,6 +111,8 @@ def create_report(
         files[".note"] = sign_note(f"{_SIGNED}\n{hashlib.sha256(text).hexdigest()}\n", key).encode()
     for suffix, content in files.items():
         write_whole(stem.with_name(stem.name + suffix), content)
+    if key is None:
+        stem.with_name(f"{stem.name}.note").unlink(missing_ok=True)  # It signs the report that was replaced.
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.recoveries.count:
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")

@@ -26,6 +26,7 @@ from stele.client.times import moment_of
 from stele.client.transport import Request
 from stele.verify.document import with_data
 from stele.verify.entry import Moment
+from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
 
@@ -96,7 +97,12 @@ class Receipts(ProvedReads):
         of = parse_receipt(receipt).ledger
         if Origin.parse(of).ledger != self.name:
             raise Invalid(f"the receipt is of ledger {of}, not of {self.name}")
-        report = verify_receipt(receipt, guard.policy)
+        # Only the log's signature is checked: the receipt may have cosignatures of former replicas.
+        try:
+            report = verify_receipt(receipt, guard.log)
+        except Unsigned:
+            guard = await self.guard_of_the_past()
+            report = verify_receipt(receipt, guard.log)
         size = report.checkpoint.size
         query = {"from_size": str(size), "limit": "1"}
         found = (await self._get("/timestamps", TimestampList, query)).timestamps
@@ -109,7 +115,7 @@ class Receipts(ProvedReads):
         members: dict[str, Any] = msgspec.json.decode(receipt)
         members["timestamp"] = {"size": stamp.size, "root": stamp.root, "path": path, "token": stamp.token}
         text = msgspec.json.format(msgspec.json.encode(members), indent=1)
-        checked("the receipt does not hold", report.note, lambda: verify_receipt(text, guard.policy))
+        checked("the receipt does not hold", report.note, lambda: verify_receipt(text, guard.log))
         return text + b"\n"
 
     async def _receipt_without_data(self, table: str, key: str) -> bytes:

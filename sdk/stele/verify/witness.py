@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import Final
 
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
@@ -81,7 +82,10 @@ def judge(request: AddCheckpoint, logs: TrustPolicy, cosigned: Checkpoint | None
     may be cosigned between reading it and storing the result. Raises NotCosigned.
     """
     origin = origin_of(request)
-    known = logs.log_keys(origin)
+    try:
+        known = logs.log_keys(origin)
+    except VerificationError:  # No key can have this name.
+        known = ()
     if not known:
         raise NotCosigned(404, f"no log with origin {origin[:128]!r} is known here")
     try:
@@ -98,6 +102,8 @@ def judge(request: AddCheckpoint, logs: TrustPolicy, cosigned: Checkpoint | None
 
 
 def _check_growth(request: AddCheckpoint, cosigned: Checkpoint | None, new: Checkpoint) -> None:
+    if new.size == 0 and new.root != sha256().digest():
+        raise NotCosigned(422, "an empty tree has another root")
     if cosigned is None or cosigned.size == 0:
         if request.path:
             raise NotCosigned(422, "from an empty tree there is no proof")

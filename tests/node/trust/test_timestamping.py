@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.trust.keys.key_rotation import add_log_key, rotate_log
 from node.trust.timestamp_reply import in_der_order
 from stele.cli.main import run
 from stele.client import BlockingClient, NotFound
@@ -176,6 +177,19 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     assert run([*command, "--before", "2999-01-01T00:00:00Z"]) == 0
     assert json.loads(capsys.readouterr().out)["existed_at"] == existed_at.isoformat()
     assert run([*command, "--before", "2026-01-01T00:00:00Z"]) == 6
+
+
+def test_a_receipt_of_former_keys_gets_a_timestamp(node: ServedNode) -> None:
+    ledger = node.ledger("titles")
+    node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/a", {"n": 1})
+    key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
+    with BlockingClient(node.url, trust=Policy(key)) as client:
+        receipt = client.ledger(ledger).receipt("cars", "a")
+    assert add_log_key(node.config)
+    rotate_log(node.config)
+    key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
+    with BlockingClient(node.url, trust=Policy(key)) as client:
+        wait_until(lambda: _timestamped(client, ledger, receipt) is not None, WITHIN_S, "a timestamp")
 
 
 def test_a_report_shows_which_blocks_an_authority_has_seen(
