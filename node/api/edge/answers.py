@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import HttpVersion11, web
 
 from node import limits
-from node.api.edge.connection import Connection
+from node.api.edge.connection import PART_SIZE_BYTES, Connection
 from node.api.edge.problems import SERVER, Problem
 from node.api.edge.route import JSON, NDJSON, Call
 from stele.format.times import format_time
@@ -25,7 +25,7 @@ Shown = TypeVar("Shown", bound=msgspec.Struct)
 
 
 class WholeAnswer(Generic[Shown]):
-    """A complete answer, whose body is JSON of `Shown`: sent in one write.
+    """A complete answer, whose body is JSON of `Shown`.
 
     It replaces aiohttp's Response, which also supports chunks, compression and cookies, and would cost a
     fifth of all reads a second.
@@ -50,10 +50,14 @@ class WholeAnswer(Generic[Shown]):
         if request.version < HttpVersion11 or not request.keep_alive:
             self.keep_alive = request.keep_alive
             head = _with_connection(head, request)
-        transport.write(head if request.method == "HEAD" else head + self.body)
+        data = head if request.method == "HEAD" else head + self.body
         request.writer.output_size += len(head) + len(self.body)
         # The connection keeps a reference to its last answer; free the body.
         self.body = b""
+        if len(data) > PART_SIZE_BYTES:
+            await cast(Connection, request.protocol).write_in_parts(data, request.writer.drain)
+            return
+        transport.write(data)
         if request.protocol.writing_paused:
             await request.writer.drain()
 

@@ -6,7 +6,7 @@ import asyncio
 import select
 import socket
 import struct
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Protocol, cast
 
@@ -20,6 +20,9 @@ from node.api.edge.route import Call
 from node.api.edge.unread import UnreadAnswers
 
 _log = structlog.get_logger("node.http")
+
+PART_SIZE_BYTES = 256 << 10
+"""A larger answer is written in parts."""
 
 KERNEL_UNSENT_SIZE_BYTES = 128 << 10
 """Bytes of answers that the kernel buffers for a connection besides those in transit (TCP_NOTSENT_LOWAT)."""
@@ -61,6 +64,7 @@ class Connection(web.RequestHandler):
         "_unread",
         "_unread_size_bytes",
         "_unread_timer",
+        "_unwritten_size_bytes",
         "_was_paused",
         "left",
         "on_left",
@@ -72,6 +76,7 @@ class Connection(web.RequestHandler):
         self._unread = unread
         self._unread_timer: asyncio.TimerHandle | None = None
         self._unread_size_bytes = 0
+        self._unwritten_size_bytes = 0
         self.unread_timeout_s = limits.UNREAD_TIMEOUT_S
         self._was_paused = False
         self._lost = False
@@ -205,6 +210,24 @@ class Connection(web.RequestHandler):
         else:
             self._unread.release(self)
 
+    async def write_in_parts(self, data: bytes, drain: Callable[[], Awaitable[None]]) -> None:
+        """Write as fast as the client reads; the rest counts as unread. Raises ConnectionResetError.
+
+        A TLS transport copies one large write into buffers that it neither reports nor shrinks.
+        """
+        rest = memoryview(data)
+        try:
+            while rest:
+                if self._socket_transport.is_closing():
+                    raise ConnectionResetError("the client is gone")
+                part, rest = rest[:PART_SIZE_BYTES], rest[PART_SIZE_BYTES:]
+                self._unwritten_size_bytes = len(rest)
+                self._socket_transport.write(bytes(part))
+                if self.writing_paused:
+                    await drain()
+        finally:
+            self._unwritten_size_bytes = 0
+
     def abort(self) -> None:
         """Reset the connection and discard unsent answers.
 
@@ -219,7 +242,7 @@ class Connection(web.RequestHandler):
 
     def _unsent_size_bytes(self) -> int:
         try:
-            return self._socket_transport.get_write_buffer_size()
+            return self._socket_transport.get_write_buffer_size() + self._unwritten_size_bytes
         except (
             AttributeError
         ):  # asyncio's transport with TLS has no buffer any more once it was closed twice.

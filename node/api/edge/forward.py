@@ -219,8 +219,8 @@ class Forwarder:
         """
         leader_id, url = self._url_of_leader(call, self._replica.leader_id)
         authorization = call.header("Authorization")
-        if authorization is None:
-            authorization = self._node_requests.header("GET", WHOAMI_PATH, call.principal.name)
+        if authorization is None and call.principal.name != NOBODY.name:
+            authorization = self._vouch("GET", WHOAMI_PATH, call.principal.name)
         headers = {"Accept-Encoding": "identity", "X-Request-Id": call.request_id, FORWARDED: self._node_id}
         if authorization is not None:
             headers["Authorization"] = authorization
@@ -302,6 +302,20 @@ class Forwarder:
     def _trusted(self) -> ssl.SSLContext | bool:
         return True if self._tls is None else self._tls.client_context()
 
+    def _vouch(self, method: str, target: str, principal: str) -> str:
+        """The Authorization header that names `principal` to the leader.
+
+        Raises Problem (log-key-missing): the leader would answer 401, and clients do not retry that.
+        """
+        vouched = self._node_requests.header(method, target, principal)
+        if vouched is None:
+            raise Problem(
+                "log-key-missing",
+                "without the log's current key, this node forwards only requests with an API token; "
+                "ask another node",
+            )
+        return vouched
+
     def _headers(self, call: Call) -> CIMultiDict[str]:
         headers = CIMultiDict(
             (name, value) for name, value in call.request.headers.items() if name.lower() not in _NOT_PASSED
@@ -313,9 +327,7 @@ class Forwarder:
             headers[FORWARDED_KEY] = signature.key_id
             headers[FORWARDED_REGION] = signature.region
         if "Authorization" not in headers and call.principal.name != NOBODY.name:
-            vouched = self._node_requests.header(call.method, call.raw_path, call.principal.name)
-            if vouched is not None:
-                headers["Authorization"] = vouched
+            headers["Authorization"] = self._vouch(call.method, call.raw_path, call.principal.name)
             certificate = cast(Connection, call.request.protocol).certificate
             if certificate is not None and signature is None:
                 headers[FORWARDED_EXPIRY] = f"{expiry_s(certificate):.0f}"

@@ -241,7 +241,7 @@ def _problems(route: Route) -> dict[str, Any]:
     implied = [slug for name, slugs in _IMPLIED.items() if name in inputs for slug in slugs]
     slugs = [*_ALWAYS, *implied, *route.problems]
     if route.permission != "public":
-        slugs += ["unauthenticated", "forbidden", "rate-limited"]
+        slugs += ["unauthenticated", "forbidden", "rate-limited", "log-key-missing"]
     if "{" in route.path:
         slugs += ["invalid-name"]
     if route.body is not None:

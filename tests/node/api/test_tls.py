@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import select
 import socket
 import ssl
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -221,6 +224,43 @@ def test_long_requests_at_a_follower_last_as_long_as_their_certificate(
     )
     load.close()
     stream.close()
+
+
+def test_a_follower_without_the_log_key_sends_certificate_clients_on(
+    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = cluster[0]
+    assert first.send(first.admin, "PUT", "/v1/access/grants/keyless/admin").status == 201
+    follower = next(each for each in cluster if not each.node.services.replica.is_leader)
+    tls = trusting(folder, certificates.create_client(folder, "stele", "keyless", days=1))
+    monkeypatch.setattr(NodeRequests, "header", lambda *_: None)
+    with closing(HTTPSConnection("127.0.0.1", follower.port, context=tls, timeout=60)) as connection:
+        connection.request("PUT", "/v1/ledgers/keyless")
+        answer = connection.getresponse()
+        assert (answer.status, json.loads(answer.read())["retryable"]) == (503, True)
+    assert follower.send(first.admin, "PUT", "/v1/ledgers/keyless").status == 201
+
+
+def test_unread_answers_are_bounded_over_tls(
+    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, document = cluster[0], "/v1/ledgers/unread/tables/t/documents/large"
+    for path in ("/v1/ledgers/unread", "/v1/ledgers/unread/tables/t"):
+        assert first.send(first.admin, "PUT", path).status == 201
+    assert first.send(first.admin, "PUT", document, {"x": "a" * 1_000_000}).status == 201
+    monkeypatch.setattr(limits, "UNREAD_ANSWERS_BYTES_MAX", 1_000_000)
+    leader = next(each for each in cluster if each.node.services.replica.is_leader)
+    with ExitStack() as stack:
+        ended = select.poll()
+        for _ in range(12):
+            plain = stack.enter_context(socket.socket())
+            plain.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            plain.connect(("127.0.0.1", leader.port))
+            connection = stack.enter_context(trusting(folder).wrap_socket(plain, server_hostname="127.0.0.1"))
+            head = f"GET {document} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {first.admin}\r\n\r\n"
+            connection.sendall(head.encode())
+            ended.register(connection, select.POLLERR)
+        wait_until(lambda: len(ended.poll(0)) >= 8, limits.UNREAD_TIMEOUT_S / 2, "most connections are reset")
 
 
 def test_what_is_said_to_those_who_come_otherwise(cluster: list[Guarded]) -> None:
