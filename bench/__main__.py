@@ -92,17 +92,14 @@ def memory_command(*, documents: Documents = limits.MEMORY_DOCUMENTS, data: Path
     data: folder for the cluster's data; by default a temporary one under var/
     """
 
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's memory is measured")
-        highest = await memory.run(stele, documents, lambda text: print(text, flush=True))
+    async def measured(stele: Stele) -> None:
+        highest = await memory.run(stele, documents, _show)
         bound = limits.NODE_MEMORY_BYTES_MAX
         print(f"\nHighest memory of a node: {highest / 1e6:.0f} MB; the bound is {bound / 1e6:.0f} MB")
         if highest > bound:
             raise BenchmarkError("a node took more memory than it may")
 
-    _with_clusters(measured, data, only="stele")
+    _with_stele(measured, data)
 
 
 @app.command(name="catchup")
@@ -120,14 +117,7 @@ def catch_up_command(
     seconds: duration of each other measurement
     data: folder for the cluster's data; by default a temporary one under var/
     """
-
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's followers are measured")
-        await catch_up.run(stele, writes, seconds, lambda text: print(text, flush=True))
-
-    _with_clusters(measured, data, only="stele")
+    _with_stele(lambda stele: catch_up.run(stele, writes, seconds, _show), data)
 
 
 @app.command(name="queries")
@@ -145,14 +135,7 @@ def queries_command(
     seconds: duration of each measurement
     data: folder for the cluster's data; by default a temporary one under var/
     """
-
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's queries are measured")
-        await queries.run(stele, documents, seconds, lambda text: print(text, flush=True))
-
-    _with_clusters(measured, data, only="stele")
+    _with_stele(lambda stele: queries.run(stele, documents, seconds, _show), data)
 
 
 @app.command(name="backup")
@@ -164,14 +147,7 @@ def backup_command(*, documents: Documents = limits.QUERY_DOCUMENTS, data: Path 
     documents: number of documents in the cluster
     data: folder for the cluster's data; by default a temporary one under var/
     """
-
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's backups are measured")
-        await backup.run(stele, documents, lambda text: print(text, flush=True))
-
-    _with_clusters(measured, data, only="stele")
+    _with_stele(lambda stele: backup.run(stele, documents, _show), data)
 
 
 @app.command(name="security")
@@ -183,14 +159,7 @@ def security_command(*, seconds: Seconds = limits.SECONDS_A_MEASUREMENT, data: P
     seconds: duration of each measurement
     data: folder for the clusters' data; by default a temporary one under var/
     """
-
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's access control is measured")
-        await security.run(stele, seconds, lambda text: print(text, flush=True))
-
-    _with_clusters(measured, data, only="stele")
+    _with_stele(lambda stele: security.run(stele, seconds, _show), data)
 
 
 @app.command(name="cost")
@@ -202,15 +171,12 @@ def cost_command(*, data: Path | None = None) -> None:
     data: folder for the clusters' data, on a disk; by default a temporary one under var/
     """
 
-    async def measured(peers: Sequence[Peer], notes: list[str]) -> None:
-        (stele,) = peers
-        if not isinstance(stele, Stele):
-            raise BenchmarkError("only Stele's writes are measured")
+    async def measured(stele: Stele) -> None:
         print(cost.HEAD, flush=True)
-        await cost.run(stele, lambda text: print(text, flush=True))
+        await cost.run(stele, _show)
 
     for nodes in limits.COST_NODES:
-        _with_clusters(measured, None if data is None else data / str(nodes), only="stele", nodes=nodes)
+        _with_stele(measured, None if data is None else data / str(nodes), nodes=nodes)
 
 
 @app.command(name="statemap")
@@ -246,7 +212,7 @@ def _with_store(
     try:
         folder.mkdir(parents=True, exist_ok=True)
         print("\n".join(report.machine(folder)), end="\n\n", flush=True)
-        measured(documents, folder, lambda text: print(text, flush=True))
+        measured(documents, folder, _show)
     finally:
         if data is None:
             shutil.rmtree(folder)
@@ -261,6 +227,24 @@ def flights_command(*, limit: Documents = limits.DOCUMENTS_MAX) -> None:
     limit: maximum number of flights; the file has 336,776
     """
     sys.stdout.writelines(flights.bulk_lines(limit))
+
+
+def _show(text: str) -> None:
+    print(text, flush=True)
+
+
+def _with_stele(
+    measured: Callable[[Stele], Coroutine[Any, Any, None]], data: Path | None, *, nodes: int = NODES
+) -> None:
+    """Run a measurement on a cluster of Stele alone."""
+
+    async def of_peers(peers: Sequence[Peer], notes: list[str]) -> None:
+        (stele,) = peers
+        if not isinstance(stele, Stele):
+            raise BenchmarkError("this benchmark measures only Stele")
+        await measured(stele)
+
+    _with_clusters(of_peers, data, only="stele", nodes=nodes)
 
 
 def _with_clusters(

@@ -452,8 +452,10 @@ STATEMENT_RERUNS_TIMEOUT_S = 10.0
 """Maximum runs, and time for reruns, of a writing statement whose reads conflict with concurrent writes."""
 
 STATEMENT_RUNS_UNLOCKED = 2
+"""Conflicting runs of a writing statement, after which it locks its tables."""
+
 TABLE_LOCK_S_MAX = 2.0
-"""After so many runs, it locks its tables for the next one, at most for so long."""
+"""The longest time that a statement locks its tables."""
 
 QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""

@@ -195,7 +195,7 @@ class Repository:
         self._is_local = "://" not in place
         if self._is_local and _has_scheme(place):
             raise RepositoryFailed(
-                f"{place} is no URL, which has two slashes; a directory begins with ./ here"
+                f"{place} is not a valid URL: write :// after the scheme, or ./ before a directory"
             )
         try:
             if self._is_local and not create and not Path(place).exists():

@@ -103,7 +103,7 @@ def judge(request: AddCheckpoint, logs: TrustPolicy, cosigned: Checkpoint | None
 
 def _check_growth(request: AddCheckpoint, cosigned: Checkpoint | None, new: Checkpoint) -> None:
     if new.size == 0 and new.root != sha256().digest():
-        raise NotCosigned(422, "an empty tree has another root")
+        raise NotCosigned(422, "size 0 needs the root hash of the empty tree")
     if cosigned is None or cosigned.size == 0:
         if request.path:
             raise NotCosigned(422, "from an empty tree there is no proof")
