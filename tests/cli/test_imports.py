@@ -17,6 +17,7 @@ from storage.check import fsck
 from storage.outcomes import Outcome
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
+from tests.verify.journal import Journal, Write
 
 
 @pytest.fixture(scope="module")
@@ -168,6 +169,10 @@ def test_contents_that_were_erased_need_the_erasure(
     refused = stele("import", export, "--until-seq", 4)
     assert refused.code == 4
     assert f"block {erasure} has erased contents of earlier ones" in refused.err
+    assert other.ask("GET", f"/v1/ledgers/{ledger}").status == 404
+    first = "\n".join(exported[:5]).encode()
+    unfinished = other.ask("POST", f"/v1/ledgers/{ledger}/import?finish=true", first)
+    assert f"block {erasure} has erased contents of earlier ones" in unfinished.json["detail"]
     assert stele("document", "put", ledger, "t", "a", "{}").code == 4  # The ledger is being imported.
     assert stele("import", export, "--until-seq", erasure).code == 0
     assert stele("document", "put", ledger, "t", "a", "{}").code == 0
@@ -194,6 +199,23 @@ def test_an_altered_block_is_refused_by_the_command_and_by_the_cluster(
             body = b"\n".join([*lines[1:number], altered])
             assert other.ask("POST", f"/v1/ledgers/{ledger}/import", body).slug == "import-refused"
     assert other.fatal == []
+
+
+def test_the_cluster_refuses_a_block_that_no_verifier_would_accept(other: ServedNode) -> None:
+    journal = Journal()
+    table = journal.create_table("cars")
+    entry = {
+        "name": "cars",
+        "indexes": [],
+        "state": "active",
+        "created_seq": 1,
+        "retention": {"keep_days": 9},
+    }
+    journal.append([Write("$tables@0", "cars", entry)])
+    journal.append([Write(table, "ada", {"n": 1})])
+    journal.erase(table, "ada", 0)
+    refused = other.ask("POST", f"/v1/ledgers/{journal.name}/import", b"\n".join(journal.export()[1:]))
+    assert (refused.slug, "kept for 9 days" in refused.json["detail"]) == ("import-refused", True)
 
 
 def test_a_seal_over_another_state_leaves_nothing(ledger: str, export: Path, other: ServedNode) -> None:
@@ -236,11 +258,11 @@ def test_no_import_obtains_checkpoints_of_another_ledger(other: ServedNode) -> N
 
 
 def test_a_node_with_an_unfinished_import_can_be_recovered(
-    stele: Stele, export: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    stele: Stele, ledger: str, export: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = ServedNode(tmp_path, {"cluster": "unfinished"}).start()
-    monkeypatch.setenv("STELE_ENDPOINTS", node.url)
-    assert stele("import", export, "--until-seq", 4).code == 4
+    first = "\n".join(blocks(stele, ledger)[:5]).encode()
+    assert node.ask("POST", f"/v1/ledgers/{ledger}/import", first).status == 200
     node.stop()
     assert fsck.check(node.config.data_dir).findings == []
     recover(node.config, "a drill", lambda: None)

@@ -220,6 +220,20 @@ def test_all_keys_of_the_policy_that_signed_are_named(
         assert verified.json["signed_by"].split(", ") == names
 
 
+def test_an_old_journal_of_keys_is_pointed_out(stele: Stele, ledger: str, tmp_path: Path) -> None:
+    policy, stem = tmp_path / "policy", tmp_path / "report"
+    assert stele("policy", "make", ledger, "-o", policy).code == 0
+    assert (
+        stele("report", "create", ledger, "--begin", "2026-01-01", "--file", stem, "--policy", policy).code
+        == 0
+    )
+    report = msgspec.json.decode(stem.with_suffix(".json").read_bytes(), type=Report)
+    assert "was not recovered" in page(report, "")
+    report.journal.signed_by.append(f"{report.cluster}/recovered")
+    assert "may hide a recovery" in page(report, "")
+    assert "was not recovered" not in page(report, "")
+
+
 def test_a_tampered_block_is_on_the_first_page() -> None:
     lines = sample().export()
     place = next(number for number, line in enumerate(lines) if number > 2 and b'"data":{' in line)

@@ -51,6 +51,28 @@ def test_it_goes_on_as_if_it_had_never_ended() -> None:
     assert again.state_root == chain.state_root
 
 
+@pytest.mark.parametrize(
+    ("rule", "fault"),
+    [
+        ({"holds": [{"id": 3, "by": "tester", "reason": "lawsuit"}]}, "on hold 3"),
+        ({"retention": {"keep_days": 9}}, "kept for 9 days"),
+    ],
+)
+def test_holds_and_retention_are_kept(rule: dict[str, Any], fault: str) -> None:
+    journal = Journal()
+    table = journal.create_table("cars")
+    journal.append([Write(table, "ada", {"n": 1})])
+    entry = {"name": "cars", "indexes": [], "state": "active", "created_seq": 1}
+    journal.append([Write("$tables@0", "cars", entry | rule)])
+    journal.seal()
+    journal.erase(table, "ada", 0)
+    erasure = to_line(journal.blocks.pop())
+    again, _ = restored(replayed(journal)[1], ID, journal.name)
+    again.append(to_line(journal.blocks[-1]))
+    with pytest.raises(VerificationError, match=fault):
+        again.append(erasure)
+
+
 def test_a_replay_is_kept_right_after_its_seal_only() -> None:
     journal = sealed()
     chain = Chain(ID, journal.name)

@@ -440,3 +440,18 @@ def test_nothing_on_hold_is_erased(held: str, is_valid: bool) -> None:
         assert verify_export(journal.export(), VERIFIER).erased == 1
     else:
         assert "on hold 2" in str(refused(journal.export()))
+
+
+@pytest.mark.parametrize(("days", "fault"), [((0, 0), ""), ((0, 1), "kept for 1 days"), ((2, 1), "shortens")])
+def test_nothing_under_retention_is_erased(days: tuple[int, int], fault: str) -> None:
+    journal = Journal()
+    table = journal.create_table("cars")
+    journal.append([Write(table, "ada", {"n": 1})])
+    entry = {"name": "cars", "indexes": [], "state": "active", "created_seq": 1}
+    for each in days:
+        journal.append([Write("$tables@0", "cars", entry | {"retention": {"keep_days": each}})])
+    journal.erase(table, "ada", 0)
+    if fault:
+        assert fault in str(refused(journal.export()))
+    else:
+        assert verify_export(journal.export(), VERIFIER).erased == 1

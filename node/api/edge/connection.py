@@ -68,6 +68,7 @@ class Connection(web.RequestHandler):
         "_was_paused",
         "left",
         "on_left",
+        "relayed_size_bytes",
         "unread_timeout_s",
     )
 
@@ -84,6 +85,8 @@ class Connection(web.RequestHandler):
         """Whether the client has closed the connection, or its sending side."""
 
         self.on_left: Callable[[], None] | None = None
+        self.relayed_size_bytes = 0
+        """What the connection to the leader buffers of a forwarded answer while the client does not read."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # The base class sets `transport` to None in force_close, while the last answers are still being sent.
@@ -254,7 +257,7 @@ class Connection(web.RequestHandler):
         self._unread_size_bytes = self._unsent_size_bytes()
         if self._unread_size_bytes:
             self._unread_timer = self._loop.call_later(self.unread_timeout_s, self._end_if_unread)
-            self._unread.hold(self, self._unread_size_bytes)
+            self._unread.hold(self, self._unread_size_bytes + self.relayed_size_bytes)
 
     def _stop_watching(self) -> None:
         if self._unread_timer is not None:

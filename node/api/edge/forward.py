@@ -76,6 +76,9 @@ _NOT_PASSED = frozenset(
 
 # Answers up to this length are forwarded in one piece; longer ones are streamed.
 _WHOLE_ANSWER_SIZE_BYTES_MAX = 64 << 10
+_RELAY_BUFFERS_SIZE_BYTES = 2 << 20
+"""What aiohttp and TLS buffer of the leader's answer before they stop reading. They do not report it."""
+
 _NAMED_MAX = 3
 """Members named in an answer."""
 
@@ -299,6 +302,11 @@ class Forwarder:
         except (aiohttp.ClientError, TimeoutError, UnicodeError):  # The last: no host has such a name.
             return None
 
+    @property
+    def can_vouch(self) -> bool:
+        """Whether this node can authenticate itself to the others, which needs the log's current key."""
+        return self._node_requests.header("GET", WHOAMI_PATH, NODE.name) is not None
+
     def _trusted(self) -> ssl.SSLContext | bool:
         return True if self._tls is None else self._tls.client_context()
 
@@ -427,7 +435,12 @@ async def _relay(call: Call, upstream: aiohttp.ClientResponse) -> Response:
     if length is not None:
         response.content_length = length
     await response.begin()
-    async for chunk in upstream.content.iter_any():
-        await response.write(chunk)
+    connection = cast(Connection, call.request.protocol)
+    connection.relayed_size_bytes = min(length or _RELAY_BUFFERS_SIZE_BYTES, _RELAY_BUFFERS_SIZE_BYTES)
+    try:
+        async for chunk in upstream.content.iter_any():
+            await response.write(chunk)
+    finally:
+        connection.relayed_size_bytes = 0
     await response.write_eof()
     return response

@@ -45,14 +45,24 @@ class Completeness:
     """Ensures that a backup has all writes that were acknowledged before it was requested."""
 
     config: Config
+    gate: Gate
     leaders_view: LeadersView
     replica: Replica
     store: Store
 
     async def reached(self) -> None:
-        """Wait until this node has applied what the leader has. Raises Problem (no-leader, not-caught-up)."""
+        """Wait until this node has applied what the leader has.
+
+        Raises Problem (no-leader, not-caught-up, log-key-missing).
+        """
         node_id = self.config.node_id
         leader = await self.leaders_view.ask(confirmed=True)
+        if leader is None and not self.leaders_view.forwarder.can_vouch and not self.gate.is_open:
+            raise Problem(
+                "log-key-missing",
+                f"{node_id} lacks the log's current key, so it cannot ask the leader whether it has all "
+                "acknowledged writes: back up another node",
+            )
         if leader is None:
             raise Problem(
                 "no-leader",
@@ -88,7 +98,7 @@ class Completeness:
     body=BackupRequest,
     body_size_bytes_max=limits.BACKUP_REQUEST_SIZE_BYTES_MAX,
     content=Content("application/octet-stream"),
-    problems=("not-caught-up", "backup-running", "disk-space-short"),
+    problems=("not-caught-up", "log-key-missing", "backup-running", "disk-space-short"),
     streams=True,
 )
 async def make_backup(

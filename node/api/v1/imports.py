@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+import asyncio
+from typing import Annotated, NamedTuple
 
 import msgspec
 from msgspec import Meta, Raw
@@ -17,6 +18,8 @@ from node.api.edge.problems import Problem
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.api.v1 import schemas
 from node.api.v1.writes import Writer, committed
+from stele.verify.chain import Chain
+from stele.verify.errors import VerificationError
 from storage.commands import Import, ImportedBlock, ImportedRevision
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 
@@ -50,6 +53,13 @@ class _Line(msgspec.Struct, frozen=True):
     revisions: list[_Revision]
 
 
+class _Parsed(NamedTuple):
+    number: int
+    text: bytes
+    block: _Line
+    header: _Header
+
+
 _decode_line = msgspec.json.Decoder(_Line).decode
 _decode_header = msgspec.json.Decoder(_Header).decode
 
@@ -75,7 +85,8 @@ async def import_blocks(
     """
     (ledger,) = call.names
     call.tx = None
-    body = await bodies.read(call)
+    lines = _parsed(await bodies.read(call))
+    await asyncio.to_thread(_verify, ledger, lines)
     pending: list[ImportedBlock] = []
     size_bytes, rows, seq = 0, 0, 0
     last_seq: int | None = None
@@ -86,14 +97,7 @@ async def import_blocks(
         nonce = writer.stamps.salt() if finish else b""
         return committed(await writer.submit(Import(ledger, tuple(pending), finish, b"", nonce))).seq
 
-    for number, line in enumerate(body.splitlines(), start=1):
-        if not line.strip():
-            continue
-        try:
-            parsed = _decode_line(line)
-            header = _decode_header(parsed.header)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise Problem("invalid-json", f"line {number} is not an exported block: {error}") from error
+    for number, line, parsed, header in lines:
         block, last_seq = await _block(call, bodies, parsed, number), header.seq
         if header.kind == "genesis":
             await _check_id(writer, ledger, header.ledger)
@@ -114,6 +118,36 @@ async def import_blocks(
             _check_end(writer, ledger, last_seq)
         seq = await commit(finish=True)
     return answer_struct(schemas.Imported(size=seq + 1))
+
+
+def _parsed(body: bytes) -> list[_Parsed]:
+    """The blocks in a body. Raises Problem (invalid-json)."""
+    found = []
+    for number, line in enumerate(body.splitlines(), start=1):
+        if not line.strip():
+            continue
+        try:
+            block = _decode_line(line)
+            found.append(_Parsed(number, line, block, _decode_header(block.header)))
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+            raise Problem("invalid-json", f"line {number} is not an exported block: {error}") from error
+    return found
+
+
+def _verify(ledger: str, lines: list[_Parsed]) -> None:
+    """Raise Problem (import-refused) for blocks that `stele verify` would reject.
+
+    `apply` checks them against the ledger's state, but ignores members that it does not need.
+    """
+    if not lines:
+        return
+    first = lines[0].header
+    chain = Chain(first.ledger, ledger, first_seq=first.seq, history=False)
+    for each in lines:
+        try:
+            chain.append(each.text)
+        except VerificationError as error:
+            raise Problem("import-refused", f"line {each.number}: {error}") from error
 
 
 async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import Counter
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
@@ -89,11 +90,12 @@ class ChangeStreams:
     metrics: Metrics
     events: SharedEvents
     gate: Gate
-    count = 0
     is_ended = False
 
     def __post_init__(self) -> None:
         self.news = News(self.machine, limits.STREAM_GATHER_S)
+        self._open: Counter[str] = Counter()
+        """The number of open streams of each principal."""
 
     def end(self) -> None:
         """End all streams: the node stops. Their readers resume with another one."""
@@ -101,22 +103,31 @@ class ChangeStreams:
         self.news.tell()
 
     @contextmanager
-    def admitted(self, connection: Connection) -> Iterator[None]:
-        """Count an open stream. Raises Problem (stream-limit)."""
-        if self.count >= limits.CHANGE_STREAMS_MAX:
+    def admitted(self, connection: Connection, principal: str) -> Iterator[None]:
+        """Count an open stream. Raises Problem (stream-limit).
+
+        With access control, a principal gets at most half of the streams that the others leave free.
+        """
+        free, own = limits.CHANGE_STREAMS_MAX - self._open.total(), self._open[principal]
+        if not free:
             detail = "this node serves the maximum number of change streams; use another node"
             raise Problem("stream-limit", detail, limit=limits.CHANGE_STREAMS_MAX)
-        self._count(1)
+        if own >= free and not self.gate.is_open:
+            detail = f"{principal!r} has its share of this node's change streams; use another node"
+            raise Problem("stream-limit", detail, limit=own)
+        self._count(principal, 1)
         connection.on_left = self.news.tell
         try:
             yield
         finally:
             connection.on_left = None
-            self._count(-1)
+            self._count(principal, -1)
 
-    def _count(self, change: int) -> None:
-        self.count += change
-        self.metrics.change_streams.set(self.count)
+    def _count(self, principal: str, change: int) -> None:
+        self._open[principal] += change
+        if not self._open[principal]:
+            del self._open[principal]
+        self.metrics.change_streams.set(self._open.total())
 
     async def feed(self, call: Call, query: StreamQuery) -> Feed:
         """Create the feed for a request.
@@ -259,7 +270,7 @@ async def stream_changes(call: Call, query: StreamQuery, streams: ChangeStreams)
     position to resume from. A final event `problem` says why the stream ends.
     """
     connection = cast(Connection, call.request.protocol)
-    with streams.admitted(connection):
+    with streams.admitted(connection, call.principal.name):
         feed = await streams.feed(call, query)
         response = await begin_stream(call, streams.config.node_id, "text/event-stream", _HEADERS)
         await response.write(feed.beginning())

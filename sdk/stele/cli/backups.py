@@ -35,7 +35,14 @@ except ModuleNotFoundError as error:
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
-from stele.client import BlockingClient, ClusterStatus, NotFound, Unavailable, VerificationFailed
+from stele.client import (
+    BlockingClient,
+    ClusterStatus,
+    MemberStatus,
+    NotFound,
+    Unavailable,
+    VerificationFailed,
+)
 
 COLUMNS = ("id", "cluster", "cluster_id", "node", "size_bytes", "applied_index")
 
@@ -77,8 +84,8 @@ def create(
     place
         A directory, or a URL: s3://bucket/folder, gs://…, az://…; credentials come from the environment.
     node
-        The node to back up; by default a follower, to keep load off the leader. A node that does not reach
-        the leader is refused, because it may lack acknowledged writes.
+        The node to back up; by default a follower, to keep load off the leader, and another node if that
+        fails. A node that does not reach the leader is refused, because it may lack acknowledged writes.
     whole
         Copy all files again. This repairs backups of this node in which a file is damaged.
     """
@@ -99,19 +106,16 @@ def create(
                 f"{place} holds backups of a cluster that was recovered later and replaces this one: end "
                 "these nodes, or back them up to another folder"
             )
-        chosen = node or _follower(status, backups)
-        url = next((each.http for each in status.members if each.id == chosen), None)
-        if url is None:
-            raise UsageError(f"there is no member {chosen!r}: see stele cluster status")
-        of_node = [each for each in backups if each.node == chosen and not whole]
-        with progress_bar(f"Copying the database of {chosen}", "bytes") as bar:
-
-            async def copy() -> tuple[Backup, int]:
-                async with session.open_one(url) as client:
-                    copying = Copying(client, repository, lambda done, _: bar.update(done))
-                    return await copying.run(of_node[-1] if of_node else None), copying.copied_size_bytes
-
-            backup, copied_size_bytes = asyncio.run(copy())
+        *preferred, last = [_member(status, node)] if node else _candidates(status, backups)
+        earlier = {} if whole else {each.node: each for each in backups}
+        for member in preferred:
+            try:
+                backup, copied_size_bytes = asyncio.run(_copy(session, repository, member, earlier))
+                break
+            except Unavailable as error:
+                complain(f"{member.id} cannot be backed up; trying another node: {error}")
+        else:
+            backup, copied_size_bytes = asyncio.run(_copy(session, repository, last, earlier))
         backup = repository.complete(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )
@@ -135,14 +139,32 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
         return ()
 
 
-def _follower(status: ClusterStatus, backups: list[Backup]) -> str:
-    """A healthy, caught-up follower; preferably the one of the newest backup."""
+async def _copy(
+    session: Session, repository: Repository, member: MemberStatus, earlier: dict[str, Backup]
+) -> tuple[Backup, int]:
+    """Back up one node; also returns the bytes copied. `earlier` has the newest backup of each node."""
+    with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
+        async with session.open_one(member.http) as client:
+            copying = Copying(client, repository, lambda done, _: bar.update(done))
+            return await copying.run(earlier.get(member.id)), copying.copied_size_bytes
+
+
+def _member(status: ClusterStatus, node: str) -> MemberStatus:
+    found = next((each for each in status.members if each.id == node), None)
+    if found is None:
+        raise UsageError(f"there is no member {node!r}: see stele cluster status")
+    return found
+
+
+def _candidates(status: ClusterStatus, backups: list[Backup]) -> list[MemberStatus]:
+    """The healthy voters in the order to try them: followers first, those with a newer backup first."""
     healthy = [each for each in status.members if each.healthy and each.voter]
-    followers = sorted((each for each in healthy if each.id != status.leader), key=lambda each: each.lag or 0)
-    found = [each.id for each in followers] or [each.id for each in healthy]
-    if not found:
+    if not healthy:
         raise UsageError("no member of the cluster is healthy; name one with --node")
-    return next((each.node for each in reversed(backups) if each.node in found), found[0])
+    newest = {each.node: place for place, each in enumerate(backups)}
+    return sorted(
+        healthy, key=lambda each: (each.id == status.leader, -newest.get(each.id, -1), each.lag or 0)
+    )
 
 
 def _shown(backup: Backup) -> dict[str, str | int]:

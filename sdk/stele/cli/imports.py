@@ -14,7 +14,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
 from stele.cli.verification import journal_lines, policy_of, verify_export_file
-from stele.client import BlockingLedger, Conflict, NotFound
+from stele.client import BlockingLedger, Conflict, NotFound, Unavailable
 from stele.client.export import ExportHead
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
@@ -25,6 +25,7 @@ import_app.command(
 )
 
 _POLL_S = 0.1
+_STALLED_S = 300.0
 
 CHUNK_SIZE_BYTES = 1 << 20
 """Of lines per request."""
@@ -35,8 +36,13 @@ class _Header(msgspec.Struct):
     at: str
 
 
+class _Revision(msgspec.Struct):
+    erased: int = 0
+
+
 class _Block(msgspec.Struct):
     header: _Header
+    revisions: list[_Revision]
 
 
 _decode = msgspec.json.Decoder(_Block).decode
@@ -76,9 +82,12 @@ def import_journal(
     except InvalidTime as error:
         raise UsageError(f"--until-time: {error}") from error
     verify_export_file(file, policy_of(session, session.verifier_key))
-    with opened(file) as source, session.open() as client:
+    with opened(file) as source:
         if not source.rewindable:
             raise InputError("an export is read twice: give a file")
+        if end != _End(None, None):
+            _check_erasures(journal_lines(source), end)
+    with opened(file) as source, session.open() as client:
         lines = journal_lines(source)
         head = ExportHead.parse(next(lines))
         ledger = client.ledger(head.name)
@@ -103,14 +112,23 @@ def import_journal(
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
-    """Tables take writes once their unique indexes are rebuilt."""
+    """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
     for table in [each.name for each in ledger.tables() if each.state == "active"]:
         with progress_bar(f"Indexing {table}", "documents") as bar:
+            done, progress_s = 0, time.monotonic()
             while True:
                 unique = [each for each in ledger.indexes(table) if each.unique]
                 if all(each.state != "building" for each in unique):
                     break
-                bar.update(sum(each.documents_done for each in unique))
+                before, done = done, sum(each.documents_done for each in unique)
+                if done != before:
+                    progress_s = time.monotonic()
+                elif time.monotonic() > progress_s + _STALLED_S:
+                    raise Unavailable(
+                        f"all blocks are imported, but the unique indexes of {table} made no progress for "
+                        f"{_STALLED_S:.0f} s, and it takes no writes without them: see stele index list"
+                    )
+                bar.update(done)
                 time.sleep(_POLL_S)
         for each in unique:
             if each.state == "failed":
@@ -127,6 +145,21 @@ class _End(NamedTuple):
         if self.seq is not None and header.seq > self.seq:
             return True
         return self.at_us is not None and parse_time(header.at) > self.at_us
+
+
+def _check_erasures(lines: Iterator[bytes], end: _End) -> None:
+    """Raise Conflict if a block after the end has erased contents before it: the file lacks them."""
+    next(lines)
+    erased_by = 0
+    for block in map(_decode, lines):
+        if end.is_before(block.header):
+            if 0 < block.header.seq <= erased_by:
+                raise Conflict(
+                    f"block {erased_by} has erased contents of earlier ones: import at least up to it. "
+                    "Nothing was imported"
+                )
+            return
+        erased_by = max([erased_by, *(each.erased for each in block.revisions)])
 
 
 def _chunks(lines: Iterator[bytes], size: int, end: _End) -> Iterator[tuple[bytes, int]]:

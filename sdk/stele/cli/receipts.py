@@ -12,14 +12,14 @@ from cyclopts import App
 from msgspec import UNSET
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag
-from stele.cli.exits import InputError
+from stele.cli.exits import InputError, complain
 from stele.cli.journal import destination
 from stele.cli.sources import read_whole
 from stele.files import write_whole
 from stele.verify.approvals import RequiredSigners
 from stele.verify.entry import Fact
 from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned
-from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
+from stele.verify.limits import CLOCKS_DIFFER_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
@@ -85,7 +85,9 @@ def get_block_receipt(
 
 
 @receipt_app.command(name="timestamp")
-def timestamp_receipt(ledger: str, path: str, /, *, connection: Connection = CONNECTION) -> None:
+def timestamp_receipt(
+    ledger: str, path: str, /, *, timestamp_ca_file: Path | None = None, connection: Connection = CONNECTION
+) -> None:
     """Add the timestamp of an outside authority to a receipt.
 
     It proves that the receipt existed at that time, even if the cluster's keys are compromised later. The
@@ -94,13 +96,32 @@ def timestamp_receipt(ledger: str, path: str, /, *, connection: Connection = CON
     Parameters
     ----------
     path
-        The receipt's file, which is replaced.
+        The receipt's file, which is replaced. A timestamp that it has already is kept.
+    timestamp_ca_file
+        PEM file of the authorities whose timestamps are accepted. Without it, the signature is not checked.
     """
+    authorities = read_authorities(timestamp_ca_file)
     text = read_whole(path, RECEIPT_SIZE_BYTES_MAX)
     with connection.open(first_use=True) as client:
         connection.trusted_key(client, ledger)
-        stamped = client.ledger(ledger).timestamped(text)
-    write_whole(Path(path), stamped)
+        stamped = client.ledger(ledger).timestamped(text, authorities)
+    if stamped == text:
+        complain(f"{path} has a timestamp already, and is unchanged")
+    else:
+        write_whole(Path(path), stamped)
+
+
+def read_authorities(path: Path | None) -> list[Certificate]:
+    """Read the certificates of a --timestamp-ca-file. Raises InputError."""
+    if path is None:
+        return []
+    # Importing the library of timestamps slows the start of the other commands.
+    from stele.verify.timestamp import AUTHORITIES_SIZE_BYTES_MAX, parse_authorities
+
+    try:
+        return parse_authorities(read_whole(str(path), AUTHORITIES_SIZE_BYTES_MAX))
+    except InvalidTimestamp as error:
+        raise InputError(f"{path}: {error}") from error
 
 
 def verify_receipt_file(
@@ -138,7 +159,21 @@ def verify_receipt_file(
         raise InvalidTimestamp(
             "when the receipt existed", expected=f"before {before.isoformat()}", found=found
         )
+    _point_out_later_time(report)
     return _item(report, policy)
+
+
+def _point_out_later_time(report: ReceiptReport) -> None:
+    """Warn of a block that is dated after the timestamp that covers it."""
+    fact = None if report.proven is None else report.proven.revision
+    at = report.block.header.at if report.block is not None else None if fact is None else fact.at
+    if at is None or report.existed_at is None:
+        return
+    if datetime.fromisoformat(at) - report.existed_at > CLOCKS_DIFFER_MAX:
+        complain(
+            f"warning: the block is dated {at}, after its timestamp: the clock of the cluster or of the "
+            "authority was wrong"
+        )
 
 
 def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:

@@ -18,9 +18,10 @@ from cyclopts import App
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
+from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
-from stele.cli.verification import present_checkpoint, read_authorities
+from stele.cli.verification import present_checkpoint
 from stele.client import (
     BlockingClient,
     ClusterStatus,
@@ -86,8 +87,8 @@ def create_report(
     signer
         Name of that key; by default auditor.
     timestamp_ca_file
-        PEM file of the authorities whose timestamps are accepted. Without it, their signatures are not
-        checked.
+        PEM file of the authorities whose timestamps are accepted; any other one fails the verification.
+        Without it, their signatures are not checked.
     """
     if signer is not None and signing_key_file is None:
         raise UsageError("--signer needs --signing-key-file: without a key, the report is not signed")
@@ -116,6 +117,8 @@ def create_report(
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.recoveries.count:
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
+    if report.unknown_replicas:
+        complain("the server shows an old journal of keys, and may hide a recovery: see the report")
     if report.is_verified:
         return Exit.OK
     complain("VERIFICATION FAILED: see the report for details")

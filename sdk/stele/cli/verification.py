@@ -9,24 +9,22 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-from cryptography.x509 import Certificate
 from cyclopts import Parameter
 
 from stele.cli.connection import SESSION, Connection, InputArgument, KeyText, Session, read_policy
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import Bar, progress_bar
-from stele.cli.receipts import verify_receipt_file
-from stele.cli.sources import Source, opened, read_whole
+from stele.cli.receipts import read_authorities, verify_receipt_file
+from stele.cli.sources import Source, opened
 from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unavailable
 from stele.client.export import ExportHead
 from stele.client.times import time_text
 from stele.client.trust import parse_key
-from stele.verify.errors import Incomplete, InvalidTimestamp, Mismatch
+from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.export import ExportReport, verify_export
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
-from stele.verify.timestamp import AUTHORITIES_SIZE_BYTES_MAX, parse_authorities
 
 
 def verify(
@@ -121,16 +119,6 @@ def _check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) ->
                 f"warning: the file is of ledger {name!r}, but the key or policy was made for "
                 f"{named[0]!r} of the same cluster. Say with --ledger which one you expect"
             )
-
-
-def read_authorities(path: Path | None) -> list[Certificate]:
-    """Read the certificates of a --timestamp-ca-file. Raises InputError."""
-    if path is None:
-        return []
-    try:
-        return parse_authorities(read_whole(str(path), AUTHORITIES_SIZE_BYTES_MAX))
-    except InvalidTimestamp as error:
-        raise InputError(f"{path}: {error}") from error
 
 
 def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -29,6 +30,9 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
+
+if TYPE_CHECKING:
+    from cryptography.x509 import Certificate
 
 
 class Receipts(ProvedReads):
@@ -88,10 +92,14 @@ class Receipts(ProvedReads):
 
         return await self.with_quorum(read)
 
-    async def timestamped(self, receipt: bytes) -> bytes:
+    async def timestamped(self, receipt: bytes, authorities: Sequence[Certificate] = ()) -> bytes:
         """Add the first timestamp of an authority (RFC 3161) that covers the receipt.
 
+        A receipt that has a timestamp is returned as it is: a server could offer a later or forged one.
+        With `authorities`, the timestamp must be signed by one of them.
+
         Raises NotFound while there is none: the cluster requests timestamps at intervals, if configured.
+        Raises VerificationFailed for a timestamp that does not hold.
         """
         guard = await self.guard()
         of = parse_receipt(receipt).ledger
@@ -103,6 +111,13 @@ class Receipts(ProvedReads):
         except Unsigned:
             guard = await self.guard_of_the_past()
             report = verify_receipt(receipt, guard.log)
+        if report.receipt.timestamp is not msgspec.UNSET:
+            checked(
+                "the receipt does not hold",
+                report.note,
+                lambda: verify_receipt(receipt, guard.log, authorities),
+            )
+            return receipt
         size = report.checkpoint.size
         query = {"from_size": str(size), "limit": "1"}
         found = (await self._get("/timestamps", TimestampList, query)).timestamps
@@ -115,7 +130,9 @@ class Receipts(ProvedReads):
         members: dict[str, Any] = msgspec.json.decode(receipt)
         members["timestamp"] = {"size": stamp.size, "root": stamp.root, "path": path, "token": stamp.token}
         text = msgspec.json.format(msgspec.json.encode(members), indent=1)
-        checked("the receipt does not hold", report.note, lambda: verify_receipt(text, guard.log))
+        checked(
+            "the receipt does not hold", report.note, lambda: verify_receipt(text, guard.log, authorities)
+        )
         return text + b"\n"
 
     async def _receipt_without_data(self, table: str, key: str) -> bytes:

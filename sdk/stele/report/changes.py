@@ -79,6 +79,8 @@ class Changes:
         self._is_own = ledger in OWN_LEDGERS
         """Whether it is one of the cluster's own ledgers, which have its keys, tokens and grants."""
         self._tables: dict[str, _Table] = {}
+        self.key_names: set[str] = set()
+        """The names of all keys in statements so far."""
 
     def describe(self, revision: shape.Revision) -> Change | None:
         """The change that a revision makes to tables, keys or access; None for any other one."""
@@ -89,7 +91,9 @@ class Changes:
             return None
         match leaf.table.partition("@")[0]:
             case "keys" if isinstance(data, msgspec.Raw):
-                return Change(_of_keys(_decode_statement(data).statement))
+                statement = _parsed(data)
+                self.key_names.update(() if statement is None else [key.name for key in statement.keys])
+                return Change(_of_keys(statement))
             case "tokens" if isinstance(data, msgspec.Raw):
                 token = _decode_token(data)
                 state = "revoked" if token.revoked else f"created, valid until {token.expires_at[:10]}"
@@ -147,7 +151,7 @@ def describe_recovery(block: shape.Block) -> Change | None:
         what = f"node {found.node} became the only member; lost members: {', '.join(found.lost) or 'none'}"
         reason = found.reason
     if key is not None and isinstance(key.data, msgspec.Raw):
-        what += f"; {_of_keys(_decode_statement(key.data).statement)}, without a signature of the former key"
+        what += f"; {_of_keys(_parsed(key.data))}, without a signature of the former key"
     return Change(what, reason)
 
 
@@ -195,11 +199,17 @@ def _scope(hold: Hold) -> str:
     return what
 
 
-def _of_keys(note: str) -> str:
-    """Describe a signed statement about the keys of the log or of a replica."""
+def _parsed(document: msgspec.Raw) -> KeyStatement | None:
+    """The statement in a document of the table `keys`; None if it is invalid."""
     try:
-        statement = KeyStatement.parse(split_note(note)[0])
+        return KeyStatement.parse(split_note(_decode_statement(document).statement)[0])
     except VerificationError:
+        return None
+
+
+def _of_keys(statement: KeyStatement | None) -> str:
+    """Describe a signed statement about the keys of the log or of a replica."""
+    if statement is None:
         return "an invalid statement about keys, without effect"
     if statement.node_id is None:
         return f"key of the log {statement.action} to {listed(map(str, statement.keys))}"

@@ -17,13 +17,11 @@ from stele.verify import shape
 from stele.verify.corrections import Corrections
 from stele.verify.errors import VerificationError
 from stele.verify.export import ExportVerifier
+from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
 
 LISTED_MAX = 10_000
 """Events of one kind that a report lists. It states how many more there are."""
-
-_CLOCKS_DIFFER_MAX = timedelta(minutes=1)
-"""How far the cluster's clocks may be ahead of the auditor's without a warning."""
 
 SUSPECT_DOCUMENTS_MAX = 5
 """Documents named for an invalid block."""
@@ -133,6 +131,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
 
     Includes those outside the period, because a recovery from an old backup loses blocks of any later time.
     """
+    key_names: list[str] = []
+    """Only of `$system`: the names of the keys that the log and its replicas have ever had."""
 
 
 class Report(msgspec.Struct, kw_only=True):
@@ -161,6 +161,18 @@ class Report(msgspec.Struct, kw_only=True):
     def recoveries(self) -> Listing:
         """Recoveries of the cluster since the ledger's first block."""
         return Listing() if self.keys is None else self.keys.recoveries
+
+    @property
+    def unknown_replicas(self) -> list[str]:
+        """Cosigners of the ledger, with names of this cluster, whose keys `$system` lacks.
+
+        The server then shows an old `$system`, which may hide a recovery.
+        """
+        if self.keys is None or not self.keys.key_names:
+            return []
+        cosigners = set(self.journal.signed_by) - {self.journal.log_key.partition("+")[0]}
+        own = [each for each in cosigners if each.rpartition("/")[0] == self.cluster]
+        return sorted(each for each in own if each not in self.keys.key_names)
 
     @property
     def is_verified(self) -> bool:
@@ -199,7 +211,7 @@ def examine(
     signers: Counter[str] = Counter()
     tables: Counter[tuple[str, str]] = Counter()
     changes = Changes(ledger)
-    latest = now(_CLOCKS_DIFFER_MAX)
+    latest = now(CLOCKS_DIFFER_MAX)
     try:
         for number, line in enumerate(lines):
             verifier.feed(line)
@@ -256,6 +268,7 @@ def examine(
         found.timestamps = coverage.finish()
         if coverage.fault and not found.fault:
             found.verdict, found.fault = "NOT VERIFIED", coverage.fault
+    found.key_names = sorted(changes.key_names)
     found.writers = [Writer(name, count, written[name]) for name, count in writers.most_common()]
     found.signers = [Signer(key, count) for key, count in signers.most_common()]
     names = sorted({name for name, _ in tables})

@@ -12,6 +12,7 @@ from cryptography.x509 import Certificate
 
 from stele.client.models import Timestamp
 from stele.verify.errors import InvalidTimestamp
+from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.timestamp import check_stamped, stated_by, verify_timestamp
 
 GAP = timedelta(days=1)
@@ -60,7 +61,8 @@ class Timestamps(msgspec.Struct, kw_only=True):
 
     `checked` says whether the auditor named authorities, whose signatures were then verified; timestamps
     with an invalid one cover nothing. `covered` of the `blocks` of the period have a timestamp, which block
-    `slowest_seq` got last, `longest_wait_s` after its own time.
+    `slowest_seq` got last, `longest_wait_s` after its own time. Block `earliest_seq` is dated
+    `longest_lead_s` after its timestamp, if that is more than clocks differ.
     """
 
     checked: bool
@@ -68,6 +70,8 @@ class Timestamps(msgspec.Struct, kw_only=True):
     covered: int = 0
     longest_wait_s: int = 0
     slowest_seq: int = 0
+    longest_lead_s: int = 0
+    earliest_seq: int = 0
     authorities: list[Authority] = []
     stamps: list[Stamped] = []
     stamps_count: int = 0
@@ -97,7 +101,7 @@ class Coverage:
         self._authors: dict[str, Authority] = {}
         self.found = Timestamps(checked=bool(authorities))
         self.fault = ""
-        """The first timestamp that is not of this journal."""
+        """The first timestamp that is not of this journal, or not of a trusted authority."""
 
     def append(self, seq: int, at: str, root: Callable[[], bytes], *, is_of_period: bool) -> None:
         """Process the next block. `root` computes the root of the journal that ends with it."""
@@ -133,6 +137,10 @@ class Coverage:
                 verify_timestamp(stamp.token, text, self._authorities)
             except InvalidTimestamp as error:
                 fault = str(error)
+                self.fault = self.fault or (
+                    f"the timestamp of the first {stamp.size} blocks is forged, or its authority is not in "
+                    f"--timestamp-ca-file: {error}"
+                )
         at = when.isoformat(timespec="seconds").replace("+00:00", "Z")
         authority = self._authors.setdefault(name, Authority(name, at))
         authority.last_at = at
@@ -143,6 +151,7 @@ class Coverage:
             self.found.stamps.append(Stamped(stamp.size, at, name, fault))
         if not fault:
             self._note_wait(when, at)
+            self._note_lead(when)
             self.found.covered = self.found.blocks
             self._waiting = []
 
@@ -157,3 +166,10 @@ class Coverage:
         self.found.gaps_count += 1
         if len(self.found.gaps) < LISTED_MAX:
             self.found.gaps.append(Gap(first_seq, last_seq, begin, end_text))
+
+    def _note_lead(self, stamped: datetime) -> None:
+        """Note if the last waiting block is dated after its timestamp."""
+        seq, at = self._waiting[-1]
+        lead = datetime.fromisoformat(at) - stamped
+        if lead > max(CLOCKS_DIFFER_MAX, timedelta(seconds=self.found.longest_lead_s)):
+            self.found.longest_lead_s, self.found.earliest_seq = ceil(lead.total_seconds()), seq

@@ -27,6 +27,8 @@ from stele.verify import shape
 from stele.verify.errors import Incomplete, InvalidSignature, Malformed, Unapproved
 from stele.verify.history import CATALOGUE
 
+_DAY_US = 86_400 * 1_000_000
+
 
 @dataclass(frozen=True, slots=True)
 class RequiredSigners:
@@ -161,10 +163,7 @@ _decode_entry = msgspec.json.Decoder(_Entry).decode
 
 
 class ApprovalHistory:
-    """Tracks the approval rules and holds of all tables, and checks each revision against them.
-
-    It does not check whether the table's retention allowed an erasure without signatures.
-    """
+    """Tracks the approval rules, holds and retention of all tables, and checks blocks against them."""
 
     def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = ()) -> None:
         """`signers`: signatures that the reader demands, whatever the rules."""
@@ -174,7 +173,9 @@ class ApprovalHistory:
         """By table id. Tables whose rules were not seen are absent."""
         self.holds: dict[str, tuple[Hold, ...]] = {}
         """By table name."""
-        self._table_ids: dict[str, str] = {}
+        self.keep_days: dict[str, int] = {}
+        """By table id."""
+        self.table_ids: dict[str, str] = {}
         """The id of the newest table with each name."""
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""
@@ -207,6 +208,7 @@ class ApprovalHistory:
             created_seq = seq if entry.state == "active" else leaf.prev_seq
         table = f"{leaf.key}@{created_seq}"
         self._check_holds(leaf.key, table, seq, entry)
+        self._check_retention(table, seq, entry)
         before, after = self.rules.get(table), entry.approvals
         if entry.state != "active" and after is not None and after.rules:
             raise Unapproved(f"block {seq}: table {table} was dropped with its approval rules")
@@ -238,11 +240,27 @@ class ApprovalHistory:
                     self.unsigned_releases += 1
             except InvalidSignedWrite as error:
                 raise Unapproved(f"block {seq}: table {table}: {error}") from None
-        self.holds[name], self._table_ids[name] = entry.holds, table
+        self.holds[name], self.table_ids[name] = entry.holds, table
+
+    def _check_retention(self, table: str, seq: int, entry: _Entry) -> None:
+        before, after = self.keep_days.get(table, 0), entry.retention.keep_days if entry.retention else 0
+        if after < before:
+            raise Unapproved(f"block {seq} shortens the retention of {table} from {before} to {after} days")
+        if after:
+            self.keep_days[table] = after
+
+    def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at: str) -> None:
+        """Raise Unapproved if the block erases content from `written_at` before its retention has ended."""
+        days = self.keep_days.get(erasure.table)
+        if days and parse_time(header.at) < parse_time(written_at) + days * _DAY_US:
+            raise Unapproved(
+                f"block {header.seq} erases document {erasure.key!r} at {header.at}, whose content of "
+                f"{written_at} must be kept for {days} days"
+            )
 
     def check_not_held(self, erasure: shape.Erasure, seq: int) -> None:
         """Raise Unapproved if block `seq` erases contents that a hold keeps."""
         name = erasure.table.partition("@")[0]
         for hold in self.holds.get(name, ()):
-            if (hold.table_id or self._table_ids[name]) == erasure.table and hold.covers(erasure.key):
+            if (hold.table_id or self.table_ids[name]) == erasure.table and hold.covers(erasure.key):
                 raise Unapproved(f"block {seq} erases document {erasure.key!r}, which is on hold {hold.id}")

@@ -101,6 +101,9 @@ class Chain:
         signers_of_erasure(self.ledger, block.info, block.header.at)
         if isinstance(block.info.erasure, shape.Erasure):
             self.approvals.check_not_held(block.info.erasure, seq)
+            written_at = self.erasures.newest_put_at.pop(seq, None)
+            if written_at is not None:
+                self.approvals.check_not_retained(block.info.erasure, block.header, written_at)
         self.corrections = after(self.corrections, block, self.last_at)
         # The block's own three members have a colon each.
         colons = 3 + header.count(b":") + information.count(b":") + self._check_revisions(block)
@@ -171,7 +174,7 @@ class Chain:
             payload = b""
             opens = 1  # A colon for salt or erased.
             if isinstance(revision.erased, int):
-                self.erasures.claim(revision, seq, index)
+                self.erasures.claim(revision, block.header, index)
             elif revision.salt is UNSET and revision.data is UNSET:
                 self.withheld += 1
                 opens = 0

@@ -21,6 +21,8 @@ class Erasures:
         """Revisions shown as erased so far."""
         # erasure block -> (table id, key) -> versions that name this block as their erasure.
         self._awaited: dict[int, dict[tuple[str, str], list[int]]] = {}
+        self.newest_put_at: dict[int, str] = {}
+        """For each awaited erasure block, the time of the newest content that it has erased."""
 
     def awaited_claims(self) -> list[tuple[int, str, str, list[int]]]:
         """Erased revisions without their erasure block: (block, table id, key, versions)."""
@@ -41,11 +43,12 @@ class Erasures:
         """The number of erased revisions whose erasure block was not read yet."""
         return sum(len(versions) for places in self._awaited.values() for versions in places.values())
 
-    def claim(self, revision: shape.Revision, seq: int, index: int) -> None:
-        """Record a revision of block `seq` that is shown as erased.
+    def claim(self, revision: shape.Revision, header: shape.Header, index: int) -> None:
+        """Record a revision that is shown as erased, in the block with this header.
 
         Raises VerificationError.
         """
+        seq = header.seq
         if revision.salt is not UNSET or revision.data is not UNSET:
             raise Malformed(f"block {seq}: revision {index}: erased, and yet with salt or data")
         if not isinstance(revision.erased, int) or revision.erased <= seq:
@@ -55,6 +58,8 @@ class Erasures:
         places = self._awaited.setdefault(revision.erased, {})
         places.setdefault((revision.leaf.table, revision.leaf.key), []).append(revision.leaf.version)
         self.erased += 1
+        if revision.leaf.op == "put":
+            self.newest_put_at[revision.erased] = max(header.at, self.newest_put_at.get(revision.erased, ""))
 
     def check_block(self, block: shape.Block, seq: int) -> None:
         """Check that block `seq` names all revisions that refer to it.

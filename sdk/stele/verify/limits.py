@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Final
 
 NOTE_SIZE_BYTES_MAX: Final = 1_000_000
@@ -67,3 +68,6 @@ KEY_BLOCKS_MAX: Final = 1 << 16
 
 WITNESSED_LOGS_MAX: Final = 10_000
 """Logs that a witness cosigns. Bounded because a cluster's key can sign for any number of ledgers."""
+
+CLOCKS_DIFFER_MAX: Final = timedelta(minutes=1)
+"""How far the cluster's clocks may be ahead of an auditor's or an authority's without a warning."""

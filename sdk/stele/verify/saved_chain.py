@@ -52,6 +52,9 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
     approvals: dict[str, Approvals]
     holds: dict[str, tuple[Hold, ...]]
     unsigned_releases: int
+    table_ids: dict[str, str]
+    keep_days: dict[str, int]
+    newest_put_at: dict[int, str]
 
 
 class _Version(msgspec.Struct, frozen=True, array_like=True):
@@ -64,7 +67,7 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 5
+_VERSION = 6
 _Key = tuple[str, str, int, int]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_version = msgspec.msgpack.Decoder(_Version).decode
@@ -113,6 +116,9 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         chain.approvals.rules,
         chain.approvals.holds,
         chain.approvals.unsigned_releases,
+        chain.approvals.table_ids,
+        chain.approvals.keep_days,
+        erasures.newest_put_at,
     )
     digest = hashlib.sha256()
     for frame in _frames(head, chain.history.newest(), chain.state.buckets()):
@@ -178,6 +184,8 @@ def _take_up(chain: Chain, head: _Head) -> None:
     chain.erasures.restore(head.erased, head.awaited)
     chain.approvals.rules, chain.approvals.holds = head.approvals, head.holds
     chain.approvals.unsigned_releases = head.unsigned_releases
+    chain.approvals.table_ids, chain.approvals.keep_days = head.table_ids, head.keep_days
+    chain.erasures.newest_put_at = head.newest_put_at
 
 
 def _compare(chain: Chain) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from cryptography import x509
@@ -42,7 +42,7 @@ def check_stamped(response: bytes, text: str) -> None:
 
 
 def stated_by(response: bytes) -> tuple[datetime, str]:
-    """The time in a timestamp, and the name in the certificate of its signer, without checking either.
+    """The latest time that a timestamp allows, and the name of its signer, without checking either.
 
     Raises InvalidTimestamp.
     """
@@ -52,11 +52,11 @@ def stated_by(response: bytes) -> tuple[datetime, str]:
     except ValueError as error:
         raise InvalidTimestamp(f"the timestamp does not hold: {error}") from None
     name = [str(each.value) for each in names[0]] if names else ["no name"]
-    return stated.gen_time.astimezone(UTC), ", ".join(reversed(name))
+    return _latest(stated), ", ".join(reversed(name))
 
 
 def verify_timestamp(response: bytes, text: str, authorities: Sequence[x509.Certificate]) -> datetime:
-    """The time at which the checkpoint `text` existed.
+    """The time by which the checkpoint `text` existed: the stated one plus its stated accuracy.
 
     `response` is a TimeStampResp (DER) of one of `authorities`. Certificates must have been valid at that
     time, not today. Raises InvalidTimestamp.
@@ -69,7 +69,18 @@ def verify_timestamp(response: bytes, text: str, authorities: Sequence[x509.Cert
         VerifierBuilder(roots=list(authorities)).build().verify_message(decoded, text.encode())
     except (WrongToken, ValueError) as error:
         raise InvalidTimestamp(f"the timestamp does not hold: {error}") from None
-    return stated.gen_time.astimezone(UTC)
+    return _latest(stated)
+
+
+def _latest(stated: TimeStampTokenInfo) -> datetime:
+    """The upper limit of a token's time (RFC 3161, section 2.4.2). Raises InvalidTimestamp."""
+    # The library's types omit that the accuracy and its members are optional.
+    parts = [getattr(stated.accuracy, name, None) or 0 for name in ("seconds", "millis", "micros")]
+    try:
+        accuracy = timedelta(seconds=parts[0], milliseconds=parts[1], microseconds=parts[2])
+        return stated.gen_time.astimezone(UTC) + accuracy
+    except OverflowError:
+        raise InvalidTimestamp("the accuracy of the timestamp is out of range") from None
 
 
 def _of_signer(decoded: TimeStampResponse, others: Sequence[x509.Certificate] = ()) -> set[x509.Certificate]:

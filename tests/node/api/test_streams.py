@@ -6,7 +6,7 @@ import http.client
 import json
 import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ import pytest
 
 from node import limits
 from tests.cluster.cluster import wait_until
+from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
 
 
@@ -257,6 +258,24 @@ def test_streams_have_a_limit_and_end_with_their_clients(
         answer = refused(node, ledger)
         assert (answer.slug, answer.json["limit"], answer.json["retryable"]) == ("stream-limit", 2, True)
     wait_until(lambda: b"stele_change_streams 0.0" in node.ask("GET", "/metrics").body, 60, "both have ended")
+
+
+def test_one_principal_leaves_streams_to_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CHANGE_STREAMS_MAX", 4)
+    node = Guarded(tmp_path, {"access_control": True}).start()
+    with ExitStack() as opened:
+        opened.callback(node.stop)
+        assert node.send(node.admin, "PUT", "/v1/ledgers/shared").status == 201
+        greedy, other = node.token("greedy", "reader"), node.token("other", "reader")
+
+        def status(token: str) -> int:
+            connection = opened.enter_context(closing(http.client.HTTPConnection("127.0.0.1", node.port)))
+            connection.request(
+                "GET", "/v1/ledgers/shared/stream", headers={"Authorization": f"Bearer {token}"}
+            )
+            return opened.enter_context(connection.getresponse()).status
+
+        assert [status(each) for each in (greedy, greedy, greedy, other)] == [200, 200, 503, 200]
 
 
 def test_a_reader_that_stops_costs_little_memory(node: ServedNode, ledger: str) -> None:

@@ -102,6 +102,11 @@ class Authority(ThreadingHTTPServer):
             [*command.split(), *signer.split()], cwd=self.folder, check=True, capture_output=True
         ).stdout
 
+    def stamp(self, text: str) -> bytes:
+        openssl = ["openssl", "ts", "-query", "-cert"]
+        query = subprocess.run(openssl, input=text.encode(), check=True, capture_output=True).stdout
+        return in_der_order(self.reply(query))
+
 
 class _Intake(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
@@ -178,6 +183,26 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     assert json.loads(capsys.readouterr().out)["existed_at"] == existed_at.isoformat()
     assert run([*command, "--before", "2026-01-01T00:00:00Z"]) == 6
 
+    command = ["receipt", "timestamp", ledger, str(file), "--endpoints", node.url, "--verifier-key", key]
+    file.write_bytes(receipt)
+    assert run([*command, "--timestamp-ca-file", str(other.ca_file)]) == 6
+    assert file.read_bytes() == receipt
+    # A second authority's token for the same checkpoint stands for one that the server does not have.
+    members = json.loads(stamped)
+    stamp = members["timestamp"]
+    text = f"{members['ledger']}\n{stamp['size']}\n{b64encode(bytes.fromhex(stamp['root'])).decode()}\n"
+    stamp["token"] = b64encode(other.stamp(text)).decode()
+    file.write_text(json.dumps(members))
+    assert run(command) == 0
+    assert json.loads(file.read_text()) == members
+
+
+def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:
+    (authority.folder / "openssl.cnf").write_text(f"{SETTINGS}accuracy = secs:3600\n")
+    roots = parse_authorities(authority.ca_file.read_bytes())
+    late = verify_timestamp(authority.stamp("a checkpoint"), "a checkpoint", roots) - datetime.now(UTC)
+    assert timedelta(minutes=59) < late <= timedelta(hours=1)
+
 
 def test_a_receipt_of_former_keys_gets_a_timestamp(node: ServedNode) -> None:
     ledger = node.ledger("titles")
@@ -206,7 +231,7 @@ def test_a_report_shows_which_blocks_an_authority_has_seen(
     found = {}
     for ca_file in (authority.ca_file, other.ca_file, None):
         options = [] if ca_file is None else ["--timestamp-ca-file", str(ca_file)]
-        assert run([*command, str(tmp_path / "report"), *options]) == 0
+        assert run([*command, str(tmp_path / "report"), *options]) == (6 if ca_file == other.ca_file else 0)
         found[ca_file] = json.loads((tmp_path / "report.json").read_text())["journal"]["timestamps"]
     known, unknown, unchecked = found.values()
     assert known["blocks"] == known["covered"] == unchecked["covered"] == size
@@ -240,22 +265,19 @@ def test_a_second_certificate_of_the_signer_is_refused(authority: Authority) -> 
 
 
 def test_gaps_and_timestamps_of_another_journal_are_reported(authority: Authority) -> None:
-    openssl = ["openssl", "ts", "-query", "-cert", "-data"]
     roots = [bytes([size]) * 32 for size in range(4)]
 
     def stamps(start: int) -> Iterator[Timestamp]:
         for size in range(start, 4):
-            file = authority.folder / "text"
-            file.write_text(f"bank/loans\n{size}\n{b64encode(roots[size]).decode()}\n")
-            query = subprocess.run([*openssl, str(file)], check=True, capture_output=True).stdout
-            yield Timestamp(size, roots[size].hex(), in_der_order(authority.reply(query)))
+            text = f"bank/loans\n{size}\n{b64encode(roots[size]).decode()}\n"
+            yield Timestamp(size, roots[size].hex(), authority.stamp(text))
 
     now = datetime.now(UTC)
     certificates = parse_authorities(authority.ca_file.read_bytes())
 
     def examined(shown: list[bytes]) -> Coverage:
         coverage = Coverage("bank/loans", certificates, stamps, now.isoformat())
-        for seq, days in enumerate((9, 2, 0, 0)):
+        for seq, days in enumerate((9, 2, -3, -3)):
             at = (now - timedelta(days=days)).isoformat()
             coverage.append(seq, at, lambda: shown[seq], is_of_period=seq > 0)  # noqa: B023
         return coverage
@@ -265,6 +287,7 @@ def test_gaps_and_timestamps_of_another_journal_are_reported(authority: Authorit
     assert (found.fault, timestamps.blocks, timestamps.covered) == ("", 3, 2)
     assert [(each.first_seq, each.last_seq) for each in timestamps.gaps] == [(1, 1)]
     assert timestamps.slowest_seq == 1
+    assert (timestamps.earliest_seq, round(timestamps.longest_lead_s / 86_400)) == (2, 3)
     assert "the first 3 blocks" in examined([*roots[1:3], bytes(32), bytes(32)]).fault
 
 
