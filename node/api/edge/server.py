@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import gc
 import math
 import os
 import re
@@ -320,6 +321,7 @@ class HttpServer(web.Server):
         """Whether each connection is closed after its next answer."""
 
         self._last_request_s = -math.inf
+        self._broken_requests = 0
         self._unread = UnreadAnswers()
         super().__init__(
             # WholeAnswer is no StreamResponse, but has the methods that aiohttp calls.
@@ -353,6 +355,16 @@ class HttpServer(web.Server):
             min(idle, key=Connection.idle_order).force_close()
         else:
             transport.abort()
+
+    def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
+        super().connection_lost(handler, exc)
+        if not cast(Connection, handler).is_answering:
+            return
+        # The error of a broken request holds its buffers in reference cycles. Python collects cycles by the
+        # number of objects, not by their size.
+        self._broken_requests += 1
+        if self._broken_requests % limits.BROKEN_REQUESTS_PER_COLLECTION == 0:
+            self._loop.call_soon(gc.collect)
 
     def __call__(self) -> web.RequestHandler:
         return Connection(self, unread=self._unread, loop=self._loop, **self._kwargs)
