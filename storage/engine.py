@@ -13,6 +13,7 @@ import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from rocksdict import (
@@ -41,6 +42,7 @@ _FILES_POLL_S = 0.02
 _LEVEL_FACTOR = 10
 """How much larger each level is than the one above it: RocksDB's default."""
 _FIRST_MANIFEST = "MANIFEST-000001"
+_CHECK_CACHE_SIZE_BYTES = 1 << 20
 
 
 class Batch:
@@ -302,6 +304,31 @@ class Engine:
             self._raft.close()
             self._database.close()
         del self._raft, self._raft_handle, self._database
+
+
+def check_table_file(file: Path) -> None:
+    """Read all blocks of a table file (.sst), and verify their checksums. Other files are skipped.
+
+    The file must be in a copy of a database, beside which this creates a temporary folder. rocksdict lacks
+    VerifyChecksum, but a repair reads every file, and moves the unreadable ones away. Other threads run
+    meanwhile. Raises StoreDamaged, StorageFailed and OSError.
+    """
+    if file.suffix != ".sst":
+        return
+    with TemporaryDirectory(dir=file.parent) as folder:
+        link = Path(folder, file.name)
+        link.hardlink_to(file)
+        failed: Exception | None = None
+        try:
+            Rdict.repair(folder, _options(_CHECK_CACHE_SIZE_BYTES, Cache(_CHECK_CACHE_SIZE_BYTES)))
+        except Exception as error:
+            failed = error
+        if not link.exists():
+            said = Path(folder, "LOG").read_text(encoding="utf-8", errors="replace")
+            reason = said.partition(": ignoring ")[2].partition("\n")[0]
+            failed = Exception(reason.replace(f"{folder}/", "") or "it is unreadable")
+        if failed is not None:
+            raise failure(f"cannot read {file.name}", failed) from failed
 
 
 def _check_current(path: Path) -> None:

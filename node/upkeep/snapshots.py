@@ -14,7 +14,7 @@ import structlog
 from consensus.raft.install import replace_log
 from consensus.raft.snapshot import Snapshot, SnapshotFailed, Taken
 from node.background import on_thread
-from storage.errors import SnapshotInvalid, StorageError
+from storage.errors import SnapshotInvalid, StorageError, StoreDamaged
 from storage.snapshot.made import SnapshotCancelled, StoreSnapshot, StoreSnapshots
 from storage.snapshot.received import ReceivedSnapshot
 from storage.store import Store
@@ -30,7 +30,9 @@ class Source:
     Satisfies consensus.snapshot.SnapshotSource.
     """
 
-    def __init__(self, snapshots: StoreSnapshots) -> None:
+    def __init__(self, snapshots: StoreSnapshots, on_fatal: Callable[[BaseException], None]) -> None:
+        """`on_fatal` gets the error if the database is damaged."""
+        self._on_fatal = on_fatal
         self._snapshots = snapshots
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")
         self._made: Future[StoreSnapshot] | None = None
@@ -47,6 +49,8 @@ class Source:
         try:
             made = self._made.result()
         except (StorageError, OSError) as error:
+            if isinstance(error, StoreDamaged):
+                self._on_fatal(error)
             raise SnapshotFailed(str(error)) from error
         return Taken(made.digest, made.size_bytes, made.applied_index)
 

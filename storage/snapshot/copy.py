@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from storage import directory
-from storage.engine import Engine
+from storage.engine import Engine, check_table_file
 from storage.snapshot.made import copy_database
 from storage.snapshot.sequence import FILE_NAME
 
@@ -44,6 +44,10 @@ class StoreCopy:
             for each in sorted(found)
             for status in [each.stat()]
         ]
+
+    def check(self, name: str) -> None:
+        """Verify the checksums in a file of the copy; may take long. Raises StorageFailed and OSError."""
+        check_table_file(self._path / name)
 
     def open(self, name: str) -> int:
         """A descriptor for reading a file of the copy."""

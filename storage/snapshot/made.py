@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from storage import directory, keys, limits, rows
-from storage.engine import Engine
+from storage.engine import Engine, check_table_file
 from storage.errors import StorageError, StorageFailed
 from storage.snapshot.sequence import SequenceReader
 
@@ -59,6 +59,10 @@ class StoreSnapshots:
         and OSError."""
         _check_wanted(cancelled)
         applied_index = copy_database(self._engine, self._path)
+        # The receiver would otherwise get this node's damage, and no intact replica might remain.
+        for file in sorted(self._path.iterdir()):
+            _check_wanted(cancelled)
+            check_table_file(file)
         reader = SequenceReader(self._path)
         try:
             digest = reader.digest(cancelled.is_set)

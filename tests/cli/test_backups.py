@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 import warnings
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -41,6 +41,21 @@ def backups(stele: Stele, ledger: str, tmp_path: Path) -> Path:
 
 def files_of(place: Path) -> list[Path]:
     return [path for path in (place / "files").rglob("*") if path.is_file()]
+
+
+def test_a_file_of_earlier_backups_is_not_replaced_by_another_content(
+    stele: Stele, backups: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read = DatabaseCopy.read
+
+    async def damaged(copy: DatabaseCopy, file: DatabaseFile) -> AsyncIterator[bytes]:
+        async for piece in read(copy, file):
+            yield piece[::-1]
+
+    monkeypatch.setattr(DatabaseCopy, "read", damaged)
+    refused = stele("backup", "create", backups, "--whole")
+    assert (refused.code, "has changed since an earlier backup" in refused.err) == (6, True)
+    assert stele("backup", "verify", backups).code == 0
 
 
 def test_only_what_is_new_is_copied(stele: Stele, backups: Path) -> None:
@@ -280,7 +295,7 @@ async def test_a_copy_that_breaks_off_goes_on_with_what_is_missing(
     monkeypatch.setattr(DatabaseCopy, "read", broken)
     repository = Repository(str(tmp_path / "backups"), create=True)
     async with Client(os.environ["STELE_ENDPOINTS"], only_these=True) as client:
-        backup = await Copying(client, repository, lambda *_: None).run(None)
+        backup = await Copying(client, repository, lambda *_: None).run([])
     repository.complete(backup)
     assert stele("backup", "verify", tmp_path / "backups").code == 0
     assert len(files) > len(backup.files)

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
+import secrets
 import signal
+from pathlib import Path
 
 import pytest
 
+from stele.backup.repository import Repository
+from stele.cli.main import run
 from stele.client import Client, Unavailable
 from stele.client.retry import RetryLater
 from tests.cluster.members import LEDGER, Members
@@ -51,3 +56,32 @@ async def test_an_idle_cluster_is_backed_up_after_a_change_of_leader(members: Me
         assert len(indexes) < 100
         assert members.ask(members.leader(), "POST", "/v1/cluster/transfer")[0] == 200
         indexes.append(await asyncio.wait_for(applied_index_of_copy(members, members.leader()), 60))
+
+
+def flip_a_bit(members: Members, node_id: str) -> None:
+    """Damage the node's largest table file, without changing its time."""
+    file = max((members.root / node_id).glob("store/*.sst"), key=lambda each: each.stat().st_size)
+    status = file.stat()
+    with file.open("r+b") as opened:
+        opened.seek(status.st_size // 2)
+        (byte,) = opened.read(1)
+        opened.seek(-1, os.SEEK_CUR)
+        opened.write(bytes([byte ^ 1]))
+    os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def test_a_damaged_node_stops_and_another_one_is_backed_up(members: Members, tmp_path: Path) -> None:
+    leader = members.leader()
+    members.create(leader)
+    for number in range(30):
+        body = json.dumps({"noise": secrets.token_hex(20_000)}).encode()
+        assert members.ask(leader, "PUT", f"{CARS}/{number}", body)[0] == 201
+    members.until_whole()
+    place = str(tmp_path / "backups")
+    create = ["backup", "create", place, "--endpoints", f"http://127.0.0.1:{members.http[leader]}"]
+    assert run(create) == 0
+    (first,) = Repository(place).backups()
+    flip_a_bit(members, first.node)
+    assert run([*create, "--whole"]) == 0
+    assert Repository(place).backups()[-1].node != first.node
+    assert run(["backup", "verify", place]) == 0

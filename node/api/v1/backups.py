@@ -144,6 +144,7 @@ async def _send(
     await response.write(len(encoded).to_bytes(4, "big") + encoded)
     for file in files:
         if file.sent:
+            await on_thread(partial(copy.check, file.name))
             descriptor = copy.open(file.name)
             try:
                 await _send_file(response, descriptor, file, partial(gate.check, call))

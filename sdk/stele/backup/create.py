@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
 from obstore.exceptions import BaseError
 
-from stele.backup.repository import Backup, BackupFile, Repository, file_path, id_at
+from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository, file_path, id_at
 from stele.client import Client, SteleError
 from stele.client.database_copy import DatabaseCopy, DatabaseFile
 from stele.client.retry import CONNECTION_ERRORS, RetryLater, final_error, wait_s
@@ -34,17 +34,21 @@ class Copying:
         self._progress = progress
         self._database = ""
         self._known: dict[Key, BackupFile] = {}
+        self._hashes: dict[str, str] = {}
+        """Of the files that earlier backups need, by path."""
         self._copied_files = 0
         self.copied_size_bytes = 0
 
-    async def run(self, earlier: Backup | None) -> Backup:
+    async def run(self, earlier: Sequence[Backup], *, whole: bool = False) -> Backup:
         """Run the backup.
 
-        `earlier` is the node's newest one. Raises SteleError and RepositoryFailed.
+        `earlier` are those of this node, the newest last. `whole` copies all files again. Raises SteleError,
+        RepositoryFailed and BackupInvalid.
         """
-        if earlier is not None:
-            self._database = earlier.database
-            kept = self._repository.kept_files(earlier)
+        self._hashes = {each.path_of(file): file.sha256 for each in earlier for file in each.files}
+        if earlier and not whole:
+            self._database = earlier[-1].database
+            kept = self._repository.kept_files(earlier[-1])
             self._known = {(each.name, each.size_bytes, each.modified_us): each for each in kept}
         failures = 0
         while True:
@@ -91,6 +95,12 @@ class Copying:
                 await self._store(path, target.write, piece)
                 self.copied_size_bytes += len(piece)
                 self._progress(self.copied_size_bytes, total)
+            # Until it is closed, the writer has not replaced the file that earlier backups need.
+            if self._hashes.get(path, hashed.hexdigest()) != hashed.hexdigest():
+                raise BackupInvalid(
+                    f"{file.name} of {copy.head.node} has changed since an earlier backup, so the node's "
+                    "disk is damaged. That backup is untouched; back up another node with --node"
+                )
             await self._store(path, opened.pop_all().close)
         return BackupFile(file.name, file.size_bytes, file.modified_us, hashed.hexdigest())
 

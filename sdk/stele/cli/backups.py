@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -107,15 +108,15 @@ def create(
                 "these nodes, or back them up to another folder"
             )
         *preferred, last = [_member(status, node)] if node else _candidates(status, backups)
-        earlier = {} if whole else {each.node: each for each in backups}
+        copy = partial(_copy, session, repository, backups, whole=whole)
         for member in preferred:
             try:
-                backup, copied_size_bytes = asyncio.run(_copy(session, repository, member, earlier))
+                backup, copied_size_bytes = asyncio.run(copy(member))
                 break
             except Unavailable as error:
                 complain(f"{member.id} cannot be backed up; trying another node: {error}")
         else:
-            backup, copied_size_bytes = asyncio.run(_copy(session, repository, last, earlier))
+            backup, copied_size_bytes = asyncio.run(copy(last))
         backup = repository.complete(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )
@@ -140,13 +141,14 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 async def _copy(
-    session: Session, repository: Repository, member: MemberStatus, earlier: dict[str, Backup]
+    session: Session, repository: Repository, backups: list[Backup], member: MemberStatus, *, whole: bool
 ) -> tuple[Backup, int]:
-    """Back up one node; also returns the bytes copied. `earlier` has the newest backup of each node."""
+    """Back up one node; also returns the bytes copied."""
+    earlier = [each for each in backups if each.node == member.id]
     with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
         async with session.open_one(member.http) as client:
             copying = Copying(client, repository, lambda done, _: bar.update(done))
-            return await copying.run(earlier.get(member.id)), copying.copied_size_bytes
+            return await copying.run(earlier, whole=whole), copying.copied_size_bytes
 
 
 def _member(status: ClusterStatus, node: str) -> MemberStatus:

@@ -147,7 +147,7 @@ async def test_the_loop_goes_on_while_a_slow_disk_takes_a_snapshot(
 
 async def test_a_source_makes_frees_and_makes_again(tmp_path: Path) -> None:
     store = Store.open(tmp_path)
-    source = Source(StoreSnapshots(store.engine, tmp_path))
+    source = Source(StoreSnapshots(store.engine, tmp_path), lambda error: pytest.fail(str(error)))
     source.begin()
     with pytest.raises(SnapshotFailed, match="empty"):  # No entry was ever applied.
         await until(source.taken, "it is made")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import random
+import secrets
 import subprocess
 import sys
 import threading
@@ -16,7 +17,14 @@ from stele.format.note import checkpoint_text
 from storage import directory, limits
 from storage.check import fsck
 from storage.engine import RaftRows
-from storage.errors import DiskSpaceShort, FormatUnknown, InvariantBroken, SnapshotInvalid, StoreInUse
+from storage.errors import (
+    DiskSpaceShort,
+    FormatUnknown,
+    InvariantBroken,
+    SnapshotInvalid,
+    StoreDamaged,
+    StoreInUse,
+)
 from storage.journal.checkpoints import Cosignature
 from storage.snapshot.made import SnapshotCancelled, StoreSnapshot, StoreSnapshots
 from storage.snapshot.received import ReceivedSnapshot
@@ -230,6 +238,23 @@ def test_a_disk_that_is_nearly_full_keeps_no_snapshot(
     with pytest.raises(DiskSpaceShort):
         snapshots.make(NEVER)
     leader.one(leader.transact(leader.put("cars", "unharmed", {})))
+
+
+def test_damage_is_not_passed_on(leader: Driver) -> None:
+    for number in range(20):
+        leader.one(leader.transact(leader.put("cars", f"noise{number}", {"x": secrets.token_hex(20_000)})))
+    leader.store.engine.flush()
+    file = max(leader.path.glob("store/*.sst"), key=lambda each: each.stat().st_size)
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    with file.open("r+b") as opened:
+        opened.write(content)
+    with pytest.raises(StoreDamaged, match=file.name):
+        made(leader)
+    content[len(content) // 2] ^= 1
+    with file.open("r+b") as opened:
+        opened.write(content)
+    made(leader)
 
 
 def test_a_snapshot_that_nobody_needs_is_not_made(leader: Driver) -> None:
