@@ -35,8 +35,8 @@ def members_of(store: LogStore) -> Membership:
     return latest.membership
 
 
-def payloads_after(store: LogStore, index: int) -> Iterator[bytes]:
-    """The payloads of the regular entries after `index`. Raises LogCorrupt and InvariantBroken."""
+def payloads_after(store: LogStore, index: int) -> Iterator[tuple[int, bytes]]:
+    """Index and payload of each regular entry after `index`. Raises LogCorrupt and InvariantBroken."""
     log = DurableLog(store)
     while index < log.last_index:
         records = log.records(
@@ -44,18 +44,25 @@ def payloads_after(store: LogStore, index: int) -> Iterator[bytes]:
             count_max=limits.LOG_SCAN_ENTRIES_MAX,
             size_bytes_max=limits.ENTRY_PAYLOAD_SIZE_BYTES_MAX,
         )
-        yield from (payload_of(each) for each in records if kind_of(each) is Kind.REGULAR)
-        index += len(records)
+        for record in records:
+            index += 1
+            if kind_of(record) is Kind.REGULAR:
+                yield index, payload_of(record)
 
 
-def make_only_voter(store: LogStore, member: Member, payload: bytes) -> Recovered:
+def make_only_voter(
+    store: LogStore, member: Member, payload: bytes, *, discard_from: int | None = None
+) -> Recovered:
     """Append a membership of `member` alone, then an entry with `payload`, and sync.
 
     Nothing else may use the log meanwhile. At the next start, the member elects itself and commits its whole
-    log. Raises LogCorrupt and InvariantBroken.
+    log. Entries from the index `discard_from` on are removed first; none of them may be applied yet. Raises
+    LogCorrupt and InvariantBroken.
     """
     former = members_of(store)
     log = DurableLog(store)
+    if discard_from is not None:
+        log.truncate_from(discard_from)
     lost = tuple(each.id for each in former.members if each.id != member.id)
     alone = Member(
         id=member.id,

@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "No node leads: nothing can be written"
           action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+      - alert: SteleMemberUnreachable
+        expr: stele_raft_member_connected == 0 and on (job, instance) stele_raft_role{role="leader"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader has no connection to {{ $labels.peer }}"
+          action: "If that node runs, check the network and the certificates: stele cluster status"
       - alert: SteleContradiction
         expr: max by (job, ledger) (stele_checkpoint_contradictions) > 0
         labels: {severity: critical}

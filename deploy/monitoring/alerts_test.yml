@@ -99,3 +99,19 @@ tests:
             exp_annotations:
               summary: "No node leads: nothing can be written"
               action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+  - name: a node is partitioned, and still scraped
+    interval: 15s
+    input_series:
+      - {series: 'stele_raft_role{job="stele", instance="n0", role="leader"}', values: "1x40"}
+      - {series: 'stele_raft_role{job="stele", instance="n1", role="leader"}', values: "0x40"}
+      - {series: 'stele_raft_member_connected{job="stele", instance="n0", peer="n1"}', values: "0x40"}
+      - {series: 'stele_raft_member_connected{job="stele", instance="n0", peer="n2"}', values: "1x40"}
+      - {series: 'stele_raft_member_connected{job="stele", instance="n1", peer="n0"}', values: "0x40"}
+    alert_rule_test:
+      - alertname: SteleMemberUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, instance: n0, peer: n1}
+            exp_annotations:
+              summary: "The leader has no connection to n1"
+              action: "If that node runs, check the network and the certificates: stele cluster status"

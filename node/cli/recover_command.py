@@ -31,6 +31,7 @@ def recover_cluster(
     reason: str,
     config: ConfigFile = None,
     reset_log_key: Annotated[bool, Parameter(negative="")] = False,
+    discard_future_entries: Annotated[bool, Parameter(negative="")] = False,
     unchecked_ledger: Annotated[tuple[str, ...], Parameter(negative="")] = (),
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
@@ -46,6 +47,9 @@ def recover_cluster(
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
+    discard_future_entries
+        If a compromised leader has dated an erasure ahead to end a retention early: discard that log entry,
+        and all later ones. The journal records this.
     unchecked_ledger
         A ledger that is not verified, so that its damage does not keep the others from being recovered. May
         be repeated.
@@ -53,7 +57,9 @@ def recover_cluster(
     try:
         with show_progress() as show:
             check = partial(_first_fault, settings, show, unchecked_ledger)
-            done = recover(settings, reason, check, reset_log_key=reset_log_key)
+            done = recover(
+                settings, reason, check, reset_log_key=reset_log_key, discard_future=discard_future_entries
+            )
     except (
         NotRecovered,
         NotAStore,

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consensus.errors import InvariantBroken
 from consensus.membership import Member, Membership
-from consensus.raft.recovery import make_only_voter, members_of
+from consensus.raft.recovery import make_only_voter, members_of, payloads_after
 from node.config import Config, ConfigInvalid, Peer
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.stamps import Stamps
@@ -21,6 +21,7 @@ from node.trust.hardware import log_secret
 from node.trust.keys.key_journal import KEYS_TABLE
 from node.trust.keys.log_key_reset import check_log_key
 from node.trust.keys.signing_keys import CosignerKeys
+from node.upkeep.expiring import check_time
 from node.upkeep.membership import with_addresses
 from stele.format.canonical import canonicalize
 from stele.format.times import format_time, parse_time
@@ -31,9 +32,10 @@ from storage.commands import (
     Operation,
     SeparateCopies,
     Transact,
+    decode_group,
     encode_group,
 )
-from storage.errors import NotAStore
+from storage.errors import ClockBehind, NotAStore
 from storage.format_upgrade import Progress
 from storage.store import Store
 
@@ -59,13 +61,24 @@ class Recovery(NamedTuple):
     log_key_reset: bool = False
 
 
+class _FutureEntry(NamedTuple):
+    number: int
+    at_us: int
+
+
 def recover(
-    config: Config, reason: str, check: Callable[[], str | None], *, reset_log_key: bool = False
+    config: Config,
+    reason: str,
+    check: Callable[[], str | None],
+    *,
+    reset_log_key: bool = False,
+    discard_future: bool = False,
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
     `check` verifies a copy before it is used, and returns the first damage found. `reset_log_key`: if
-    log_key_file lacks the log's key, continue with the new key there. Raises NotRecovered, StorageError,
+    log_key_file lacks the log's key, continue with the new key there. `discard_future`: end the log before
+    the first unapplied entry that is dated ahead of this clock. Raises NotRecovered, StorageError,
     ConsensusError, SigningKeyInvalid, HardwareKeyError and OSError.
     """
     if not reason.strip():
@@ -84,9 +97,17 @@ def recover(
         members = _members_of(config, store)
         _check_cluster(config, store)
         log_key = check_log_key(config, store, reset=reset_log_key)
+        future = _first_future_entry(config, store)
+        if future is not None and not discard_future:
+            raise NotRecovered(
+                f"log entry {future.number} is dated {format_time(future.at_us)}, ahead of this clock, and "
+                "may erase contents before their time. If this clock is wrong, correct it. If those of a "
+                "majority were, set accept_erasures_until. If the leader was compromised, add "
+                "--discard-future-entries"
+            )
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
-        if is_recovered and log_key is None:
+        if is_recovered and log_key is None and future is None:
             return Recovery(True, ())
         is_copy = not _holds_own_key(config, store)
         if not is_recovered:
@@ -104,7 +125,10 @@ def recover(
             store.checkpoints.forget_cosigner_keys()
         member = Member(id=own.id, zone=own.zone, host=own.raft_host, port=own.raft_port, http=own.http_url)
         lost = [each.id for each in members.members if each.id != own.id]
-        done = make_only_voter(store.raft_rows, member, _note(own, lost, reason, log_key))
+        if future is not None:
+            reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
+        note, discard_from = _note(own, lost, reason, log_key), None if future is None else future.number
+        done = make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
     finally:
         store.close()
     return Recovery(is_copy, done.lost, log_key is not None)
@@ -166,6 +190,17 @@ def _members_of(config: Config, store: Store) -> Membership:
         ) from error
 
 
+def _first_future_entry(config: Config, store: Store) -> _FutureEntry | None:
+    """The first unapplied log entry with a time at which this node would refuse to erase."""
+    for index, payload in payloads_after(store.raft_rows, store.machine.applied_index):
+        at_us = decode_group(payload).at
+        try:
+            check_time(at_us, config.erasures_accepted_until_us)
+        except ClockBehind:
+            return _FutureEntry(index, at_us)
+    return None
+
+
 def _check_cluster(config: Config, store: Store) -> None:
     """Raise NotRecovered for data of a cluster with another name, which its checkpoints contain."""
     cluster = (store.checkpoints.cosigner_keys() or config.cluster).partition("/")[0]
@@ -213,7 +248,16 @@ def _check_new(config: Config, members: Membership) -> None:
 
 
 def _check_stopped(config: Config, members: Membership) -> None:
-    """Raise NotRecovered when another member still listens for its peers: its cluster may be serving."""
+    """Raise NotRecovered when another member still listens for its peers: its cluster may be serving.
+
+    Also for a node that was removed.
+    """
+    if config.node_id in members.retired:
+        raise NotRecovered(
+            f"node_id: {config.node_id} was removed from its cluster, and ids are never used again. To "
+            f"recover its data, copy {config.data_dir / directory.STORE} to a node with a new id: see "
+            'docs/backup.md, "Recover from the loss of all nodes"'
+        )
     running = [
         each.id
         for each in with_addresses(members, config.peers).members

@@ -103,6 +103,7 @@ def _silent(_what: str, _done: int, _total: int) -> None:
 
 def _check_store(engine: Engine, report: FsckReport, progress: Progress, unchecked: Container[str]) -> None:
     numbers: set[int] = set()
+    skipped: list[bytes] = []
     for key, value in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
         name = key[len(keys.LEDGERS) :].decode(errors="replace")
         try:
@@ -111,12 +112,14 @@ def _check_store(engine: Engine, report: FsckReport, progress: Progress, uncheck
             report.add(f"ledger {name!r}", f"its row is unreadable: {error}")
             continue
         numbers.add(row.number)
-        if name not in unchecked:
+        if name in unchecked:
+            skipped += [keys.of_ledger(bytes([kind]), row.number) for kind in keys.PER_LEDGER_KINDS]
+        else:
             report.ledgers += 1
             _check_ledger(engine, report, progress, name, row)
     _check_counters(engine, report, numbers)
     _check_deletions(engine, report, numbers)
-    _check_strays(engine, report, numbers)
+    _check_strays(_rows_without(engine, skipped), report, numbers)
 
 
 def _check_ledger(
@@ -163,7 +166,16 @@ def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> N
             report.add(where, f"no ledger {row.ledger!r} was deleted")
 
 
-def _check_strays(engine: Engine, report: FsckReport, numbers: set[int]) -> None:
+def _rows_without(engine: Engine, prefixes: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """All rows, without reading those with these prefixes: their files may be damaged."""
+    start, end = keys.EVERYTHING
+    for prefix in sorted(prefixes):
+        yield from engine.scan(start, prefix)
+        start = keys.end_of(prefix)
+    yield from engine.scan(start, end)
+
+
+def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numbers: set[int]) -> None:
     """Rows that belong to nothing: an unknown kind, or a ledger that is not listed."""
     known_meta = {
         keys.APPLIED_INDEX,
@@ -173,7 +185,7 @@ def _check_strays(engine: Engine, report: FsckReport, numbers: set[int]) -> None
         keys.NEXT_LEDGER,
         keys.REQUIRED_VERSION,
     }
-    for key, _ in engine.scan(*keys.EVERYTHING):
+    for key, _ in found:
         report.rows += 1
         kind = key[:1]
         if kind in (keys.LEDGERS, keys.DROPPED_LEDGERS, keys.DELETIONS) or key in known_meta:

@@ -287,6 +287,26 @@ def test_a_report_has_what_happened_while_the_clock_was_ahead(
         node.stop()
 
 
+def test_a_backdated_correction_removes_nothing_from_a_report(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path).start()
+    begin, name = now(), node.ledger("backdated")
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 - 60 * DAY_US)
+            assert (
+                stele("ledger", "correct-time", name, "--reason", "hide", "--endpoints", node.url).code == 0
+            )
+        command = "report", "create", name, "--begin", begin, "--endpoints", node.url
+        assert stele(*command, "--file", tmp_path / "report").code == 0
+    finally:
+        node.stop()
+    found = json.loads((tmp_path / "report.json").read_text())["journal"]
+    assert (found["changes"]["count"], found["time_corrections"]["count"], found["first_seq"]) == (1, 1, 0)
+    assert "may be dated before it" in (tmp_path / "report.html").read_text()
+
+
 def test_an_auditor_s_report_has_the_newest_writes(
     stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

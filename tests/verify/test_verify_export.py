@@ -19,6 +19,7 @@ from stele.format.hold import release_text
 from stele.format.note import SigningKey, checkpoint_text, sign_note
 from stele.format.signing import sign_statement
 from stele.verify import limits
+from stele.verify.approvals import RequiredSigners
 from stele.verify.errors import (
     BrokenChain,
     Incomplete,
@@ -455,3 +456,9 @@ def test_nothing_under_retention_is_erased(days: tuple[int, int], fault: str) ->
         assert fault in str(refused(journal.export()))
     else:
         assert verify_export(journal.export(), VERIFIER).erased == 1
+
+
+@pytest.mark.parametrize(("table", "ledger"), [("cars@1", None), ("cars", "stele/registry")])
+def test_required_signers_need_names_that_can_match(table: str, ledger: str | None) -> None:
+    with pytest.raises(InvalidSignature, match="must be"):
+        RequiredSigners(table, (), ledger=ledger)

@@ -50,7 +50,7 @@ def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
 def _history(store: Store) -> KeyHistory:
     """The keys as of the end of the Raft log: a recovery commits all its entries."""
     history = RecordedKeys(store).history()
-    for payload in payloads_after(store.raft_rows, store.machine.applied_index):
+    for _, payload in payloads_after(store.raft_rows, store.machine.applied_index):
         for command in decode_group(payload).commands:
             if isinstance(command, Transact) and command.ledger == SYSTEM_LEDGER:
                 for operation in command.operations:

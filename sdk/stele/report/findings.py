@@ -111,6 +111,9 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """Block and time of all corrections of the time, also outside the period."""
     ahead: int = 0
     """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
+    first_seq: int | None = None
+    last_seq: int | None = None
+    """The first and the last block of the period."""
     transactions: int = 0
     imported: int = 0
     """Those of the transactions that were imported from Amazon QLDB."""
@@ -121,6 +124,7 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """Only of the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
     time_corrections: Listing = msgspec.field(default_factory=Listing)
+    """Also those outside the period: the leader chooses their time."""
     changes: Listing = msgspec.field(default_factory=Listing)
     """Changes of tables: their indexes, retention, holds and approval rules.
 
@@ -226,6 +230,8 @@ def examine(
             is_ahead = bool(made_at) and at > latest
             found.ahead += is_ahead
             is_of_period = period.end >= made_at if is_ahead else period.holds(at)
+            # A compromised leader could otherwise move blocks into a period whose report is made already.
+            is_of_period = is_of_period or period.holds(block.header.at)
             if coverage is not None:
                 coverage.append(block.header.seq, at, verifier.root, is_of_period=is_of_period)
             for revision in block.revisions:
@@ -238,9 +244,12 @@ def examine(
             if recovery is not None and block.header.at >= recoveries_since:
                 place = block.header.seq, block.header.at, block.info.by
                 found.recoveries.add(Event(*place, recovery.what, recovery.reason))
+            _note_correction(found, block)
             if not is_of_period:
                 continue
-            _note_events(found, block)
+            found.first_seq = block.header.seq if found.first_seq is None else found.first_seq
+            found.last_seq = block.header.seq
+            _note_erasure(found, block)
             signers.update(_signers(block))
             if block.header.kind != "tx":
                 continue
@@ -298,7 +307,7 @@ def _shown(line: bytes) -> str:
     return f"block {block.header.seq}, {at} UTC, by {block.info.by}: {', '.join(documents)}"
 
 
-def _note_events(found: JournalReport, block: shape.Block) -> None:
+def _note_erasure(found: JournalReport, block: shape.Block) -> None:
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):
         erased = info.erasure
@@ -307,6 +316,10 @@ def _note_events(found: JournalReport, block: shape.Block) -> None:
         what = f"{word} {versions} of {erased.key!r} in table {erased.table.partition('@')[0]}"
         signers = [each.key for each in info.signed.signatures] if isinstance(info.signed, Signed) else []
         found.erasures.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
+
+
+def _note_correction(found: JournalReport, block: shape.Block) -> None:
+    header, info = block.header, block.info
     if isinstance(info.correction, shape.Correction):
         what = (
             f"time taken back from {info.correction.previous_at}; blocks with later times count as made now"

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec import UnsetType
 
-from stele.format.errors import InvalidSignedWrite
+from stele.format.errors import InvalidName, InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded
+from stele.format.names import check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
@@ -46,11 +47,15 @@ class RequiredSigners:
     _rule: ApprovalRule = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        """Raises InvalidSignature for a malformed key, or if `required` exceeds the number of keys."""
+        """Raises InvalidSignature for a malformed name or key, or an impossible `required`."""
         object.__setattr__(self, "_rule", ApprovalRule("put", self.required, tuple(self.keys)))
         try:
+            # Another text, such as a table's id, would match nothing, and so demand nothing.
+            check_table_name(self.table)
+            if self.ledger is not None:
+                check_ledger_name(self.ledger)
             found = {SignerKey.parse(key).identity for key in self.keys}
-        except InvalidSignedWrite as error:
+        except (InvalidName, InvalidSignedWrite) as error:
             raise InvalidSignature(str(error)) from None
         if not 0 < self.required <= len(found):
             raise InvalidSignature("signatures required", expected=f"1 to {len(found)}", found=self.required)

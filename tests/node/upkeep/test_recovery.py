@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import secrets
 import shutil
 import socket
+import time
 from pathlib import Path
 
 import pytest
@@ -13,20 +15,31 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from consensus.limits import RECOVERY_PROOF_SIZE_BYTES_MAX
 from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind
-from consensus.membership import Member, encode
+from consensus.membership import Member, Membership, encode
 from consensus.raft.recovery import members_of
 from node.cli.main import app as steled
 from node.config import ConfigInvalid, Peer
 from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log
 from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key
+from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import NotRecovered, recover, recovery_proof
 from stele.cli.main import run
-from stele.client import BlockingClient, LedgerReplaced, PositionLost, TrustPolicy, VerificationFailed
+from stele.client import (
+    BlockingClient,
+    LedgerReplaced,
+    PositionLost,
+    SteleError,
+    TrustPolicy,
+    VerificationFailed,
+)
 from stele.files import write_private
 from stele.report.findings import now
 from storage import keys
+from storage.check import fsck
 from storage.errors import NotAStore, RestoreUnfinished
+from storage.retention import DAY_US
 from storage.store import Store
+from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 from tests.ports import free_port
 
@@ -299,3 +312,57 @@ def test_one_damaged_ledger_does_not_keep_the_others_from_being_recovered(
     assert steled(command) == 2
     assert "--unchecked-ledger" in capsys.readouterr().err
     assert steled([*command, "--unchecked-ledger=cars"]) == 0
+
+
+def test_a_damaged_file_of_an_unchecked_ledger_is_not_read(stopped: ServedNode) -> None:
+    node = ServedNode(stopped.directory).start()
+    for number in range(30):
+        path = f"/v1/ledgers/cars/tables/cars/documents/{number}"
+        assert node.ask("PUT", path, {"noise": secrets.token_hex(20_000)}).status == 201
+    node.stop()
+    store = Store.open(node.config.data_dir)
+    store.engine.flush()
+    name = max(store.engine._database.live_files(), key=lambda each: each["size"])["name"]  # pyright: ignore[reportPrivateUsage]
+    store.close()
+    file = node.config.data_dir / "store" / name.lstrip("/")
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+    assert fsck.check(node.config.data_dir).findings
+    assert fsck.check(node.config.data_dir, unchecked=["cars"]).findings == []
+
+
+def test_contents_survive_an_erasure_that_was_dated_ahead(
+    stopped: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(stopped.directory).start()
+    with BlockingClient(node.url, timeout_s=1) as client, monkeypatch.context() as patch:
+        ledger = client.ledger("cars")
+        ledger.set_retention("cars", keep_days=200)
+        ledger.put("cars", "kept", {"n": 1})
+        patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 201 * DAY_US)
+        with pytest.raises(SteleError):
+            ledger.erase("cars", "kept", "all", reason="an attack")
+        wait_until(lambda: bool(node.fatal), 60, "the node refuses the erasure")
+    node.fatal.clear()
+    node.stop()
+    with pytest.raises(NotRecovered, match="--discard-future-entries"):
+        recover(node.config, "an attack", lambda: None)
+    recover(node.config, "an attack", lambda: None, discard_future=True)
+    node = ServedNode(stopped.directory).start()
+    with BlockingClient(node.url) as client:
+        assert client.ledger("cars").get("cars", "kept").data == {"n": 1}
+        (recorded,) = client.ledger("$system").scan("recoveries")
+        assert "discarded" in str(recorded.data)
+    node.stop()
+
+
+def test_a_removed_node_is_told_how_to_recover_its_data(stopped: ServedNode) -> None:
+    store = Store.open(stopped.config.data_dir)
+    log = DurableLog(store.raft_rows)
+    without = Membership((Member("n1", "b", "127.0.0.1", free_port()),), ("n0",))
+    log.append_new(log.current_term, Kind.MEMBERSHIP, encode(without))
+    log.sync()
+    store.close()
+    with pytest.raises(NotRecovered, match="to a node with a new id"):
+        recover(stopped.config, "an attack", lambda: None)

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from stele.format.note import checkpoint_text
@@ -89,7 +90,7 @@ def test_one_flipped_bit_in_any_row_is_found(stopped: Path, kind: str) -> None:
     for _ in range(4):
         key, value = chosen.choice(rows)
         bit = chosen.randrange(len(value) * 8)
-        if kind == "L" and bit // 8 >= len(value) - 6:
+        if kind == "L" and bit // 8 >= len(msgspec.msgpack.encode(msgspec.msgpack.decode(value)[:3])):
             continue  # settings and counters, such as the quota, that nothing in the journal repeats
         altered = bytearray(value)
         altered[bit // 8] ^= 1 << bit % 8
