@@ -194,7 +194,7 @@ class Node:
         except BaseException:
             store.close()
             raise
-        self._parts = Parts(*vars(self.services).values())
+        self._parts = Parts(*vars(self.services).values(), *self._snapshots)
         self.health = self._parts.get(Health)
         replica = self.services.replica
         try:

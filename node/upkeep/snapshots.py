@@ -98,6 +98,8 @@ class Sink:
         self._on_fatal = on_fatal
         self._loop = asyncio.get_running_loop()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="received")
+        self.offered_index = 0
+        """The log index of the last snapshot that a leader has begun to send."""
         self._checked: Snapshot | None = None
         self._cancelled = threading.Event()
 
@@ -107,6 +109,7 @@ class Sink:
     # On the thread.
 
     def offset(self, snapshot: Snapshot, /) -> int:
+        self.offered_index = snapshot.index
         if self._checked is not None and self._checked.digest != snapshot.digest:
             # A verified snapshot must not change before it is installed, so one from another leader has to
             # wait.

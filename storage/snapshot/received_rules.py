@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded
@@ -27,7 +28,7 @@ from stele.format.signed_write import (
 from storage import keys, limits, rows
 from storage.engine import Engine
 from storage.errors import RulesViolated
-from storage.journal.blocks import Leaf, decode_leaf
+from storage.journal.blocks import Leaf, decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
@@ -39,7 +40,7 @@ from storage.ledger_state import (
     table_changed,
     table_id,
 )
-from storage.retention import DAY_US, Retention, RuleInvalid, check_retention, kept_until_us
+from storage.retention import DAY_US, Retention, RuleInvalid, check_retention, holds_on, kept_until_us
 from storage.store import Store
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
@@ -62,6 +63,68 @@ def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, Ledge
             continue
         if own.row.keep_days or any(each.holds or _rules_of(each) for each in own.tables.values()):
             _Comparison(store, received, own, ledgers.get(name)).check()
+    for name, found in ledgers.items():
+        for seq in _new_erasures(received, store.machine.ledgers.get(name), found):
+            _check_erasure(store, received, found, seq)
+
+
+def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:
+    """The erasure blocks that this node has not applied, of a ledger with rules.
+
+    Imported blocks are left out, because their times are those of another cluster.
+    """
+    is_known = own is not None and own.row.id == found.row.id and not own.row.importing
+    states = (found, own) if own is not None and is_known else (found,)
+    if not any(each.row.keep_days or any(table.holds for table in each.tables.values()) for each in states):
+        return
+    if own is not None and is_known:
+        for seq, block in stored_blocks(received, found.number, own.size, found.size):
+            if not block.leaves and parse_header(block.header).kind == "erasure":
+                yield seq
+    elif found.row.copy_id is None and not found.row.importing:
+        # Reading all blocks would take long, and this node cannot tell forged ones of an unknown ledger.
+        prefix = keys.of_ledger(b"E", found.number)
+        for key, _ in received.scan(prefix, keys.end_of(prefix)):
+            yield rows.U64.unpack(key[len(prefix) :])[0]
+
+
+def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int) -> None:
+    """Check an erasure as `apply` would have: against the rules of its time, and this node's clock.
+
+    Otherwise this node would cosign the erasure of contents that it has never had.
+    """
+    erasure = parse_erasure(stored_block(received, found.number, seq).information)
+    number = table_number(erasure.table)
+    retention, holds = _rules_before(received, found, erasure.table, seq)
+    stem = keys.revisions_of_table(found.number, number) + erasure.key.encode() + b"\0"
+    revisions = (rows.decode_revision(row) for _, row in received.scan(stem, keys.end_of(stem)))
+    times = (each.at for each in revisions if each.erased_by == seq and each.op != rows.OP_NUMBERS["delete"])
+    newest_at = max(times, default=None)
+    kept = kept_until_us(None if newest_at is None else retention, holds, erasure.key, newest_at or 0)
+    if isinstance(kept, Hold):
+        raise RulesViolated(
+            f"the leader's snapshot lacks document {erasure.key!r} in {erasure.table!r}, which is on hold "
+            f"{kept.id}, of ledger {found.name!r}"
+        )
+    if kept:
+        store.machine.check_time(kept)
+
+
+def _rules_before(
+    received: Engine, found: LedgerState, table: str, before_seq: int
+) -> tuple[Retention | None, tuple[Hold, ...]]:
+    """The retention and holds of a table before a block. Another table may have had its name then."""
+    stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + table.partition("@")[0].encode() + b"\0"
+    holds = None
+    for key, row in received.scan(stem + keys.revision_suffix(before_seq, 0), keys.end_of(stem)):
+        revision = rows.decode_revision(row)
+        entry = _decode_entry(revision.payload)
+        is_own = table_changed(revision, keys.place_of(key[len(stem) :])[0]) == table_number(table)
+        if holds is None:
+            holds = holds_on(entry.holds, None if is_own else table)
+        if is_own:
+            return entry.retention, holds
+    raise RulesViolated(f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}")
 
 
 def _rules_of(table: TableState) -> tuple[ApprovalRule, ...]:

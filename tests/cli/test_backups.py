@@ -58,6 +58,15 @@ def test_a_file_of_earlier_backups_is_not_replaced_by_another_content(
     assert stele("backup", "verify", backups).code == 0
 
 
+def test_pruning_removes_the_temporary_file_of_a_killed_backup(stele: Stele, backups: Path) -> None:
+    staged = files_of(backups)[0].with_name("000123.sst-1#1")
+    staged.write_bytes(b"contents that are erased later")
+    assert "unfinished backup" in stele("backup", "prune", backups, "--keep", 1).err
+    os.utime(staged, (0, 0))
+    assert stele("backup", "prune", backups, "--keep", 1).code == 0
+    assert not staged.exists()
+
+
 def test_only_what_is_new_is_copied(stele: Stele, backups: Path) -> None:
     (backups / "backups" / ".DS_Store").write_bytes(b"\0\0\0\1Bud1")  # As Finder leaves it.
     first, second = stele("backup", "list", backups, "-o", "json").json

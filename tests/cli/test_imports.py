@@ -5,16 +5,19 @@ from __future__ import annotations
 import gzip
 import json
 import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
 from storage.apply.imported import import_blocks
 from storage.check import fsck
 from storage.outcomes import Outcome
+from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
 from tests.verify.journal import Journal, Write
@@ -122,6 +125,26 @@ def test_a_ledger_as_it_was(
     refused = stele("import", export)
     assert refused.code == 4
     assert "has another block" in refused.err
+
+
+def test_a_time_after_a_correction_includes_the_blocks_of_the_wrong_clock(
+    stele: Stele, other: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path).start()
+    name, export = node.ledger("corrected"), tmp_path / "export.ndjson"
+    document = f"/v1/ledgers/{name}/tables/cars/documents/a"
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
+            assert node.ask("PUT", document, {"n": 0}).status == 201
+        assert stele("ledger", "correct-time", name, "--reason", "ahead", "--endpoints", node.url).code == 0
+        at = node.ask("PUT", document, {"n": 1}).json["at"]
+        assert node.ask("PUT", document, {"n": 2}).status == 200
+        assert stele("export", name, "-o", export, "--endpoints", node.url).code == 0
+    finally:
+        node.stop()
+    assert stele("import", export, "--until-time", at, "--endpoints", other.url).code == 0
+    assert other.ask("GET", document).json["data"] == {"n": 1}
 
 
 def test_another_import_is_not_finished_with_a_shorter_file(

@@ -187,6 +187,11 @@ def witness(policy: Path, tmp_path: Path) -> Iterator[tuple[str, str]]:
     process.stderr.close()
 
 
+def test_a_policy_of_ml_dsa_keys_needs_them(stele: Stele, filled: str) -> None:
+    refused = stele("policy", "make", filled, "--ml-dsa")
+    assert (refused.code, "rotate-replica --ml-dsa" in refused.err) == (2, True)
+
+
 def test_outside_witnesses_cosign(
     stele: Stele, filled: str, policy: Path, witness: tuple[str, str], tmp_path: Path
 ) -> None:

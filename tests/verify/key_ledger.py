@@ -40,8 +40,8 @@ class Keys:
     def state(self, note: str) -> None:
         self.journal.append([Write(self.table, "key", {"statement": note})])
 
-    def add(self, name: str, *also_signed_by: str) -> None:
-        text = set_replica_text(name[:2], [str(cosigner_key(name))])
+    def add(self, name: str, *also_signed_by: str, second: VerifierKey | None = None) -> None:
+        text = set_replica_text(name[:2], [str(each) for each in (cosigner_key(name), second) if each])
         self.state(sign_note(text, self.log, *map(plain, also_signed_by), plain(name)))
 
     def retire(self, name: str) -> None:

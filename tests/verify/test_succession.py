@@ -9,9 +9,9 @@ import pytest
 from stele.format.key_statement import reset_log_text
 from stele.format.note import SigningKey, sign_note
 from stele.verify.errors import Incomplete, Mismatch
-from stele.verify.note import ED25519, VerifierKey
+from stele.verify.note import ED25519, ML_DSA_44, VerifierKey
 from stele.verify.policy import TrustPolicy
-from stele.verify.succession import Succession, carry_over
+from stele.verify.succession import Succession, carry_over, successor
 from tests.verify.cosigning import cosign
 from tests.verify.key_ledger import Keys, cosigner_key, founded, plain, private
 
@@ -219,3 +219,19 @@ def test_a_replica_that_the_log_alone_replaced_has_not_signed_its_successor() ->
     keys.seal("n0c", "n1b")
     assert not keys.replay().is_own_succession(policy(required=3))
     assert keys.replay().is_own_succession(policy(required=2))
+
+
+def test_ml_dsa_keys_are_not_replaced_by_weaker_ones() -> None:
+    keys = Keys()
+    strong = {
+        name: VerifierKey(f"cluster/{name}", ML_DSA_44, name.encode() * 656) for name in ("n0", "n1", "n2")
+    }
+    for name, key in strong.items():
+        keys.add(name, second=key)
+    keys.add("n3")
+    keys.seal()
+    given = TrustPolicy.k_of_n(policy().logs[0], strong.values(), 2)
+    (standing,) = keys.standings().values()
+    found = successor(given, standing, given)
+    assert found is not None
+    assert {each.key for each in found.witnesses.values()} == set(strong.values())

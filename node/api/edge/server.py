@@ -192,7 +192,10 @@ class Dispatcher:
         body = None
         if call.request.body_exists and not call.route.streams:
             body = await self._bodies.read(call)
-        return await self._forwarder.forward(call, self._replica.leader_id, body)
+        answer = await self._forwarder.forward(call, self._replica.leader_id, body)
+        if answer.status in (401, 403):  # The leader logs this node's address, and not the client's.
+            self._denials.note(call, "unauthenticated" if answer.status == 401 else "forbidden")
+        return answer
 
     async def _handle(self, call: Call) -> Response:
         """Call the handler, a second time if the first read may have been stale.

@@ -23,6 +23,7 @@ from consensus.errors import ConsensusError
 from node import limits
 from node.api.edge.answers import begin_stream
 from node.api.edge.bodies import BROKEN_BODY, Bodies, accept_body, broken_off, check_encoding
+from node.api.edge.denials import Denials
 from node.api.edge.failures import problem_of, refusal
 from node.api.edge.gate import Gate, require
 from node.api.edge.parameters import LedgerQuery
@@ -72,6 +73,7 @@ class Loads:
     metrics: Metrics
     bodies: Bodies
     gate: Gate
+    denials: Denials
 
     def __post_init__(self) -> None:
         self.reading = asyncio.Lock()
@@ -225,6 +227,8 @@ class _Load:
 
     async def _refuse(self, problem: Problem) -> None:
         """Refuse the next line. The load ends if its sender has lost access."""
+        if problem.slug in ("unauthenticated", "forbidden"):
+            self._loads.denials.note(self._call, problem.slug)
         if problem.slug == "unauthenticated":
             self._fail(problem)
             return

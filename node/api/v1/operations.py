@@ -28,6 +28,7 @@ from node.trust.timestamping import Timestamping
 from node.upkeep.clocks import Clocks
 from node.upkeep.expiry import CertificateExpiry
 from node.upkeep.resources import ResourceWatch
+from node.upkeep.snapshots import Sink
 from storage.directory import unused_databases
 
 API_VERSION = "v1"
@@ -72,6 +73,7 @@ class Health:
     resources: ResourceWatch
     expiry: CertificateExpiry
     leaders_view: LeadersView
+    sink: Sink
     draining = False
     """Whether the node is shutting down."""
 
@@ -87,6 +89,8 @@ class Health:
             raise Problem("not-a-member", "the node waits to be added to a cluster, or was removed from it")
         if self.replica.leader_id is None:
             raise Problem("no-leader", "the node knows no leader")
+        if self.sink.offered_index and self.replica.status().applied_index < self.sink.offered_index:
+            raise Problem("not-caught-up", "the node is far behind, and needs a snapshot from the leader")
         unsigned = self.signing.publishing.why_unsigned()
         if unsigned is not None:
             raise Problem("log-key-missing", unsigned)
@@ -144,7 +148,7 @@ async def get_liveness(call: Call) -> WholeAnswer[schemas.Liveness]:
     "/readyz",
     "It can. `alarms` lists conditions that still need attention.",
     permission="public",
-    problems=("log-key-missing", "split-view", "not-counted", "no-margin"),
+    problems=("not-caught-up", "log-key-missing", "split-view", "not-counted", "no-margin"),
 )
 async def get_readiness(
     call: Call, query: ReadinessQuery, health: Health, gate: Gate

@@ -6,6 +6,7 @@ import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import combinations
 from pathlib import Path
@@ -193,6 +194,10 @@ class Repository:
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest `backups` could not decode, and why, by id."""
         self._is_local = "://" not in place
+        if not place or place.startswith("memory:"):
+            raise RepositoryFailed(
+                f"{place!r} is no place for backups: give a directory, or s3://bucket/folder"
+            )
         if self._is_local and _has_scheme(place):
             raise RepositoryFailed(
                 f"{place} is not a valid URL: write :// after the scheme, or ./ before a directory"
@@ -395,6 +400,18 @@ class Repository:
             old = [each["path"] for each in found if each["last_modified"] < before]
             if old:
                 obstore.delete(self.store, old)
+            return len(found) - len(old) + self._remove_staged(before)
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        return len(found) - len(old)
+
+    def _remove_staged(self, before: datetime) -> int:
+        """Delete old files of killed writers, which obstore does not list. Returns how many stay."""
+        staged = list(Path(self.place, _FILES).glob("*/*#[0-9]*")) if self._is_local else []
+        kept = 0
+        for file in staged:
+            with suppress(FileNotFoundError):  # Its writer has finished.
+                if file.stat().st_mtime < before.timestamp():
+                    file.unlink()
+                else:
+                    kept += 1
+        return kept

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import NamedTuple
 
 import msgspec
 from cyclopts import App
@@ -34,10 +33,11 @@ CHUNK_SIZE_BYTES = 1 << 20
 class _Header(msgspec.Struct):
     seq: int
     at: str
+    kind: str
 
 
 class _Revision(msgspec.Struct):
-    erased: int = 0
+    erased: int = -1
 
 
 class _Block(msgspec.Struct):
@@ -78,15 +78,14 @@ def import_journal(
         raise UsageError("--until-seq is the number of a block, from 0 on")
     try:
         until_us = None if until_time is None else parse_time(until_time)
-        end = _End(until_seq, until_us)
     except InvalidTime as error:
         raise UsageError(f"--until-time: {error}") from error
     verify_export_file(file, policy_of(session, session.verifier_key))
     with opened(file) as source:
         if not source.rewindable:
             raise InputError("an export is read twice: give a file")
-        if end != _End(None, None):
-            _check_erasures(journal_lines(source), end)
+        is_whole = until_seq is None and until_us is None
+        last_seq = None if is_whole else _last_seq(journal_lines(source), until_seq, until_us)
     with opened(file) as source, session.open() as client:
         lines = journal_lines(source)
         head = ExportHead.parse(next(lines))
@@ -99,7 +98,7 @@ def import_journal(
             raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
         last_line = b""
         with progress_bar(f"Importing {head.name}", "blocks", total=source.size_bytes) as bar:
-            for chunk, seq in _chunks(lines, size, end):
+            for chunk, seq in _chunks(lines, size, last_seq):
                 ledger.import_blocks(chunk)
                 last_line = chunk.rpartition(b"\n")[2]
                 bar.update(seq, completed=source.position_bytes())
@@ -135,34 +134,32 @@ def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
                 complain(f"warning: unique index {each.name} of {table} is not in force: {each.detail}")
 
 
-class _End(NamedTuple):
-    """The last block to import, or the last time, in microseconds since the epoch."""
+def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | None) -> int:
+    """The last block to import; -1 if there is none. `until_us` is in microseconds since the epoch.
 
-    seq: int | None
-    at_us: int | None
-
-    def is_before(self, header: _Header) -> bool:
-        if self.seq is not None and header.seq > self.seq:
-            return True
-        return self.at_us is not None and parse_time(header.at) > self.at_us
-
-
-def _check_erasures(lines: Iterator[bytes], end: _End) -> None:
-    """Raise Conflict if a block after the end has erased contents before it: the file lacks them."""
+    Raises Conflict if a later block has erased contents before it: the file lacks them.
+    """
     next(lines)
-    erased_by = 0
+    last_seq, erased_by, needed_seq, is_within = -1, -1, -1, True
     for block in map(_decode, lines):
-        if end.is_before(block.header):
-            if 0 < block.header.seq <= erased_by:
-                raise Conflict(
-                    f"block {erased_by} has erased contents of earlier ones: import at least up to it. "
-                    "Nothing was imported"
-                )
-            return
+        header = block.header
+        if until_seq is not None and header.seq > until_seq:
+            break
         erased_by = max([erased_by, *(each.erased for each in block.revisions)])
+        # Blocks that a wrong clock has dated later count as committed at the time of their correction.
+        is_in_time = until_us is None or parse_time(header.at) <= until_us
+        is_within = is_in_time and (is_within or header.kind == "correction")
+        if is_within:
+            last_seq, needed_seq = header.seq, erased_by
+    if needed_seq > last_seq:
+        raise Conflict(
+            f"block {needed_seq} has erased contents of earlier ones: import at least up to it. Nothing was "
+            "imported"
+        )
+    return last_seq
 
 
-def _chunks(lines: Iterator[bytes], size: int, end: _End) -> Iterator[tuple[bytes, int]]:
+def _chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
     """The blocks that the cluster lacks, or the last block if it lacks none.
 
     Its own last one comes first, which shows whether they fit. Raises Conflict when the cluster has blocks
@@ -173,7 +170,7 @@ def _chunks(lines: Iterator[bytes], size: int, end: _End) -> Iterator[tuple[byte
     size_bytes, last = 0, 0
     for line in lines:
         header = _decode(line).header
-        if end.is_before(header):
+        if last_seq is not None and header.seq > last_seq:
             if header.seq < size:
                 raise Conflict(
                     f"the ledger has {size} blocks already, and none can be removed: use another cluster"

@@ -8,7 +8,7 @@ from time import monotonic, sleep
 
 from cyclopts import App
 
-from stele.cli.connection import CONNECTION, Connection, File, read_policy
+from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
 from stele.cli.journal import destination
 from stele.client.errors import Unavailable
@@ -24,7 +24,13 @@ policy_app = App(name="policy", help="Trust policies: the signatures that a chec
 
 @policy_app.command(name="make")
 def make_policy(
-    ledger: str, /, *, required: int | None = None, file: File = None, connection: Connection = CONNECTION
+    ledger: str,
+    /,
+    *,
+    required: int | None = None,
+    ml_dsa: Flag = False,
+    file: File = None,
+    connection: Connection = CONNECTION,
 ) -> None:
     """Write a trust policy (C2SP tlog-policy) with the keys of the present voters.
 
@@ -35,6 +41,8 @@ def make_policy(
     ----------
     required
         How many replicas must have cosigned; by default a majority.
+    ml_dsa
+        Name the replicas' ML-DSA-44 keys instead of their Ed25519 ones.
     """
     late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
     with connection.open() as client:
@@ -48,8 +56,13 @@ def make_policy(
             if monotonic() > late_s:
                 raise Unavailable(f"{', '.join(missing)}: no key is recorded for this voter; does it run?")
             sleep(FOLLOW_KEYS_PAUSE_S)
-    # A replica has one vote. Use its first key, which is its Ed25519 one.
-    witnesses = {each: Witness(parse_key(active[each].verifier_keys[0])) for each in voters}
+    # A replica has one vote. Its first key is the Ed25519 one.
+    place = int(ml_dsa)
+    if missing := [each for each in voters if len(active[each].verifier_keys) <= place]:
+        raise UsageError(
+            f"{', '.join(missing)}: no ML-DSA key; run steled keys rotate-replica --ml-dsa there"
+        )
+    witnesses = {each: Witness(parse_key(active[each].verifier_keys[place])) for each in voters}
     votes = len(voters) // 2 + 1 if required is None else required
     if not 1 <= votes <= len(voters):
         raise UsageError(f"--required lies between 1 and {len(voters)}, the number of voters")

@@ -48,13 +48,16 @@ class Retentions(SignedWrites):
         answer = await self._call(
             Request("PUT", self._table_path(table) + "/retention", body=body, once=True)
         )
+        rules = answer.decode(TableRules)
         if self._trust is not None:
             proven = (await self.proved_table(table)).retention
-            if proven is None or any(getattr(proven, name) != days for name, days in wanted.items()):
+            stated = {"keep_days": rules.keep_days, "erase_after_days": rules.erase_after_days}
+            expected = (*wanted.items(), *stated.items())
+            if proven is None or any(getattr(proven, name) != days for name, days in expected):
                 raise VerificationFailed(
                     f"table {table!r} does not have the retention that was sent: find out who has changed it"
                 )
-        return answer.decode(TableRules)
+        return rules
 
     async def place_hold(
         self,

@@ -21,7 +21,7 @@ from stele.verify.checkpoint import parse_checkpoint, parse_checkpoint_text
 from stele.verify.errors import Incomplete, Mismatch, Unsigned, VerificationError
 from stele.verify.key_history import KeyHistory
 from stele.verify.limits import KEY_BLOCKS_MAX
-from stele.verify.note import ED25519, VerifierKey, open_note, split_note
+from stele.verify.note import COSIGNATURE_V1, ED25519, ML_DSA_44, VerifierKey, open_note, split_note
 from stele.verify.policy import Group, TrustPolicy, Witness
 
 KEY_LEDGER: Final = "$system"
@@ -44,15 +44,19 @@ class _Checkpoint(msgspec.Struct):
 class Standing:
     """The keys of a cluster as of a size of its ledger of keys, and the root.
 
-    `logs` are the log's keys since its last reset, oldest first. `replicas` has the Ed25519 key of
-    each replica, by node id. `known` has every key that a replica ever had.
+    `logs` are the log's keys since its last reset, oldest first. `replicas` has the keys of each
+    replica, by node id. `known` has every key that a replica ever had.
     """
 
     size: int
     root: bytes
     logs: tuple[VerifierKey, ...]
-    replicas: Mapping[str, VerifierKey]
+    replicas: Mapping[str, tuple[VerifierKey, ...]]
     known: frozenset[VerifierKey]
+
+    def key_of(self, node_id: str, algorithm: int) -> VerifierKey | None:
+        """A replica's key of this type, if it has one."""
+        return next((key for key in self.replicas.get(node_id, ()) if key.algorithm == algorithm), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +110,7 @@ class KeyReplay:
         That is too little to follow them, because members may have changed, but it is no sign of a forgery.
         The keys in `outside` count as if they had signed, if there is such a replica.
         """
-        present = {keys[0] for keys in self._history.replicas.values()}
+        present = {key for keys in self._history.replicas.values() for key in keys}
         cosigners = [each.key for each in policy.witnesses.values()]
         own = [key for key in cosigners if self._latest(key) in present]
         try:
@@ -144,7 +148,7 @@ class KeyReplay:
             self._chain.next_seq,
             self._chain.tree.root(),
             history.linked_logs,
-            {node_id: keys[0] for node_id, keys in sorted(history.replicas.items())},
+            dict(sorted(history.replicas.items())),
             frozenset([*present, *former, *(key for _, key in history.retired)]),
         )
 
@@ -253,7 +257,7 @@ def successor(policy: TrustPolicy, standing: Standing, given: TrustPolicy) -> Tr
     These are the log's key, and all replicas instead of their old group. The group's threshold stays that of
     the original policy `given`, but at least a majority. Returns None if the log's keys do not lead there, or
     if there are fewer replicas than the threshold. Replicas elsewhere in the policy, as in several groups,
-    get their present keys. Outside witnesses are kept.
+    get their present keys. Outside witnesses are kept. An ML-DSA key is replaced only by another one.
     """
     if not _logs_from(policy, standing):
         return None
@@ -281,13 +285,16 @@ def _with_present_keys(witnesses: Mapping[str, Witness], standing: Standing) -> 
     taken = {each.key for each in witnesses.values()}
     found = dict(witnesses)
     for label, each in witnesses.items():
-        present = standing.replicas.get(each.key.name.rpartition("/")[2])
+        present = standing.key_of(_node_of(each.key), each.key.algorithm)
         if each.key not in standing.known or present is None or present in taken:
             continue  # No replica any more, or one that the policy names twice.
-        if present.algorithm == each.key.algorithm:
-            taken.add(present)
-            found[label] = replace(each, key=present)
+        taken.add(present)
+        found[label] = replace(each, key=present)
     return found
+
+
+def _node_of(key: VerifierKey) -> str:
+    return key.name.rpartition("/")[2]
 
 
 def _with_replicas(
@@ -296,10 +303,15 @@ def _with_replicas(
     group = policy.groups[name]
     others = {label: each for label, each in policy.witnesses.items() if label not in group.members}
     taken = others.keys() | policy.groups.keys() | {"none"}
+    # A policy that names ML-DSA keys must not fall back to weaker ones.
+    keys = [policy.witnesses[label].key for label in group.members]
+    algorithms = {_node_of(key): key.algorithm for key in keys}
+    of_others = ML_DSA_44 if set(algorithms.values()) == {ML_DSA_44} else COSIGNATURE_V1
+    present = {each: standing.key_of(each, algorithms.get(each, of_others)) for each in standing.replicas}
     labels = {
         node_id if node_id not in taken else f"replica/{node_id}": key
-        for node_id, key in standing.replicas.items()
-        if key not in {each.key for each in others.values()}
+        for node_id, key in present.items()
+        if key is not None and key not in {each.key for each in others.values()}
     }
     required = max(given.groups[name].required, len(labels) // 2 + 1)
     if required > len(labels):

@@ -305,3 +305,15 @@ def test_a_node_that_stops_sends_its_readers_elsewhere(tmp_path: Path) -> None:
         node.stop()
         ended = stream.next()
     assert (ended.problem, ended.data["retryable"]) == ("shutting-down", True)
+
+
+def test_a_node_that_needs_a_snapshot_is_not_ready_and_ends_its_streams(tmp_path: Path) -> None:
+    node = ServedNode(tmp_path).start()
+    ledger = node.ledger("behind")
+    try:
+        with streamed(node, ledger) as stream:
+            node.node.health.sink.offered_index = 1 << 40
+            assert node.ask("GET", "/readyz").slug == "not-caught-up"
+            assert stream.next().problem == "not-caught-up"
+    finally:
+        node.stop()

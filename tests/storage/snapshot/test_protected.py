@@ -259,3 +259,31 @@ def test_an_erasure_since_needs_approvals(follower: Driver, tmp_path: Path, is_a
     committed(leader.one(wanted))
     with pytest.raises(RulesViolated, match="approvals to erase version 0 of document 'a'"):
         install(leader, follower)
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+@pytest.mark.parametrize("days", [29, 31])
+def test_an_erasure_of_contents_that_the_follower_never_had_needs_its_clock(
+    follower: Driver, tmp_path: Path, days: int, is_known: bool
+) -> None:
+    keep(follower)
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(leader.transact(leader.put("cars", "new", {"n": 1}))))
+    clock_us = leader.now + days * DAY_US
+    leader.now += 40 * DAY_US
+    committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
+    receiver = follower if is_known else Driver(tmp_path / "empty")
+    asked: list[int] = []
+    receiver.store.machine.check_time = asked.append
+    install(leader, receiver)
+    assert (max(asked) > clock_us) == (days < 30)
+
+
+def test_a_hold_keeps_contents_that_the_follower_never_had(follower: Driver, tmp_path: Path) -> None:
+    follower.one(PlaceHold(LEDGER, "cars", "new", None, "case 17", (), 0, *stamps(follower)))
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(leader.transact(leader.put("cars", "new", {"n": 1}))))
+    without_rules(leader)
+    committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
+    with pytest.raises(RulesViolated, match="on hold"):
+        install(leader, follower)
