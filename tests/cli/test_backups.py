@@ -304,7 +304,7 @@ async def test_a_copy_that_breaks_off_goes_on_with_what_is_missing(
     monkeypatch.setattr(DatabaseCopy, "read", broken)
     repository = Repository(str(tmp_path / "backups"), create=True)
     async with Client(os.environ["STELE_ENDPOINTS"], only_these=True) as client:
-        backup = await Copying(client, repository, lambda *_: None).run([])
+        backup = await Copying(client, repository, lambda *_: None).run(None)
     repository.complete(backup)
     assert stele("backup", "verify", tmp_path / "backups").code == 0
     assert len(files) > len(backup.files)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
@@ -39,16 +39,16 @@ class Copying:
         self._copied_files = 0
         self.copied_size_bytes = 0
 
-    async def run(self, earlier: Sequence[Backup], *, whole: bool = False) -> Backup:
+    async def run(self, earlier: Backup | None) -> Backup:
         """Run the backup.
 
-        `earlier` are those of this node, the newest last. `whole` copies all files again. Raises SteleError,
-        RepositoryFailed and BackupInvalid.
+        `earlier` is the node's newest one. Raises SteleError, RepositoryFailed and BackupInvalid.
         """
-        self._hashes = {each.path_of(file): file.sha256 for each in earlier for file in each.files}
-        if earlier and not whole:
-            self._database = earlier[-1].database
-            kept = self._repository.kept_files(earlier[-1])
+        backups = self._repository.backups()
+        self._hashes = {each.path_of(file): file.sha256 for each in backups for file in each.files}
+        if earlier is not None:
+            self._database = earlier.database
+            kept = self._repository.kept_files(earlier)
             self._known = {(each.name, each.size_bytes, each.modified_us): each for each in kept}
         failures = 0
         while True:

@@ -108,7 +108,7 @@ def create(
                 "these nodes, or back them up to another folder"
             )
         *preferred, last = [_member(status, node)] if node else _candidates(status, backups)
-        copy = partial(_copy, session, repository, backups, whole=whole)
+        copy = partial(_copy, session, repository, [] if whole else backups)
         for member in preferred:
             try:
                 backup, copied_size_bytes = asyncio.run(copy(member))
@@ -141,14 +141,14 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 async def _copy(
-    session: Session, repository: Repository, backups: list[Backup], member: MemberStatus, *, whole: bool
+    session: Session, repository: Repository, backups: list[Backup], member: MemberStatus
 ) -> tuple[Backup, int]:
     """Back up one node; also returns the bytes copied."""
-    earlier = [each for each in backups if each.node == member.id]
+    earlier = next((each for each in reversed(backups) if each.node == member.id), None)
     with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
         async with session.open_one(member.http) as client:
             copying = Copying(client, repository, lambda done, _: bar.update(done))
-            return await copying.run(earlier, whole=whole), copying.copied_size_bytes
+            return await copying.run(earlier), copying.copied_size_bytes
 
 
 def _member(status: ClusterStatus, node: str) -> MemberStatus:
