@@ -83,12 +83,18 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 6
+LATEST_VERSION = 7
 """The version whose commands and fields this code knows."""
 
 STRICT_VERSION = 6
 """Once the log requires this version, replicas refuse commands that are obsolete, and signatures of approvers
 under other names than the rules give them. Before, older replicas would accept them."""
+
+OWN_AGE_VERSION = 7
+"""Once the log requires this version, a revision expires without approvals only by its own age."""
+
+IMPORT_DELETION_VERSION = 7
+"""Once the log requires this version, the rules in an unfinished import do not prevent its deletion."""
 
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 

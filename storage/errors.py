@@ -94,7 +94,7 @@ class LedgerImporting(StorageError):
         super().__init__(
             f"ledger {ledger!r} is being imported, and takes no other changes until that is finished. If the "
             "import was interrupted, repeat it with a `stele` as new as the nodes; to give it up, delete the "
-            "ledger. If it has a retention, holds or approval rules already, the import must be finished"
+            "ledger"
         )
         self.ledger = ledger
 

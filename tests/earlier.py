@@ -16,6 +16,7 @@ COMMITS = {
     3: "8226e38dc6b2d69d34a477e7a9bb71cfade66b63",
     4: "d8af142594f4d7b33ec3d05fbce4b688ee4d8e47",
     5: "992eaff666f9f83077783955e104ee9c523c876b",
+    6: "ac53cdfba2cca07b03ba43bcd56c690ff1de8216",
 }
 """By version of the protocol, the last released commit that spoke no newer one.
 

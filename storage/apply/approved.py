@@ -26,7 +26,7 @@ from stele.format.signed_write import (
 from storage import limits, rows
 from storage.apply.transition import Transition
 from storage.approval_requests import demanded
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import OWN_AGE_VERSION, STRICT_VERSION
 from storage.commands import ChangeApprovals, Operation, SetApprovals, SignedOperation, Transact
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
@@ -243,10 +243,12 @@ def erasure_refusal(
     erasure: Erasure,
     signed: Signed | None,
     at_us: int,
+    written_at_us: int = 0,
 ) -> Refused | None:
     """The refusal of an erasure in table `number` that has an invalid signature or lacks approvals.
 
-    Contents that have expired by the table's retention need no approval.
+    Contents that have expired by the table's retention need no approval. `written_at_us` is the latest time
+    of the erased revisions: after a correction of the time, the document's newest one may be dated earlier.
     """
     table = state.tables.get(erasure.table.partition("@")[0])
     if table is not None and table.number != number:
@@ -263,15 +265,20 @@ def erasure_refusal(
     if table is None:
         return None
     refused = _rule_refusal(table, "erase", found, f"document {erasure.key!r}")
-    return None if refused is None or _has_expired(transition, table, erasure.key, at_us) else refused
+    if refused is None or _has_expired(transition, table, erasure.key, at_us, written_at_us):
+        return None
+    return refused
 
 
-def _has_expired(transition: Transition, table: TableState, key: str, at_us: int) -> bool:
+def _has_expired(transition: Transition, table: TableState, key: str, at_us: int, written_at_us: int) -> bool:
     if table.erase_after_days is None:
         return False
     stem = table.revisions_prefix + key.encode() + b"\0"
     _, newest = next(transition.revisions(stem, stem))
-    if at_us < rows.decode_revision(newest).at + table.erase_after_days * DAY_US:
+    changed_at_us = rows.decode_revision(newest).at
+    if transition.required_version >= OWN_AGE_VERSION:
+        changed_at_us = max(changed_at_us, written_at_us)
+    if at_us < changed_at_us + table.erase_after_days * DAY_US:
         return False
     # A replica whose own clock disagrees stops here. This checks the entry's time, not `at_us`: imported
     # blocks may have any time, and erase only a copy.

@@ -58,7 +58,8 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
     table, number, found, request_keys = chosen
     versions = sorted(rows.decode_revision(row).version for _, row in found)
     erasure = Erasure(command.key, command.reason, table, version_ranges(versions))
-    refused = erasure_refusal(state, transition, number, erasure, command.signed, transition.at)
+    written_at = max(rows.decode_revision(row).at for _, row in found)
+    refused = erasure_refusal(state, transition, number, erasure, command.signed, transition.at, written_at)
     if refused is not None:
         return refused
     outcome = _commit(state, transition, command, index, erasure, number, found, request_keys)

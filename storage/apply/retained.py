@@ -11,6 +11,7 @@ from stele.format.times import format_time
 from storage import keys, limits, rows
 from storage.apply.approved import rules_in_force
 from storage.apply.transition import Transition
+from storage.command_versions import IMPORT_DELETION_VERSION
 from storage.commands import Expiry
 from storage.errors import InvariantBroken
 from storage.ledger_state import (
@@ -83,6 +84,8 @@ def rules_of(
 
 def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
     """The refusal to delete a ledger that has contents under retention or hold, or approval rules."""
+    if state.is_copy and transition.required_version >= IMPORT_DELETION_VERSION:
+        return None
     for _, table in sorted(state.tables.items()):  # Their order in memory changes with a restart.
         refused = rules_in_force(table, f"deleting ledger {state.name!r}")
         if refused is not None:

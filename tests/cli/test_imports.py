@@ -147,6 +147,17 @@ def test_a_time_after_a_correction_includes_the_blocks_of_the_wrong_clock(
     assert other.ask("GET", document).json["data"] == {"n": 1}
 
 
+def test_an_unfinished_import_can_be_given_up_despite_its_rules(
+    stele: Stele, ledger: str, other: ServedNode
+) -> None:
+    assert stele("retention", "set", ledger, "t", "--keep-days", "30", "--yes").code == 0
+    assert stele("hold", "create", ledger, "t", "--reason", "case 17").code == 0
+    path = f"/v1/ledgers/{ledger}"
+    assert other.ask("POST", f"{path}/import", "\n".join(blocks(stele, ledger)).encode()).status == 200
+    assert other.ask("PUT", path, {"deletion_protection": False}).status == 200
+    assert other.ask("DELETE", path).status == 204
+
+
 def test_another_import_is_not_finished_with_a_shorter_file(
     stele: Stele,
     ledger: str,

@@ -298,6 +298,11 @@ def test_a_backdated_correction_removes_nothing_from_a_report(
             assert (
                 stele("ledger", "correct-time", name, "--reason", "hide", "--endpoints", node.url).code == 0
             )
+        receipt, at = tmp_path / "receipt.json", ["--endpoints", node.url]
+        assert stele("receipt", "get", name, "cars", "a", "--as-of", begin, "-o", receipt, *at).code == 0
+        key = node.ask("GET", f"/v1/ledgers/{name}").json["verifier_key"]
+        assert "relies_on_correction" in stele("verify", receipt, "--key", key, "-o", "json").json
+        assert "set the time back" in stele("verify", name, *at).err
         command = "report", "create", name, "--begin", begin, "--endpoints", node.url
         assert stele(*command, "--file", tmp_path / "report").code == 0
     finally:

@@ -247,4 +247,4 @@ def test_an_empty_node_of_an_earlier_version_does_not_follow_an_upgraded_cluster
         status, answer = members.ask(leader, "POST", "/v1/cluster/members", json.dumps(wanted).encode())
         assert status == 201, answer
         members.until(lambda: members.ended("n3") is not None, "n3 stops", 120)
-        assert "is not a group of commands" in members.log("n3")
+        assert "install the version of Stele that the other nodes have" in members.log("n3")

@@ -16,13 +16,16 @@ from stele.cli.exits import InputError, complain
 from stele.cli.journal import destination
 from stele.cli.sources import read_whole
 from stele.files import write_whole
+from stele.verify import shape
 from stele.verify.approvals import RequiredSigners
+from stele.verify.corrections import named_corrections
 from stele.verify.entry import Fact
 from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned
 from stele.verify.limits import CLOCKS_DIFFER_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
-from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
+from stele.verify.proof_shape import Seal
+from stele.verify.receipt import Receipt, ReceiptReport, parse_receipt, verify_receipt
 
 receipt_app = App(name="receipt", help="Receipts: proofs in one file that anybody can check offline.")
 
@@ -193,6 +196,8 @@ def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
         for name in ("as_of_seq", "as_of"):
             if (value := getattr(receipt, name)) is not None and isinstance(value, int | str):
                 item[name] = value
+        if isinstance(receipt.as_of, str) and (correction := _correction_by(receipt, receipt.as_of)):
+            item["relies_on_correction"] = correction
         if report.proved_until is not None:
             item["proved_until"] = report.proved_until
         if receipt.kind == "history":
@@ -206,6 +211,13 @@ def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
     elif receipt.timestamp is not UNSET:
         item["existed_at"] = "not checked: name the authority with --timestamp-ca-file"
     return item
+
+
+def _correction_by(receipt: Receipt, moment: str) -> str | None:
+    """The last correction of the time up to `moment`. A receipt from before it may show another revision."""
+    header = shape.convert(receipt.proof.get("seal"), Seal, "seal").header
+    found = [(seq, at) for seq, at in named_corrections(header, "seal") if at <= moment]
+    return f"block {found[-1][0]} set the time back to {found[-1][1]}" if found else None
 
 
 def _shown(fact: Fact | None, table_state: str) -> dict[str, Any]:

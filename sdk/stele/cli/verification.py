@@ -103,6 +103,8 @@ def verify(
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             report = _verify_ledger(client, str(what), session)
+    for seq, at in report.corrections:
+        complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     session.printer().item(_report_item(report))
 
 

@@ -13,6 +13,7 @@ from stele.format.names import check_ledger_name
 from stele.verify import shape
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
+from stele.verify.corrections import Corrections
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.limits import EXPORT_START_SIZE_BYTES_MAX, PROGRESS_EVERY_BLOCKS
 from stele.verify.merkle import TreeBuilder
@@ -37,6 +38,7 @@ class ExportReport:
     `unsigned_releases` counts released holds whose signatures earlier versions did not record.
     `keys` counts documents ever written, None without the history check. `state_root` is that of the newest
     of its `seals`; `state_checked` says whether all were recomputed. Times are those of the blocks.
+    `corrections` are the blocks that have set the time back.
     """
 
     ledger: str
@@ -58,6 +60,7 @@ class ExportReport:
     last_at: str
     checkpoint: Checkpoint | None
     signed_by: tuple[str, ...]
+    corrections: Corrections = ()
 
 
 def verify_export(
@@ -229,4 +232,5 @@ def _report(
         last_at=chain.last_at,
         checkpoint=checkpoint,
         signed_by=signed_by,
+        corrections=chain.corrections,
     )

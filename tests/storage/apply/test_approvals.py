@@ -14,9 +14,10 @@ from stele.format.signed_write import ApprovalRule, Signed, erasure_statement
 from stele.format.signing import sign_statement, signed_by
 from stele.format.times import format_time
 from storage.check import fsck
-from storage.command_versions import STRICT_VERSION, least_version
+from storage.command_versions import LATEST_VERSION, STRICT_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
+    CorrectTime,
     DropLedger,
     Erase,
     Load,
@@ -357,4 +358,18 @@ def test_an_erasure_needs_approvers_unless_the_contents_have_expired(driver: Dri
     driver.now += 29 * DAY_US
     assert why(erase(driver)) == "approval-required"
     driver.now += DAY_US
+    committed(erase(driver))
+
+
+def test_a_backdated_revision_does_not_let_newer_contents_expire(driver: Driver) -> None:
+    driver.one(RequireVersion(LATEST_VERSION))
+    stamps = driver.random_bytes(16), driver.tick(), "tester", driver.random_bytes(32)
+    committed(driver.one(SetRetention(LEDGER, "cars", 0, 30, *stamps)))
+    committed(set_rules(driver, rule("erase", 1, BOARD)))
+    driver.now -= 31 * DAY_US
+    committed(driver.one(CorrectTime(LEDGER, driver.random_bytes(16), "mallory", "an attack")))
+    committed(driver.one(driver.transact(driver.put("cars", "a", {"n": 2}))))
+    driver.now += 31 * DAY_US
+    assert why(erase(driver)) == "approval-required"
+    driver.now += 31 * DAY_US
     committed(erase(driver))
