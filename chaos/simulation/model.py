@@ -16,7 +16,7 @@ from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
 from stele.format.expiring_key import expires_at
 from storage import limits
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import OWN_AGE_VERSION, STRICT_VERSION
 from storage.commands import (
     BuildIndex,
     CloseTime,
@@ -64,6 +64,7 @@ class Model:
         self.index = 0
         self.is_strict = False
         """Whether the log requires a version of the protocol with stricter checks."""
+        self.expires_by_own_age = False
         self._at = 0
 
     def apply(self, index: int, group: Group) -> list[Answer]:
@@ -88,6 +89,7 @@ class Model:
         match command:
             case RequireVersion():
                 self.is_strict |= command.version >= STRICT_VERSION
+                self.expires_by_own_age |= command.version >= OWN_AGE_VERSION
                 return Answer("unchanged")
             case CreateLedger():
                 if ledger is None:
@@ -404,11 +406,12 @@ class Model:
         refused = refused or table.rules.keeps(command.key, max(kept, default=None), self._at)
         if refused:
             return Answer(refused)
+        changed_at = max(document.ats[each] for each in (-1, *(fresh if self.expires_by_own_age else ())))
         if request is not None:
             is_signed = (table.created_seq, fresh) == (request.table_seq, request.versions)
             if not is_signed or request.expires_at < ledger.next_at(self._at):
                 return Answer("signature-invalid")
-        elif table.rules.guards("erase") and not table.rules.has_expired(document.ats[-1], self._at):
+        elif table.rules.guards("erase") and not table.rules.has_expired(changed_at, self._at):
             return Answer("approval-required")
         if command.ends_requests:
             approvals.end_writes(ledger, table.created_seq, command.key)
