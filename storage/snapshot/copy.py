@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from storage import directory
 from storage.engine import Engine, check_table_file
+from storage.errors import StoreDamaged
 from storage.snapshot.made import copy_database
 from storage.snapshot.sequence import FILE_NAME
 
@@ -35,8 +36,10 @@ class StoreCopy:
     def __init__(self, engine: Engine, data_dir: Path) -> None:
         self._path = data_dir / directory.BACKUP
         self.applied_index = copy_database(engine, self._path)
-        self.database = (data_dir / directory.STORE / "IDENTITY").read_text(encoding="ascii").strip()
+        self.database = (data_dir / directory.STORE / "IDENTITY").read_text("ascii", "replace").strip()
         """RocksDB's name of the database, which no other one has."""
+        if not re.fullmatch("[A-Za-z0-9-]{1,64}", self.database):
+            raise StoreDamaged("the file IDENTITY of the database is damaged", file="IDENTITY")
 
         found = [each for each in self._path.iterdir() if re.match(FILE_NAME, each.name)]
         self.files = [

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from storage import directory, keys, limits, rows
 from storage.engine import Engine, check_table_file
-from storage.errors import StorageError, StorageFailed
+from storage.errors import StorageError, StorageFailed, StoreDamaged
 from storage.snapshot.sequence import SequenceReader
 
 
@@ -31,12 +31,16 @@ def copy_database(engine: Engine, path: Path) -> int:
     """
     directory.remove(path)
     directory.check_room(path.parent, 2 * limits.WRITE_BUFFER_SIZE_BYTES)
+    before = engine.get(keys.APPLIED_INDEX) or b""
     engine.checkpoint(path)
     copy = Engine(path, read_only=True)
     try:
         stored = copy.get(keys.APPLIED_INDEX)
     finally:
         copy.close()
+    if (stored or b"") < before:
+        # RocksDB takes a damaged length in its MANIFEST for a torn end, and ignores all later records.
+        raise StoreDamaged("a copy of the database lacks applied entries: its MANIFEST is damaged")
     if stored is None:
         raise StorageFailed("the database is empty")
     return int(rows.U64.unpack(stored)[0])

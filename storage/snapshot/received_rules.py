@@ -61,7 +61,7 @@ def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, Ledge
         # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
         if own.is_copy:
             continue
-        if own.row.keep_days or any(each.holds or _rules_of(each) for each in own.tables.values()):
+        if _has_rules(own):
             _Comparison(store, received, own, ledgers.get(name)).check()
     for name, found in ledgers.items():
         for seq in _new_erasures(received, store.machine.ledgers.get(name), found):
@@ -75,7 +75,7 @@ def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState)
     """
     is_known = own is not None and own.row.id == found.row.id and not own.row.importing
     states = (found, own) if own is not None and is_known else (found,)
-    if not any(each.row.keep_days or any(table.holds for table in each.tables.values()) for each in states):
+    if not any(map(_has_rules, states)):
         return
     if own is not None and is_known:
         for seq, block in stored_blocks(received, found.number, own.size, found.size):
@@ -95,12 +95,16 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     """
     erasure = parse_erasure(stored_block(received, found.number, seq).information)
     number = table_number(erasure.table)
-    retention, holds = _rules_before(received, found, erasure.table, seq)
+    entry, holds = _rules_before(received, found, erasure.table, seq)
     stem = keys.revisions_of_table(found.number, number) + erasure.key.encode() + b"\0"
-    revisions = (rows.decode_revision(row) for _, row in received.scan(stem, keys.end_of(stem)))
-    times = (each.at for each in revisions if each.erased_by == seq and each.op != rows.OP_NUMBERS["delete"])
-    newest_at = max(times, default=None)
-    kept = kept_until_us(None if newest_at is None else retention, holds, erasure.key, newest_at or 0)
+    newest_at, newest_put_at = 0, 0
+    for _, row in received.scan(stem, keys.end_of(stem)):
+        revision = rows.decode_revision(row)
+        if revision.erased_by == seq:
+            newest_at = max(newest_at, revision.at)
+            if revision.op != rows.OP_NUMBERS["delete"]:
+                newest_put_at = max(newest_put_at, revision.at)
+    kept = kept_until_us(entry.retention if newest_put_at else None, holds, erasure.key, newest_put_at)
     if isinstance(kept, Hold):
         raise RulesViolated(
             f"the leader's snapshot lacks document {erasure.key!r} in {erasure.table!r}, which is on hold "
@@ -108,12 +112,21 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
         )
     if kept:
         store.machine.check_time(kept)
+    _, rule, expires_days = _ErasureRule.of(seq, entry.approvals, entry.retention)
+    version = erasure.versions[0][0]
+    if rule is not None and not _is_approved(received, found, rule, erasure.table, erasure.key, version, seq):
+        if expires_days is None:
+            raise RulesViolated(
+                f"the leader's snapshot lacks approvals to erase document {erasure.key!r} in "
+                f"{erasure.table!r}, of ledger {found.name!r}"
+            )
+        store.machine.check_time(newest_at + expires_days * DAY_US)
 
 
 def _rules_before(
     received: Engine, found: LedgerState, table: str, before_seq: int
-) -> tuple[Retention | None, tuple[Hold, ...]]:
-    """The retention and holds of a table before a block. Another table may have had its name then."""
+) -> tuple[CatalogueEntry, tuple[Hold, ...]]:
+    """The document and the holds of a table before a block. Another table may have had its name then."""
     stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + table.partition("@")[0].encode() + b"\0"
     holds = None
     for key, row in received.scan(stem + keys.revision_suffix(before_seq, 0), keys.end_of(stem)):
@@ -123,8 +136,12 @@ def _rules_before(
         if holds is None:
             holds = holds_on(entry.holds, None if is_own else table)
         if is_own:
-            return entry.retention, holds
+            return entry, holds
     raise RulesViolated(f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}")
+
+
+def _has_rules(state: LedgerState) -> bool:
+    return bool(state.row.keep_days) or any(each.holds or _rules_of(each) for each in state.tables.values())
 
 
 def _rules_of(table: TableState) -> tuple[ApprovalRule, ...]:
@@ -346,32 +363,39 @@ class _Comparison:
             if (
                 then is not None
                 and then.rule is not None
-                and not self._is_approved(then.rule, table, document, revision.version, erased_by)
+                and not _is_approved(
+                    self._received, self._own, then.rule, table, document, revision.version, erased_by
+                )
             ):
                 if then.expires_days is None:
                     raise self._refused(f"approvals to erase {what}")
                 self._machine.check_time(revision.at + then.expires_days * DAY_US)
 
-    def _is_approved(self, rule: ApprovalRule, table: str, document: str, version: int, seq: int) -> bool:
-        """Whether the approvers have signed the erasure of a revision in block `seq`."""
-        block = stored_block(self._received, self._own.number, seq)
-        try:
-            erasure, signed = parse_erasure(block.information), signatures_of_erasure(block.information)
-            if (
-                signed is None
-                or (erasure.table, erasure.key) != (table, document)
-                or not erasure.names(version)
-            ):
-                return False
-            statement = erasure_statement(
-                self._own.row.id.hex(),
-                erasure.table,
-                erasure.key,
-                erasure.versions,
-                erasure.reason,
-                signed.expires,
-                signed.nonce,
-            )
-            return lacking(rule, signers_of(statement, signed)) == 0
-        except FormatError:
+
+def _is_approved(
+    received: Engine,
+    ledger: LedgerState,
+    rule: ApprovalRule,
+    table: str,
+    document: str,
+    version: int,
+    seq: int,
+) -> bool:
+    """Whether the approvers have signed the erasure of a revision in block `seq`."""
+    block = stored_block(received, ledger.number, seq)
+    try:
+        erasure, signed = parse_erasure(block.information), signatures_of_erasure(block.information)
+        if signed is None or (erasure.table, erasure.key) != (table, document) or not erasure.names(version):
             return False
+        statement = erasure_statement(
+            ledger.row.id.hex(),
+            erasure.table,
+            erasure.key,
+            erasure.versions,
+            erasure.reason,
+            signed.expires,
+            signed.nonce,
+        )
+        return lacking(rule, signers_of(statement, signed)) == 0
+    except FormatError:
+        return False

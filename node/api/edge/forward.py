@@ -335,7 +335,8 @@ class Forwarder:
             headers[FORWARDED_KEY] = signature.key_id
             headers[FORWARDED_REGION] = signature.region
         if "Authorization" not in headers and call.principal.name != NOBODY.name:
-            headers["Authorization"] = self._vouch(call.method, call.raw_path, call.principal.name)
+            target = URL(call.raw_path, encoded=True).raw_path_qs  # As it is sent: without an empty query.
+            headers["Authorization"] = self._vouch(call.method, target, call.principal.name)
             certificate = cast(Connection, call.request.protocol).certificate
             if certificate is not None and signature is None:
                 headers[FORWARDED_EXPIRY] = f"{expiry_s(certificate):.0f}"

@@ -8,6 +8,7 @@ import { checkGrowth, openCheckpoint, parseKey } from "./verify.js";
 
 const POLICY = "stele.policy";
 const SEEN = "stele.seen.";
+const ML_DSA_44 = 6;
 
 // --- policies (C2SP tlog-policy) ----------------------------------------------------------------
 
@@ -25,7 +26,9 @@ export async function parsePolicy(text) {
       policy.logs.push(await parseKey(name));
     } else if (kind === "witness" && rest.length) {
       if (isKnown(name)) refuse(`${name} is defined twice`);
-      policy.witnesses.set(name, await parseKey(rest[0]));
+      const key = await parseKey(rest[0]);
+      if (key.type === ML_DSA_44) refuse("browsers cannot check ML-DSA keys; make a policy without --ml-dsa");
+      policy.witnesses.set(name, key);
     } else if (kind === "group" && rest.length > 1) {
       const members = rest.slice(1);
       const unknown = members.find((member) => !isKnown(member));

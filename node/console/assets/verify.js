@@ -408,7 +408,8 @@ export class Verifier {
       return { ...found, state: leaf.op === "put" ? "document" : "deleted" };
     }
     if (erasure === undefined) throw new Wrong("the content is withheld: its salt is missing");
-    return { ...found, state: "erased", erasedBy: await this.#checkErasure(evidence, erasure, leaf, seq) };
+    const erasedBy = await this.#checkErasure(evidence, erasure, leaf, seq);
+    return { ...found, state: leaf.op === "put" ? "erased" : "deleted", erasedBy };
   }
 
   async #checkPlace(evidence, place, hash, row) {

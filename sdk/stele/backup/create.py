@@ -8,10 +8,11 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
+import msgspec
 from obstore.exceptions import BaseError
 
-from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository, file_path, id_at
-from stele.client import Client, SteleError
+from stele.backup.repository import Backup, BackupFile, BackupInvalid, FileName, Repository, file_path, id_at
+from stele.client import Client, ServerFailed, SteleError
 from stele.client.database_copy import DatabaseCopy, DatabaseFile
 from stele.client.retry import CONNECTION_ERRORS, RetryLater, final_error, wait_s
 from stele.object_store import open_writer
@@ -66,6 +67,10 @@ class Copying:
 
     async def _take(self, copy: DatabaseCopy) -> Backup:
         head = copy.head
+        try:  # The names become paths, and are read again by a restore.
+            msgspec.convert([head.database, *(each.name for each in head.files)], list[FileName])
+        except msgspec.ValidationError as error:
+            raise ServerFailed(f"{head.node} sends an invalid name of a file: {error}") from error
         if head.database != self._database:
             self._database, self._known = head.database, {}
         total = self.copied_size_bytes + sum(each.size_bytes for each in head.files if each.sent)

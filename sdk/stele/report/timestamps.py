@@ -128,10 +128,10 @@ class Coverage:
         fault = ""
         try:
             check_stamped(stamp.token, text)
+            when, name = stated_by(stamp.token)
         except InvalidTimestamp as error:
             self.fault = self.fault or f"the timestamp of the first {stamp.size} blocks: {error}"
             return
-        when, name = stated_by(stamp.token)
         if self._authorities:
             try:
                 verify_timestamp(stamp.token, text, self._authorities)

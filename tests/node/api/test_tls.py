@@ -226,6 +226,16 @@ def test_long_requests_at_a_follower_last_as_long_as_their_certificate(
     stream.close()
 
 
+def test_a_follower_vouches_for_a_target_with_an_empty_query(cluster: list[Guarded], folder: Path) -> None:
+    first = cluster[0]
+    assert first.send(first.admin, "PUT", "/v1/access/grants/asking/admin").status == 201
+    follower = next(each for each in cluster if not each.node.services.replica.is_leader)
+    tls = trusting(folder, certificates.create_client(folder, "stele", "asking", days=1))
+    with closing(HTTPSConnection("127.0.0.1", follower.port, context=tls, timeout=60)) as connection:
+        connection.request("PUT", "/v1/ledgers/asking?")
+        assert connection.getresponse().status == 201
+
+
 def test_a_follower_without_the_log_key_sends_certificate_clients_on(
     cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,6 +32,9 @@ PAGES = (
     DOCUMENT,
     f"{DOCUMENT}?version=0",
     f"{TABLE}/documents/deleted",
+    f"{TABLE}/documents/forgotten",
+    f"{TABLE}/documents/forgotten?version=0",
+    f"{TABLE}/documents/forgotten?version=1",
     f"{TABLE}/documents/never",
     "/console/ledgers/shop/tables/boats/documents/k",
     "/console/ledgers/shop/tables/boats/documents/k?version=0",
@@ -57,6 +60,10 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
     served.ask("PUT", f"{documents}/large", {"text": "ö" * 70_000})
     served.ask("PUT", f"{documents}/deleted", {})
     served.ask("DELETE", f"{documents}/deleted")
+    served.ask("PUT", f"{documents}/forgotten", {})
+    served.ask("DELETE", f"{documents}/forgotten")
+    erasure = {"table": "cars", "key": "forgotten", "versions": "all", "reason": "asked for"}
+    assert served.ask("POST", "/v1/ledgers/shop/erasures", erasure).status == 202
     index = {"name": "by_owner", "fields": ["owner"]}
     assert served.ask("POST", "/v1/ledgers/shop/tables/cars/indexes", index).status == 201
     assert served.ask("PUT", "/v1/ledgers/shop/tables/boats").status == 201

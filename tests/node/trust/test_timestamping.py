@@ -6,8 +6,10 @@ import json
 import subprocess
 from base64 import b64encode
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import product
 from pathlib import Path
 from threading import Thread
 from typing import cast
@@ -30,7 +32,7 @@ from stele.verify.errors import InvalidTimestamp
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
-from stele.verify.timestamp import parse_authorities, verify_timestamp
+from stele.verify.timestamp import check_stamped, parse_authorities, stated_by, verify_timestamp
 from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 
@@ -195,6 +197,20 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     file.write_text(json.dumps(members))
     assert run(command) == 0
     assert json.loads(file.read_text()) == members
+
+
+@pytest.mark.filterwarnings("ignore")  # The library warns of odd certificates.
+def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -> None:
+    """A node would stop, and anybody on the path to the authority can change a byte."""
+    roots, reply = parse_authorities(authority.ca_file.read_bytes()), authority.stamp("a checkpoint")
+    true_time = verify_timestamp(reply, "a checkpoint", roots)
+    for place, bit in product(range(len(reply)), (1, 0x80)):
+        changed = reply[:place] + bytes([reply[place] ^ bit]) + reply[place + 1 :]
+        with suppress(InvalidTimestamp):
+            assert verify_timestamp(in_der_order(changed), "a checkpoint", roots) == true_time
+        with suppress(InvalidTimestamp):
+            check_stamped(changed, "a checkpoint")
+            stated_by(changed)
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:

@@ -287,3 +287,23 @@ def test_a_hold_keeps_contents_that_the_follower_never_had(follower: Driver, tmp
     committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
     with pytest.raises(RulesViolated, match="on hold"):
         install(leader, follower)
+
+
+@pytest.mark.parametrize("expires_days", [None, 30])
+def test_an_erasure_of_contents_that_the_follower_never_had_needs_approvals_or_its_clock(
+    follower: Driver, tmp_path: Path, expires_days: int | None
+) -> None:
+    committed(follower.one(SetRetention(LEDGER, "cars", 0, expires_days, *stamps(follower))))
+    committed(set_rules(follower, rule("erase", 1, [ADA])))
+    leader = leader_of(follower, tmp_path)
+    written = committed(leader.one(leader.transact(leader.put("cars", "new", {"n": 1}))))
+    without_rules(leader)
+    committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
+    asked: list[int] = []
+    follower.store.machine.check_time = asked.append
+    if expires_days is None:
+        with pytest.raises(RulesViolated, match="approvals to erase"):
+            install(leader, follower)
+    else:
+        install(leader, follower)
+        assert asked == [written.at + 30 * DAY_US]

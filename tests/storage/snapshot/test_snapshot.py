@@ -257,6 +257,19 @@ def test_damage_is_not_passed_on(leader: Driver) -> None:
     made(leader)
 
 
+def test_a_manifest_that_seems_to_end_early_is_noticed(leader: Driver) -> None:
+    leader.store.engine.flush()
+    (manifest,) = leader.path.glob("store/MANIFEST-*")
+    next_record = manifest.stat().st_size
+    leader.one(leader.transact(leader.put("cars", "later", {})))
+    leader.store.engine.flush()
+    with manifest.open("r+b") as opened:
+        opened.seek(next_record + 5)  # The high byte of its length.
+        opened.write(b"\x10")
+    with pytest.raises(StoreDamaged, match="MANIFEST"):
+        made(leader)
+
+
 def test_a_snapshot_that_nobody_needs_is_not_made(leader: Driver) -> None:
     cancelled = threading.Event()
     cancelled.set()
