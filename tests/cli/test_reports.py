@@ -281,6 +281,7 @@ def test_a_report_has_what_happened_while_the_clock_was_ahead(
             patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
             assert node.ask("PUT", f"/v1/ledgers/{name}/tables/cars/documents/a", {}).status == 201
         assert report() == (2, True)
+        assert "may have ended early" in stele("verify", name, "--endpoints", node.url).err
         assert stele("ledger", "correct-time", name, "--reason", "ahead", "--endpoints", node.url).code == 0
         assert report() == (2, False)
     finally:

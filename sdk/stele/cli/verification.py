@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -22,7 +22,7 @@ from stele.client.times import time_text
 from stele.client.trust import parse_key
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.export import ExportReport, verify_export
-from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
+from stele.verify.limits import CLOCKS_DIFFER_MAX, EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 
@@ -103,6 +103,8 @@ def verify(
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             report = _verify_ledger(client, str(what), session)
+    if report.last_at > time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX):
+        complain(f"warning: blocks are dated up to {report.last_at}, so retentions may have ended early")
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     session.printer().item(_report_item(report))
