@@ -14,6 +14,7 @@ import pytest
 
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
+from stele.client import BlockingLedger
 from storage.apply.imported import import_blocks
 from storage.check import fsck
 from storage.outcomes import Outcome
@@ -156,6 +157,34 @@ def test_an_unfinished_import_can_be_given_up_despite_its_rules(
     assert other.ask("POST", f"{path}/import", "\n".join(blocks(stele, ledger)).encode()).status == 200
     assert other.ask("PUT", path, {"deletion_protection": False}).status == 200
     assert other.ask("DELETE", path).status == 204
+
+
+@pytest.mark.parametrize("name", ["export.ndjson", "export.ndjson.gz"])
+def test_an_export_during_an_erasure_can_be_imported(
+    stele: Stele, ledger: str, other: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    for key in "ab":
+        assert stele("document", "put", ledger, "t", key, '{"n":1e21,"é":"\\u2028"}').code == 0
+    policy, file, export = tmp_path / "policy", tmp_path / name, BlockingLedger.export
+    assert stele("policy", "make", ledger, "-o", policy).code == 0
+
+    def overtaken(journal: BlockingLedger, start: int, *end: Any, **options: Any) -> Iterator[bytes]:
+        if start:
+            return export(journal, start, *end, **options)
+        head = next(export(journal, start, *end, **options))
+        journal.erase("t", "a", "all", reason="meanwhile")
+        return iter([head, *list(export(journal, 0, json.loads(head)["to"]))[1:]])
+
+    with monkeypatch.context() as patch:
+        patch.setattr(BlockingLedger, "export", overtaken)
+        exported = stele("export", ledger, "-o", file, "--policy", policy)
+    assert (exported.code, "warning" in exported.err) == (0, False)
+    assert stele("import", file, "--policy", policy, "--endpoints", other.url).code == 0
+    documents = f"/v1/ledgers/{ledger}/tables/t/documents"
+    assert (other.ask("GET", f"{documents}/a").slug, other.ask("GET", f"{documents}/b").status) == (
+        "erased",
+        200,
+    )
 
 
 def test_another_import_is_not_finished_with_a_shorter_file(

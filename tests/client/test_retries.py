@@ -75,6 +75,16 @@ async def test_a_dropped_connection_is_retried_under_the_same_key() -> None:
     assert None not in server.keys
 
 
+async def test_a_request_that_is_not_idempotent_is_repeated_only_after_a_rate_limit() -> None:
+    server = Scripted(
+        problem("rate-limited", 429, retryable=True), problem("overloaded", 503, retryable=True)
+    )
+    async with serving(server.handle) as url, Client([url]) as client:
+        with pytest.raises(Unavailable):
+            await client.ledger("cars").place_hold("t", reason="case 17")
+    assert len(server.requests) == 2
+
+
 async def test_a_key_of_the_client_lasts_thirty_days() -> None:
     server = Scripted()
     before_us = time.time_ns() // 1000

@@ -80,11 +80,16 @@ def import_journal(
         until_us = None if until_time is None else parse_time(until_time)
     except InvalidTime as error:
         raise UsageError(f"--until-time: {error}") from error
-    verify_export_file(file, policy_of(session, session.verifier_key))
+    withheld = verify_export_file(file, policy_of(session, session.verifier_key)).withheld
+    is_whole = until_seq is None and until_us is None
+    if withheld and is_whole:
+        raise InputError(
+            f"{file} lacks the contents of {withheld} revisions: export again to a file, with the permission "
+            "to read all tables. Nothing was imported"
+        )
     with opened(file) as source:
         if not source.rewindable:
             raise InputError("an export is read twice: give a file")
-        is_whole = until_seq is None and until_us is None
         last_seq = None if is_whole else _last_seq(journal_lines(source), until_seq, until_us)
     with opened(file) as source, session.open() as client:
         lines = journal_lines(source)

@@ -8,22 +8,28 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Annotated, Any, Protocol
 
 from cyclopts import App, Parameter
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Session
 from stele.cli.exits import Exit, InputError, complain
+from stele.cli.late_erasures import LateErasures, from_first_block, withheld_in
 from stele.cli.output import item_of
 from stele.cli.progress import progress_bar
-from stele.client import SignedCheckpoint
+from stele.cli.sources import opened
+from stele.client import BlockingLedger, SignedCheckpoint
 from stele.client.export import ExportHead
 from stele.client.memory import state_path
 from stele.files import is_special
 from stele.verify.merkle import verify_consistency, verify_inclusion
 
 BLOCK_COLUMNS = ("seq", "kind", "at", "revision_count", "tx")
+_EXTENSIONS_MAX = 5
+"""How often an export is extended. Contents may be erased again while it is."""
 
 block_app = App(name="block", help="Show the blocks of a journal.")
 checkpoint_app = App(name="checkpoint", help="Signed checkpoints of a journal.")
@@ -158,7 +164,7 @@ def export(
     """Export the journal as NDJSON, which `stele verify --file` checks offline.
 
     With a policy or key, it is verified while it is written. If that fails, the exit code is 6, and standard
-    output may already have all of it.
+    output may already have all of it. If contents are erased meanwhile, a file is extended by those erasures.
 
     Parameters
     ----------
@@ -169,15 +175,51 @@ def export(
     to_seq
         The end, exclusive; by default all present blocks.
     """
-    with connection.open() as client, destination(file) as out:
-        lines = client.ledger(ledger).export(from_seq, to_seq, verify=connection.trusts)
-        first = next(lines)
-        head = ExportHead.parse(first)
-        out.write(first + b"\n")
-        with progress_bar("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
-            for number, line in enumerate(lines, start=1):
-                out.write(line + b"\n")
-                bar.update(number, completed=number)
+    with connection.open() as client:
+        journal, withheld = client.ledger(ledger), 0
+        with destination(file) as out:
+            lines = journal.export(from_seq, to_seq, verify=connection.trusts)
+            first = next(lines)
+            head = ExportHead.parse(first)
+            out.write(first + b"\n")
+            with progress_bar("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
+                for number, line in enumerate(lines, start=1):
+                    out.write(line + b"\n")
+                    withheld += withheld_in(line)
+                    bar.update(number, completed=number)
+        is_whole = (from_seq, to_seq) == (0, None)
+        if withheld and is_whole and file not in (None, "-") and not is_special(Path(str(file))):
+            withheld = _extend(journal, str(file), withheld, verify=connection.trusts)
+    if withheld:
+        complain(
+            f"warning: {withheld} revisions lack their contents, so the export cannot be imported: they were "
+            "erased after its last block, or this principal may not read them"
+        )
+
+
+def _extend(journal: BlockingLedger, file: str, withheld: int, *, verify: bool) -> int:
+    """Extend an export by the erasures that were committed meanwhile. Returns how many contents it lacks."""
+    for _ in range(_EXTENSIONS_MAX):
+        with opened(file) as source, TemporaryFile(dir=Path(file).parent) as tail:
+            former = source.begin()
+            lines = journal.export(ExportHead.parse(former.readline()).to_seq, verify=verify)
+            head, erasures = from_first_block(next(lines)), LateErasures()
+            for line in lines:
+                erasures.note(line)
+                tail.write(line + b"\n")
+            if not erasures:
+                break
+            tail.seek(0)
+            withheld = 0
+            with destination(file) as out:
+                out.write(head + b"\n")
+                for line in chain(former, tail):
+                    marked = erasures.marked(line.removesuffix(b"\n"))
+                    withheld += withheld_in(marked)
+                    out.write(marked + b"\n")
+        if not withheld:
+            break
+    return withheld
 
 
 class Writable(Protocol):

@@ -15,7 +15,6 @@ from tenacity import (
     AttemptManager,
     RetryCallState,
     retry_if_exception,
-    retry_never,
     stop_after_delay,
 )
 
@@ -89,17 +88,19 @@ def attempts(
     unrepeated: Collection[str] = (),
     is_over: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[AttemptManager]:
-    """Attempts of one request until `timeout_s` has passed; only one unless `repeat`.
+    """Attempts of one request until `timeout_s` has passed; only one admitted one unless `repeat`.
 
     Problems whose slug is in `unrepeated` end them, and a failure after which `is_over()`.
     """
 
     def again(error: BaseException) -> bool:
-        return passes(error) and _slug_of(error) not in unrepeated and not is_over()
+        slug = _slug_of(error)
+        is_safe = repeat or slug == "rate-limited"  # The node has refused it before any work.
+        return is_safe and passes(error) and slug not in unrepeated and not is_over()
 
     return aiter(
         AsyncRetrying(
-            retry=retry_if_exception(again) if repeat else retry_never,
+            retry=retry_if_exception(again),
             stop=stop_after_delay(timeout_s),
             wait=_wait_s,
             reraise=True,
