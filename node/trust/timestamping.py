@@ -171,8 +171,11 @@ class Timestamping:
     async def _token(self, session: aiohttp.ClientSession, text: str) -> bytes:
         request = TimestampRequestBuilder().data(text.encode()).build()
         headers = {"Content-Type": "application/timestamp-query"}
-        async with session.post(self._url, data=request.as_bytes(), headers=headers) as answer:
-            answer.raise_for_status()
+        async with session.post(
+            self._url, data=request.as_bytes(), headers=headers, allow_redirects=False
+        ) as answer:
+            if answer.status != 200:  # A redirect is not followed: anybody on the path can send one.
+                raise InvalidTimestamp("the authority's HTTP status", expected=200, found=answer.status)
             token = b""
             while len(token) <= TOKEN_SIZE_BYTES_MAX and (part := await answer.content.readany()):
                 token += part

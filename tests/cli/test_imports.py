@@ -116,6 +116,7 @@ def test_a_ledger_as_it_was(
     exported = blocks(stele, ledger)
     at = json.loads(exported[2])["header"]["at"]
     monkeypatch.setenv("STELE_ENDPOINTS", other.url)
+    assert stele("import", export, "--until-seq", 9_999).code == 1
     assert stele("import", export, "--until-time", "2020-01-01T00:00:00Z").code == 1
     assert stele("import", export, "--until-time", at).code == 0
     assert shown(other, ledger, "a") == {"n": 0}

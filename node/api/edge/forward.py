@@ -230,7 +230,11 @@ class Forwarder:
         try:
             timeout = aiohttp.ClientTimeout(total=limits.READ_TIMEOUT_S)
             async with self._session.get(
-                URL(url + WHOAMI_PATH), headers=headers, timeout=timeout, ssl=self._trusted()
+                URL(url + WHOAMI_PATH),
+                headers=headers,
+                timeout=timeout,
+                ssl=self._trusted(),
+                allow_redirects=False,
             ) as answer:
                 return answer.status, await answer.read()
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
@@ -296,7 +300,11 @@ class Forwarder:
         try:
             timeout = aiohttp.ClientTimeout(total=timeout_s)
             async with self._session.get(
-                URL(url + path, encoded=True), headers=headers, timeout=timeout, ssl=self._trusted()
+                URL(url + path, encoded=True),
+                headers=headers,
+                timeout=timeout,
+                ssl=self._trusted(),
+                allow_redirects=False,
             ) as answer:
                 return await answer.read() if answer.status == 200 else None
         except (aiohttp.ClientError, TimeoutError, UnicodeError):  # The last: no host has such a name.

@@ -80,7 +80,12 @@ def import_journal(
         until_us = None if until_time is None else parse_time(until_time)
     except InvalidTime as error:
         raise UsageError(f"--until-time: {error}") from error
-    withheld = verify_export_file(file, policy_of(session, session.verifier_key)).withheld
+    report = verify_export_file(file, policy_of(session, session.verifier_key))
+    withheld, end_seq = report.withheld, report.first_seq + report.blocks - 1
+    if until_seq is not None and until_seq > end_seq:
+        raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until_seq}: export again")
+    if until_us is not None and report.last_at and until_us > parse_time(report.last_at):
+        complain(f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time")
     is_whole = until_seq is None and until_us is None
     if withheld and is_whole:
         raise InputError(

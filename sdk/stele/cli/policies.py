@@ -99,6 +99,11 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
             sleep(FOLLOW_KEYS_PAUSE_S)
     with destination(file) as out:
         out.write(str(present).encode())
+    if len(present.witnesses) < len(policy.witnesses):
+        complain(
+            f"the policy now needs {present.demand()}. It leaves out replicas that were removed, and in a "
+            "policy of ML-DSA keys those without one"
+        )
 
 
 def _check_met(connection: Connection, policy: TrustPolicy) -> None:

@@ -54,6 +54,7 @@ class Authority(ThreadingHTTPServer):
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.redirect = ""
         folder.mkdir()
         self.ca_file = folder / "ca.pem"
         self._write_files()
@@ -113,7 +114,9 @@ class Authority(ThreadingHTTPServer):
 class _Intake(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         answer = cast(Authority, self.server).reply(self.rfile.read(int(self.headers["Content-Length"])))
-        self.send_response(200)
+        redirect = cast(Authority, self.server).redirect
+        self.send_response(307 if redirect else 200)
+        self.send_header("Location", redirect)
         self.send_header("Content-Type", "application/timestamp-reply")
         self.send_header("Content-Length", str(len(answer)))
         self.end_headers()
@@ -211,6 +214,13 @@ def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -
         with suppress(InvalidTimestamp):
             check_stamped(changed, "a checkpoint")
             stated_by(changed)
+
+
+def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Authority) -> None:
+    authority.redirect = "http://a%3Ab:c@127.0.0.1:1/"
+    assert node.ask("GET", f"/v1/ledgers/{node.ledger('redirected')}/checkpoint").status == 200
+    wait_until(lambda: "307" in str(node.ask("GET", "/readyz").json.get("alarms")), WITHIN_S, "an alarm")
+    assert node.fatal == []
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:
