@@ -15,7 +15,7 @@ from storage import directory, keys
 from storage import engine as engine_module
 from storage.check import fsck
 from storage.engine import Batch, Engine, _options
-from storage.errors import FormatUnknown, StorageFailed, StoreInUse
+from storage.errors import FormatUnknown, StorageFailed, StoreDamaged, StoreInUse
 from storage.store import Store
 
 WRITER = """
@@ -67,6 +67,19 @@ def test_bit_rot_inside_the_log_is_refused_and_never_dropped(killed: Path) -> No
     data[len(data) // 2] ^= 1
     file.write_bytes(data)
     with pytest.raises(StorageFailed, match="cannot open"):
+        Engine(killed)
+
+
+@pytest.mark.parametrize("pattern", ["*.log", "MANIFEST-*"])
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_flipped_record_type_is_refused(killed: Path, pattern: str, is_first: bool) -> None:
+    """RocksDB would ignore the whole log if it is in the first record, and otherwise never return."""
+    file = max(killed.glob(pattern), key=lambda each: each.stat().st_size)
+    data = bytearray(file.read_bytes())
+    start = 0 if is_first else 7 + int.from_bytes(data[4:6], "little")
+    data[start + 6] ^= 4
+    file.write_bytes(data)
+    with pytest.raises(StoreDamaged, match=file.name):
         Engine(killed)
 
 
