@@ -29,7 +29,7 @@ from stele.verify.merkle import verify_consistency, verify_inclusion
 
 BLOCK_COLUMNS = ("seq", "kind", "at", "revision_count", "tx")
 _EXTENSIONS_MAX = 5
-"""How often an export is extended. Contents may be erased again while it is."""
+"""How often an export is extended at most. Further erasures may overtake each extension."""
 
 block_app = App(name="block", help="Show the blocks of a journal.")
 checkpoint_app = App(name="checkpoint", help="Signed checkpoints of a journal.")

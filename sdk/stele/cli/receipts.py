@@ -169,7 +169,9 @@ def verify_receipt_file(
 def _point_out_later_time(report: ReceiptReport) -> None:
     """Warn of a block that is dated after the timestamp that covers it."""
     fact = None if report.proven is None else report.proven.revision
-    at = report.block.header.at if report.block is not None else None if fact is None else fact.at
+    at = None if fact is None else fact.at
+    if report.block is not None:
+        at = report.block.header.at
     if at is None or report.existed_at is None:
         return
     if datetime.fromisoformat(at) - report.existed_at > CLOCKS_DIFFER_MAX:

@@ -88,8 +88,9 @@ def attempts(
     unrepeated: Collection[str] = (),
     is_over: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[AttemptManager]:
-    """Attempts of one request until `timeout_s` has passed; only one admitted one unless `repeat`.
+    """Attempts of one request until `timeout_s` has passed.
 
+    Without `repeat`, only a request that the rate limit has refused is sent again.
     Problems whose slug is in `unrepeated` end them, and a failure after which `is_over()`.
     """
 
