@@ -8,12 +8,10 @@ Raft log makes every earlier apply batch durable too.
 
 from __future__ import annotations
 
-import struct
 import threading
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -38,6 +36,7 @@ from rocksdict import (
 from storage import disk, limits
 from storage.errors import FilesRemain, StoreDamaged, StoreInUse
 from storage.failures import failure, opening_failure
+from storage.log_records import check_log_records
 
 RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
@@ -45,10 +44,6 @@ _LEVEL_FACTOR = 10
 """How much larger each level is than the one above it: RocksDB's default."""
 _FIRST_MANIFEST = "MANIFEST-000001"
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
-_LOG_BLOCK_SIZE_BYTES = 32 << 10
-_RECORD_HEADER = struct.Struct("<4xHB")
-"""Checksum, length and type of a record in a write-ahead log or MANIFEST."""
-_RECYCLED_RECORD_TYPES = (5, 6, 7, 8, 11)
 
 
 class Batch:
@@ -129,7 +124,7 @@ class Engine:
                 raise FileNotFoundError(f"there is no directory {path}")
             _check_current(path)
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
-                _check_record_types(file)
+                check_log_records(file)
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
             self._raft = self._database.get_column_family(RAFT_FAMILY)
             self._raft_handle = self._database.get_column_family_handle(RAFT_FAMILY)
@@ -345,28 +340,6 @@ def _check_current(path: Path) -> None:
     others = [each for each in path.glob("MANIFEST-*") if each.name != _FIRST_MANIFEST]
     if others and not (path / "CURRENT").exists():
         raise StoreDamaged(f"cannot open {path}: CURRENT is missing beside {others[0].name}", file="CURRENT")
-
-
-def _check_record_types(file: Path) -> None:
-    """Raises StoreDamaged for a record of a recycled log, which Stele never writes.
-
-    One flipped bit makes such a record. RocksDB then loops forever, or silently ignores the whole file.
-    Format: db/log_format.h of RocksDB.
-    """
-    # Another process that has the database open may delete the file; opening it then fails.
-    with suppress(FileNotFoundError), file.open("rb") as opened:
-        while block := opened.read(_LOG_BLOCK_SIZE_BYTES):
-            start = 0
-            while start + _RECORD_HEADER.size <= len(block):
-                size_bytes, kind = _RECORD_HEADER.unpack_from(block, start)
-                if kind in _RECYCLED_RECORD_TYPES:
-                    raise StoreDamaged(
-                        f"cannot open {file.parent}: a record of {file.name} has the type {kind}",
-                        file=file.name,
-                    )
-                if not kind:
-                    break  # The rest of the block is unused.
-                start += _RECORD_HEADER.size + size_bytes
 
 
 def _check_end(rows: RdictIter) -> None:

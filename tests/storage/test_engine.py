@@ -83,6 +83,20 @@ def test_a_flipped_record_type_is_refused(killed: Path, pattern: str, is_first: 
         Engine(killed)
 
 
+@pytest.mark.parametrize("pattern", ["*.log", "MANIFEST-*"])
+@pytest.mark.parametrize("record", [0, -2, -1])
+def test_a_flipped_record_length_is_not_taken_for_a_torn_end(killed: Path, pattern: str, record: int) -> None:
+    file = max(killed.glob(pattern), key=lambda each: each.stat().st_size)
+    data = bytearray(file.read_bytes())
+    starts = [0]
+    while starts[-1] < len(data):
+        starts.append(starts[-1] + 7 + int.from_bytes(data[starts[-1] + 4 : starts[-1] + 6], "little"))
+    data[starts[:-1][record] + 5] ^= 0x40
+    file.write_bytes(data)
+    with pytest.raises(StoreDamaged, match=file.name):
+        Engine(killed)
+
+
 def test_a_suffix_is_replaced_in_one_batch(tmp_path: Path) -> None:
     engine = Engine(tmp_path / "db")
     engine.raft_rows.write([(b"e1", b"a"), (b"e2", b"b"), (b"e3", b"c")])
