@@ -13,7 +13,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
 from stele.cli.verification import journal_lines, policy_of, verify_export_file
-from stele.client import BlockingLedger, Conflict, NotFound, Unavailable
+from stele.client import BlockingLedger, Conflict, IndexInfo, NotFound, Unavailable
 from stele.client.export import ExportHead
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
@@ -122,26 +122,33 @@ def import_journal(
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
     """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
-    for table in [each.name for each in ledger.tables() if each.state == "active"]:
-        with progress_bar(f"Indexing {table}", "documents") as bar:
-            done, progress_s = 0, time.monotonic()
-            while True:
-                unique = [each for each in ledger.indexes(table) if each.unique]
-                if all(each.state != "building" for each in unique):
-                    break
-                before, done = done, sum(each.documents_done for each in unique)
-                if done != before:
-                    progress_s = time.monotonic()
-                elif time.monotonic() > progress_s + _STALLED_S:
-                    raise Unavailable(
-                        f"all blocks are imported, but the unique indexes of {table} made no progress for "
-                        f"{_STALLED_S:.0f} s, and it takes no writes without them: see stele index list"
-                    )
-                bar.update(done)
+    indexes = {each.name: ledger.indexes(each.name) for each in ledger.tables() if each.state == "active"}
+    with progress_bar(f"Indexing {ledger.name}", "documents") as bar:
+        done, progress_s = 0, time.monotonic()
+        while waiting := [
+            table for table, found in indexes.items() if any(each.unique for each in _building(found))
+        ]:
+            # Indexes are built one after another, so progress of any counts.
+            before, done = done, sum(each.documents_done for found in indexes.values() for each in found)
+            if done != before:
+                progress_s = time.monotonic()
+            elif time.monotonic() > progress_s + _STALLED_S:
+                raise Unavailable(
+                    f"all blocks are imported, but the indexes made no progress for {_STALLED_S:.0f} s. "
+                    f"Table {waiting[0]} takes writes once its unique indexes are ready: see stele index list"
+                )
+            bar.update(done)
+            for table in [table for table, found in indexes.items() if _building(found)]:
                 time.sleep(_POLL_S)
-        for each in unique:
-            if each.state == "failed":
+                indexes[table] = ledger.indexes(table)
+    for table, found in indexes.items():
+        for each in found:
+            if each.unique and each.state == "failed":
                 complain(f"warning: unique index {each.name} of {table} is not in force: {each.detail}")
+
+
+def _building(indexes: list[IndexInfo]) -> list[IndexInfo]:
+    return [each for each in indexes if each.state == "building"]
 
 
 def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | None) -> int:
