@@ -156,6 +156,11 @@ class Metrics:
         self.change_streams = Gauge(
             "stele_change_streams", "Change streams being served.", registry=self.registry
         )
+        self.backup_sent = Gauge(
+            "stele_backup_sent_timestamp_seconds",
+            "When this node last sent a complete backup; 0 if it has sent none since it started.",
+            registry=self.registry,
+        )
         self.slow_readers = Counter(
             "stele_http_slow_readers",
             "Connections ended because the client did not read its answers.",

@@ -92,3 +92,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} denies more than a request a second"
           action: "An expired token, or somebody who guesses: the log names principals and addresses"
+      - alert: SteleNoBackup
+        expr: time() - max by (job) (max_over_time(stele_backup_sent_timestamp_seconds[1d])) > 86400
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "No node has sent a backup for more than a day"
+          action: "Look at the backup timer or job, and at stele backup list"

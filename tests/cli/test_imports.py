@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from node.ledger.indexing import Indexing
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
 from stele.client import BlockingLedger
@@ -85,6 +86,18 @@ def test_a_ledger_is_the_same_in_another_cluster(
     assert stele("document", "get", ledger, "t", "b1", "--proof").code == 0
     assert stele("verify", ledger).code == 0
     assert "none can be removed" in stele("import", export, "--until-seq", "1").err
+
+
+def test_an_import_says_when_its_indexes_stall(
+    stele: Stele, export: Path, other: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("STELE_ENDPOINTS", other.url)
+    with monkeypatch.context() as stalled:
+        stalled.setattr(Indexing, "_next", lambda _: None)
+        stalled.setattr("stele.cli.imports._STALLED_S", 0)
+        ended = stele("import", export)
+        assert (ended.code, "no progress" in ended.err) == (5, True)
+    assert stele("import", export).code == 0
 
 
 def test_signatures_are_given_to_one_copy(

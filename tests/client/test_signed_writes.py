@@ -219,6 +219,10 @@ async def test_no_node_changes_a_retention_that_is_set(
     monkeypatch.setattr("stele.client.retention.encode_json", lambda wanted: b'{"keep_days":2}')
     with pytest.raises(VerificationFailed, match="retention"):
         await here.set_retention("cars", keep_days=3650)
+    sooner = b'{"keep_days":2,"erase_after_days":3}'
+    monkeypatch.setattr("stele.client.retention.encode_json", lambda wanted: sooner)
+    with pytest.raises(VerificationFailed, match="retention"):
+        await here.set_retention("cars", keep_days=2, erase_after_days=9000)
 
 
 async def test_no_node_chooses_what_a_statement_signs(

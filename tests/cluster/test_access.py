@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -198,3 +199,34 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
     secrets = [each.rpartition("_")[2] for each in (admin, made)]
     for node_id in members.http:
         assert not any(secret in members.log(node_id) for secret in secrets)
+
+
+def test_denials_are_logged_by_the_node_that_the_client_asked(members: Members, tmp_path: Path) -> None:
+    members.until(lambda: answer_all(members, "/readyz"), "all are ready")
+    file = tmp_path / "admin.token"
+    assert steled(["token", f"--config={tmp_path / 'n1.toml'}", f"--output={file}"]) == 0
+    admin = file.read_text().strip()
+    members.until(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
+    leader = ask(members, "n0", admin, "/v1/cluster")[1]["leader"]
+    follower = next(each for each in members.http if each != leader)
+    with BlockingClient(f"127.0.0.1:{members.http[leader]}", token=admin) as client:
+        client.create_ledger("cars")
+        for table in ("own", "other"):
+            client.ledger("cars").create_table(table)
+        token = client.create_token("eve", client.tokens()[0].expires_at)
+        client.add_grant("eve", "writer", ledger="cars", table="own")
+
+    def send(node_id: str, path: str, body: object, media_type: str) -> None:
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": media_type}
+        with closing(HTTPConnection("127.0.0.1", members.http[node_id], timeout=30)) as connection:
+            connection.request("POST", path, json.dumps(body), headers)
+            assert b"forbidden" in connection.getresponse().read()
+        lines = [json.loads(each) for each in members.log(node_id).splitlines() if "request denied" in each]
+        assert (path, "eve", "127.0.0.1") in [
+            (each["path"], each["principal"], each["client"]) for each in lines
+        ]
+
+    # Only the leader reads these bodies, which name the table.
+    write = {"op": "put", "table": "other", "key": "a", "data": {}}
+    send(follower, "/v1/ledgers/cars/transactions", {"operations": [write]}, "application/json")
+    send(leader, "/v1/ledgers/cars/bulk", write, "application/x-ndjson")

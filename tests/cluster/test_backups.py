@@ -7,7 +7,9 @@ import json
 import os
 import secrets
 import signal
+from collections.abc import Callable
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -70,7 +72,19 @@ def flip_a_bit(members: Members, node_id: str) -> None:
     os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
-def test_a_damaged_node_stops_and_another_one_is_backed_up(members: Members, tmp_path: Path) -> None:
+def garble_the_identity(members: Members, node_id: str) -> None:
+    (members.root / node_id / "store" / "IDENTITY").write_text("../elsewhere")
+
+
+def last_sent_s(members: Members, node_id: str) -> float:
+    with urlopen(f"http://127.0.0.1:{members.http[node_id]}/metrics", timeout=30) as answer:
+        return float(answer.read().partition(b"\nstele_backup_sent_timestamp_seconds ")[2].split()[0])
+
+
+@pytest.mark.parametrize("damage", [flip_a_bit, garble_the_identity])
+def test_a_damaged_node_stops_and_another_one_is_backed_up(
+    members: Members, tmp_path: Path, damage: Callable[[Members, str], None]
+) -> None:
     leader = members.leader()
     members.create(leader)
     for number in range(30):
@@ -81,7 +95,8 @@ def test_a_damaged_node_stops_and_another_one_is_backed_up(members: Members, tmp
     create = ["backup", "create", place, "--endpoints", f"http://127.0.0.1:{members.http[leader]}"]
     assert run(create) == 0
     (first,) = Repository(place).backups()
-    flip_a_bit(members, first.node)
+    assert [each for each in members.http if last_sent_s(members, each)] == [first.node]
+    damage(members, first.node)
     assert run([*create, "--whole"]) == 0
     assert Repository(place).backups()[-1].node != first.node
     assert run(["backup", "verify", place]) == 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import cast
 
@@ -24,6 +24,7 @@ from node.api.v1.restarts import LeadersView
 from node.api.v1.schemas import BackedUpFile, BackupHead, BackupRequest
 from node.background import on_thread
 from node.config import Config
+from node.telemetry import Metrics
 from storage.errors import DiskSpaceShort
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
@@ -33,11 +34,12 @@ ROUTES = Routes("operations", "/v1/backup")
 _PIECE_SIZE_BYTES = 1 << 20
 
 
+@dataclass
 class BackupsRunning:
     """Limits a node to one backup at a time, so that copies do not fill the disk."""
 
-    def __init__(self) -> None:
-        self.lock = asyncio.Lock()
+    metrics: Metrics
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
 
 @dataclass
@@ -126,7 +128,9 @@ async def make_backup(
             raise Problem("disk-space-short", str(error)) from error
         cast(Connection, call.request.protocol).unread_timeout_s = limits.BACKUP_UNREAD_TIMEOUT_S
         try:
-            return await _send(call, config, copy, asked, gate)
+            response = await _send(call, config, copy, asked, gate)
+            running.metrics.backup_sent.set_to_current_time()
+            return response
         finally:
             await on_thread(copy.remove)
 

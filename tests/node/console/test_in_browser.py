@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import pytest_asyncio
+from cryptography.hazmat.primitives.asymmetric.mldsa import MLDSA44PrivateKey
 
+from stele.format.cosignature import Cosigner
 from storage.check.tamper import Target, alter
 from tests.client.log import Log
 from tests.node.console.browser import Watched, started_browser
@@ -274,6 +276,10 @@ async def test_the_reader_decides_whose_signatures_count(watched: Watched, node:
     await watched.page.fill("textarea", "log nonsense")
     await watched.page.click("#policy button")
     await watched.page.wait_for_selector("text=Not saved: nonsense is no verifier key")
+    ml_dsa = Cosigner("stele/n0", MLDSA44PrivateKey.generate()).verifier_key()
+    await watched.page.fill("textarea", f"log {log}\nwitness w {ml_dsa}\nquorum w\n")
+    await watched.page.click("#policy button")
+    await watched.page.wait_for_selector("text=cannot check ML-DSA keys")
     await watched.page.click("text=Trust what the cluster states now")
     await watched.page.wait_for_selector("text=has forgotten the checkpoints")
     await watched.open(DOCUMENT)
