@@ -9,7 +9,6 @@ import gc
 import os
 import signal
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -64,6 +63,7 @@ from node.ledger.sealing import Sealing
 from node.ledger.sessions import Sessions
 from node.qldb.routes import ROUTES as QLDB_ROUTES
 from node.stamps import Stamps
+from node.stderr_queue import drain_stderr
 from node.telemetry import (
     Metrics,
     Readings,
@@ -676,10 +676,10 @@ async def run(config: Config) -> None:
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not started.done():
         _log.info("stopped during startup")
-        sys.stderr.flush()
+        drain_stderr()
         os._exit(0)
     await started
     freeze_objects()
     await stop.wait()
-    exit_within(limits.SHUTDOWN_TIMEOUT_S)
+    exit_within(limits.SHUTDOWN_TIMEOUT_S - limits.STDERR_DRAIN_TIMEOUT_S)
     await serving.stop()

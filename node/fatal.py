@@ -18,6 +18,7 @@ import structlog
 
 from consensus.errors import LeftBehind, LogCorrupt
 from node import limits
+from node.stderr_queue import drain_stderr
 from storage.errors import (
     ClockBehind,
     DiskSpaceShort,
@@ -127,7 +128,7 @@ def _exit_late(timeout_s: float) -> None:
         for ident, frame in sys._current_frames().items()
     }
     _log.error("shutdown timed out; exiting", timeout_s=timeout_s, threads=work)
-    sys.stderr.flush()
+    drain_stderr()
     os._exit(0)
 
 
@@ -135,5 +136,5 @@ def exit_at_once(error: BaseException, data_dir: Path) -> NoReturn:
     """Exit at once, without answering: the node's state can no longer be trusted."""
     ending = ending_of(error, data_dir)
     _log.critical("fatal error; stopping", exc_info=error, exit_status=ending.exit_code, **ending.details)
-    sys.stderr.flush()
+    drain_stderr()
     os._exit(ending.exit_code)

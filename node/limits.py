@@ -323,6 +323,11 @@ SHUTDOWN_COMMITS_TIMEOUT_S = 3.0
 SHUTDOWN_TIMEOUT_S = 25.0
 """After SIGTERM, the process exits within this time. Must be below TimeoutStopSec of the systemd unit."""
 
+STDERR_QUEUE_SIZE_BYTES_MAX = 1 << 20
+"""Log lines that wait for the reader of stderr. Beyond this, the oldest are dropped."""
+STDERR_DRAIN_TIMEOUT_S = 2
+"""How long an exiting process waits for the reader of stderr."""
+
 KEEPALIVE_TIMEOUT_S = 75.0
 LISTEN_BACKLOG = 1_024
 

@@ -17,6 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Met
 from prometheus_client.registry import Collector
 
 from consensus.config import ReplicaStatus, Role
+from node.stderr_queue import dropped_lines, queue_stderr
 from stele.format.api_token import without_secrets
 
 if TYPE_CHECKING:
@@ -48,17 +49,22 @@ def configure_logging(level: str, node_id: str) -> None:
         logger_factory=structlog.stdlib.LoggerFactory(),
         cache_logger_on_first_use=True,
     )
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(
-        structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=shared,
-            processors=[
-                _with_node(node_id),
-                structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-                structlog.processors.JSONRenderer(_log_line),
-            ],
-        )
+    formatter = structlog.stdlib.ProcessorFormatter(
+        foreign_pre_chain=shared,
+        processors=[
+            _with_node(node_id),
+            structlog.stdlib.ProcessorFormatter.remove_processors_meta,
+            structlog.processors.JSONRenderer(_log_line),
+        ],
     )
+
+    def report_dropped(lines: int) -> str:
+        event = f"dropped {lines} log lines because stderr was not read; check the log collector"
+        return formatter.format(logging.LogRecord("node", logging.ERROR, "", 0, event, None, None)) + "\n"
+
+    queue_stderr(report_dropped)
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(formatter)
     logging.basicConfig(handlers=[handler], level=level.upper(), force=True)
 
 
@@ -315,9 +321,10 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
 
 
 def health_readings(alarms: Sequence[str], expiry: CertificateExpiry) -> list[Measurement]:
-    """Gauges of alarms and certificate expiry."""
+    """Gauges of alarms, dropped log lines and certificate expiry."""
     return [
         _single("stele_alarms", "Alarms that /readyz lists.", len(alarms)),
+        _single("stele_log_lines_dropped", "Log lines dropped because stderr was not read.", dropped_lines()),
         Measurement(
             "stele_certificate_expiry_timestamp_seconds",
             "When a certificate of this node expires, in seconds since 1970.",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+
 import uvloop
 from cyclopts import App
 
@@ -23,6 +25,8 @@ def serve(settings: Config, *, config: ConfigFile = None) -> int:
     A setting on the command line overrides the environment (STELED_ and its name in capitals), which
     overrides the file.
     """
+    # Operators send SIGHUP to reload files, which a node does by itself. systemd would not restart it.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # Most of the program, which help does not need.
     from node.app import StartFailed, run
 

@@ -406,12 +406,16 @@ def _canonical(value: Value, table: str, key: str | None, values: Codec) -> byte
 
 if __name__ == "__main__":
     # Ignore signals to the process group: the node ends this process by closing the pipe.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
     nice(NICENESS)
     with suppress(OSError):  # Only Linux has this file.
         # When memory runs out, the kernel ends this process, and not the node.
         Path("/proc/self/oom_score_adj").write_text("1000")
     memory_size_bytes_max = int(sys.argv[1])
     resource.setrlimit(resource.RLIMIT_AS, (memory_size_bytes_max, memory_size_bytes_max))
-    serve(sys.stdin.buffer, sys.stdout.buffer)
+    try:
+        serve(sys.stdin.buffer, sys.stdout.buffer)
+    finally:
+        # A traceback blocks while nobody reads stderr, and the node waits for this process.
+        signal.alarm(limits.STDERR_DRAIN_TIMEOUT_S)

@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 import msgspec
 
+from node import limits
 from stele.format.canonical import canonicalize, parse_object
 from stele.format.errors import CanonicalError
 
@@ -110,7 +111,11 @@ def _read(source: BinaryIO, size_bytes: int) -> bytes:
 
 if __name__ == "__main__":
     # Ignore signals to the process group: the node ends this process by closing the pipe.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
     gc.disable()  # Parsed JSON has no cycles, and searching for them would take most of the time.
-    serve(sys.stdin.buffer, sys.stdout.buffer)
+    try:
+        serve(sys.stdin.buffer, sys.stdout.buffer)
+    finally:
+        # A traceback blocks while nobody reads stderr, and the node waits for this process.
+        signal.alarm(limits.STDERR_DRAIN_TIMEOUT_S)
