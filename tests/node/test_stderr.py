@@ -115,7 +115,7 @@ def test_an_exit_does_not_wait_for_a_stalled_reader(full_pipe: int, ending: str,
 
 @pytest.mark.parametrize("module", ["node.query.worker", "node.api.edge.canonical_process"])
 def test_a_worker_that_crashes_does_not_wait_for_a_stalled_reader(full_pipe: int, module: str) -> None:
-    program = f"import runpy, sys; sys.stdin = None; runpy.run_module({module!r}, run_name='__main__')"
+    program = f"import runpy, sys; sys.stdin = None; runpy.run_module({module!r}, None, '__main__', True)"
     with python("-c", program, str(1 << 32), stderr=full_pipe) as process:
         assert process.wait(TIMEOUT_S) == -signal.SIGALRM
 
