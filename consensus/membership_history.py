@@ -56,6 +56,11 @@ class MembershipHistory:
         """The latest membership up to `index`; None while the bootstrap membership applies."""
         return next((each for each in reversed(self._entries) if each.index <= index), None)
 
+    def since(self, index: int) -> list[MembershipEntry]:
+        """The latest membership up to `index`, and all later ones."""
+        first = self.at(index)
+        return [each for each in self._entries if first is None or each.index >= first.index]
+
     @property
     def latest(self) -> MembershipEntry | None:
         return self._entries[-1] if self._entries else None

@@ -104,6 +104,15 @@ class DurableLog:
         """Term of the entry at `index`, None outside the log."""
         return self._terms.term_at(index)
 
+    def check_applied(self, applied_index: int) -> None:
+        """Raises LogCorrupt unless a state machine at this index can resume from this log."""
+        # A start gives an empty log its first entry, which is never applied.
+        if not self.first_index <= max(1, applied_index) <= max(1, self.last_index):
+            raise LogCorrupt(
+                f"the state machine applied {applied_index}; the log begins at {self.first_index} and"
+                f" ends at {self.last_index}"
+            )
+
     def first_index_of_term_at(self, index: int) -> int:
         """The first index in this log with the term of `index`, which must be in it."""
         return self._terms.run_start(index)

@@ -10,7 +10,6 @@ from consensus.config import CatchUp, MemberStatus, ReadLease, ReplicaStatus, Ti
 from consensus.errors import (
     EntryNotApplied,
     InvariantBroken,
-    LogCorrupt,
     MalformedMessage,
     NotLeader,
     ProposalTooLarge,
@@ -109,11 +108,7 @@ class RaftCore:
         members are therefore not contacted.
         """
         applied_index = max(1, self._machine.applied_index)
-        if not self._log.first_index <= applied_index <= self._log.last_index:
-            raise LogCorrupt(
-                f"the state machine applied {applied_index}; the log begins at {self._log.first_index} and"
-                f" ends at {self._log.last_index}"
-            )
+        self._log.check_applied(applied_index)
         self.state.last_applied = applied_index
         self.state.commit_index = max(applied_index, self.state.membership.recovered_at)
 

@@ -35,6 +35,19 @@ def members_of(store: LogStore) -> Membership:
     return latest.membership
 
 
+def possible_memberships(store: LogStore, applied_index: int) -> list[Membership]:
+    """The memberships that other servers may use, the newest last.
+
+    A change that is not applied may be uncommitted, and unknown to a server that it removes. Raises
+    LogCorrupt, also for a log that lacks the entry at `applied_index`.
+    """
+    log = DurableLog(store)
+    log.check_applied(applied_index)
+    latest = log.memberships.latest
+    committed_index = max(applied_index, 0 if latest is None else latest.membership.recovered_at)
+    return [each.membership for each in log.memberships.since(committed_index)]
+
+
 def payloads_after(store: LogStore, index: int) -> Iterator[tuple[int, bytes]]:
     """Index and payload of each regular entry after `index`. Raises LogCorrupt and InvariantBroken."""
     log = DurableLog(store)

@@ -22,10 +22,10 @@ class NothingDamaged(Exception):
     """No damage was found, so the node should keep its database."""
 
 
-def fault_of_log(rows: RaftRows) -> str | None:
+def fault_of_log(rows: RaftRows, applied_index: int) -> str | None:
     """Describe the damage of a Raft log, if any. Opening it reads every record."""
     try:
-        DurableLog(rows)
+        DurableLog(rows).check_applied(applied_index)
     except LogCorrupt as error:
         return str(error)
     return None

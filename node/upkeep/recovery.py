@@ -11,9 +11,9 @@ from typing import NamedTuple
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from consensus.errors import InvariantBroken
+from consensus.errors import InvariantBroken, LogCorrupt
 from consensus.membership import Member, Membership
-from consensus.raft.recovery import make_only_voter, members_of, payloads_after
+from consensus.raft.recovery import make_only_voter, members_of, payloads_after, possible_memberships
 from node.config import Config, ConfigInvalid, Peer
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.stamps import Stamps
@@ -95,6 +95,7 @@ def recover(
     store = Store.open(config.data_dir)
     try:
         members = _members_of(config, store)
+        others = _other_members(config, store)
         _check_cluster(config, store)
         log_key = check_log_key(config, store, reset=reset_log_key)
         future = _first_future_entry(config, store)
@@ -110,8 +111,10 @@ def recover(
         if is_recovered and log_key is None and future is None:
             return Recovery(True, ())
         is_copy = not _holds_own_key(config, store)
-        if not is_recovered:
-            (_check_new if is_copy else _check_stopped)(config, members)
+        if not is_recovered and is_copy:
+            _check_new(config, members)
+        elif not is_recovered:
+            _check_stopped(config, members, others)
         if is_copy:
             _check_key(config, store)
     finally:
@@ -124,14 +127,14 @@ def recover(
         if is_copy:
             store.checkpoints.forget_cosigner_keys()
         member = Member(id=own.id, zone=own.zone, host=own.raft_host, port=own.raft_port, http=own.http_url)
-        lost = [each.id for each in members.members if each.id != own.id]
+        lost = [each.id for each in others]
         if future is not None:
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
         note, discard_from = _note(own, lost, reason, log_key), None if future is None else future.number
-        done = make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
+        make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
     finally:
         store.close()
-    return Recovery(is_copy, done.lost, log_key is not None)
+    return Recovery(is_copy, tuple(lost), log_key is not None)
 
 
 def recovery_times(store: Store) -> list[int]:
@@ -188,6 +191,21 @@ def _members_of(config: Config, store: Store) -> Membership:
             f"data_dir: {config.data_dir / directory.STORE} is an empty database: move it away, and restore "
             "a backup (stele backup restore)"
         ) from error
+
+
+def _other_members(config: Config, store: Store) -> list[Member]:
+    """The members that a recovery gives up, including those whose removal may be uncommitted.
+
+    Raises NotRecovered for a log from which the node could not start.
+    """
+    try:
+        memberships = possible_memberships(store.raft_rows, store.machine.applied_index)
+    except LogCorrupt as error:
+        raise NotRecovered(
+            f"the data is damaged: Raft log: {error}. Recover another node, or use another backup"
+        ) from error
+    by_id = {each.id: each for one in memberships for each in with_addresses(one, config.peers).members}
+    return [each for each in by_id.values() if each.id != config.node_id]
 
 
 def _first_future_entry(config: Config, store: Store) -> _FutureEntry | None:
@@ -247,7 +265,7 @@ def _check_new(config: Config, members: Membership) -> None:
         )
 
 
-def _check_stopped(config: Config, members: Membership) -> None:
+def _check_stopped(config: Config, members: Membership, others: list[Member]) -> None:
     """Raise NotRecovered when another member still listens for its peers: its cluster may be serving.
 
     Also for a node that was removed.
@@ -258,14 +276,11 @@ def _check_stopped(config: Config, members: Membership) -> None:
             f"recover its data, copy {config.data_dir / directory.STORE} to a node with a new id: see "
             'docs/backup.md, "Recover from the loss of all nodes"'
         )
-    running = [
-        each.id
-        for each in with_addresses(members, config.peers).members
-        if each.id != config.node_id and _listens(each.host, each.port)
-    ]
+    running = [each.id for each in others if _listens(each.host, each.port)]
     if running:
+        ids = sorted([config.node_id, *(each.id for each in others)])
         raise NotRecovered(
-            f"{', '.join(running)} still runs: if a majority of {', '.join(sorted(members.ids))} is alive, "
+            f"{', '.join(running)} still runs: if a majority of {', '.join(ids)} is alive, "
             "start this node as it is. Otherwise stop the others first, and never start them again"
         )
 

@@ -36,8 +36,8 @@ def is_store(path: Path) -> bool:
     return any((store / name).is_file() for name in ("LOCK", "CURRENT"))
 
 
-CheckLog = Callable[[RaftRows], str | None]
-"""Returns what is wrong with the Raft log in these rows, or None."""
+CheckLog = Callable[[RaftRows, int], str | None]
+"""Returns what is wrong with the Raft log in these rows, given the applied index, or None."""
 
 
 def check(
@@ -70,7 +70,8 @@ def check(
                 report.add("store format", other_format(stored_format))
                 return report
             _check_store(engine, report, progress or _silent, unchecked)
-            fault = None if check_log is None else check_log(engine.raft_rows)
+            applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")
+            fault = None if check_log is None else check_log(engine.raft_rows, applied_index)
             if fault is not None:
                 report.add("Raft log", fault)
         except StorageFailed as error:

@@ -366,3 +366,33 @@ def test_a_removed_node_is_told_how_to_recover_its_data(stopped: ServedNode) -> 
     store.close()
     with pytest.raises(NotRecovered, match="to a node with a new id"):
         recover(stopped.config, "an attack", lambda: None)
+
+
+def test_an_uncommitted_removal_does_not_hide_a_running_member(stopped: ServedNode) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as n1:
+        store = Store.open(stopped.config.data_dir)
+        alone, log = members_of(store.raft_rows), DurableLog(store.raft_rows)
+        both = alone.with_learner(Member("n1", "z", "127.0.0.1", n1.getsockname()[1]))
+        for each in (both, Membership(alone.members, ("n1",))):
+            log.append_new(log.current_term, Kind.MEMBERSHIP, encode(each))
+        log.sync()
+        store.close()
+        with pytest.raises(NotRecovered, match="n1 still runs"):
+            recover(stopped.config, "a mistake", lambda: None)
+    assert recover(stopped.config, "a fire", lambda: None).lost == ("n1",)
+    assert recover(stopped.config, "a fire", lambda: None).lost == ()
+
+
+def test_a_log_that_ends_before_the_applied_entry_is_damage(
+    stopped: ServedNode, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert steled(["fsck", str(stopped.config.data_dir)]) == 0
+    store = Store.open(stopped.config.data_dir)
+    log = DurableLog(store.raft_rows)
+    log.truncate_from(store.machine.applied_index)
+    log.sync()
+    store.close()
+    assert steled(["fsck", str(stopped.config.data_dir)]) == 1
+    assert "Raft log: the state machine applied" in capsys.readouterr().out
+    with pytest.raises(NotRecovered, match="damaged: Raft log: the state machine applied"):
+        recover(stopped.config, "a fire", lambda: None)
