@@ -43,6 +43,8 @@ _log = structlog.get_logger("node.access")
 _WITH_LOG_KEY = {principal.name: principal for principal in (NODE, ROOT)}
 """Principals that are authenticated with the log key, and have no grants in the registry."""
 
+_STILL_STARTING = "the cluster has not recorded its first API token yet"
+
 
 class _Sender(msgspec.Struct):
     """The leader's view of a request's sender (GET /v1/access/whoami)."""
@@ -278,12 +280,17 @@ class Gate:
             return None
         return self._registry.principal(name)
 
+    def check_first_token(self) -> None:
+        """Raise Problem while this node waits for the token in `first_token`."""
+        if self._has_first_token and not self.is_open and not self._registry.tokens():
+            raise Problem("starting", _STILL_STARTING)
+
     def _unauthenticated(self) -> Problem:
         """The 401 answer, which does not reveal what is wrong with the credentials."""
         detail = "send a valid API token: Authorization: Bearer stele_…"
         if self._replica.is_leader and not self._registry.tokens():
             if self._has_first_token:
-                return Problem("starting", "the cluster has not recorded its first API token yet")
+                return Problem("starting", _STILL_STARTING)
             detail = "there is no API token yet; make the first one on a node's host, with steled token"
         return Problem("unauthenticated", detail, headers={"WWW-Authenticate": 'Bearer realm="stele"'})
 

@@ -155,6 +155,7 @@ async def get_readiness(
 ) -> WholeAnswer[schemas.Readiness]:
     """Check whether the node can serve requests, or the next one may be restarted."""
     health.check()
+    gate.check_first_token()
     if query.purpose == "majority":
         await health.check_majority()
     elif query.purpose == "restart":

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from node import app
+from node.access.first_token import give_first_token
 from node.api.v1.cluster_schemas import Cluster
 from node.api.v1.restarts import majority_lost_without, no_margin, not_counted
 from tests.node.api.test_cluster_view import LAST_INDEX, seen, view
+from tests.node.served import ServedNode, until
 
 DOWN = {"connected": False}
 BEHIND = {"caught_up": False, "match_index": 7}
@@ -65,3 +70,23 @@ def test_who_stops_hears_whether_the_others_are_a_majority() -> None:
         why = majority_lost_without(voters({}, {}, DOWN), node_id)
         assert why == "1 of 3 voters are left, and 2 are needed"
     assert majority_lost_without(voters({}), "n0") is None
+
+
+def test_a_node_is_not_ready_before_the_first_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    allowed = asyncio.Event()
+
+    async def give_later(*arguments: Any) -> None:
+        await allowed.wait()
+        await give_first_token(*arguments)
+
+    monkeypatch.setattr(app, "give_first_token", give_later)
+    node = ServedNode(tmp_path, {"access_control": True, "first_token": f"{'0' * 16}:{'0' * 64}"})
+    node.begin()
+    try:
+        until(lambda: b"first API token" in node.ask("GET", "/v1/ledgers").body, "the node leads")
+        answer = node.ask("GET", "/readyz")
+        assert (answer.status, answer.slug) == (503, "starting")
+        node.loop.call_soon_threadsafe(allowed.set)
+        until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
+    finally:
+        node.stop()
