@@ -461,3 +461,21 @@ def test_a_mistyped_url_is_no_directory(
     monkeypatch.chdir(tmp_path)
     assert stele("backup", "create", "s3:/bucket/folder").code == 1
     assert not (tmp_path / "s3:").exists()
+
+
+def test_backups_and_exports_are_private(stele: Stele, ledger: str, tmp_path: Path) -> None:
+    place = tmp_path / "shared"
+    place.mkdir()
+    (place / "export.part").touch()
+    assert stele("backup", "create", place).code == 0
+    assert stele("export", ledger, "-o", place / "export").code == 0
+    assert {each.stat().st_mode & 0o077 for each in place.rglob("*")} == {0}
+
+
+def test_an_export_replaces_the_target_of_a_link(stele: Stele, ledger: str, tmp_path: Path) -> None:
+    link, target = tmp_path / "latest", tmp_path / "export"
+    target.touch()
+    link.symlink_to(target.name)
+    assert stele("export", ledger, "-o", link).code == 0
+    assert link.is_symlink()
+    assert ledger in target.read_text()

@@ -77,7 +77,7 @@ def serving(directory: Path, stderr: int) -> Iterator[tuple[subprocess.Popen[byt
 
 def is_ready(url: str) -> bool:
     try:
-        with urlopen(f"{url}/readyz", timeout=5):
+        with urlopen(f"{url}/readyz", timeout=5):  # noqa: S310
             return True
     except HTTPError as error:
         error.close()
@@ -88,7 +88,7 @@ def is_ready(url: str) -> bool:
 
 def test_a_node_serves_and_stops_while_nobody_reads_stderr(tmp_path: Path, full_pipe: int) -> None:
     with serving(tmp_path, full_pipe) as (node, url):
-        with urlopen(f"{url}/metrics", timeout=TIMEOUT_S) as answer:
+        with urlopen(f"{url}/metrics", timeout=TIMEOUT_S) as answer:  # noqa: S310
             assert b"\nstele_log_lines_dropped 0.0\n" in answer.read()
         node.terminate()
         assert node.wait(TIMEOUT_S) == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -35,6 +36,7 @@ except ModuleNotFoundError as error:
 
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import progress_bar
 from stele.client import (
     BlockingClient,
@@ -70,6 +72,16 @@ def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
         raise VerificationFailed(str(error)) from error
 
 
+@contextmanager
+def _private_files() -> Iterator[None]:
+    """Create files for their owner only. obstore has no parameter for the mode."""
+    former = os.umask(0o077)
+    try:
+        yield
+    finally:
+        os.umask(former)
+
+
 @backup_app.command
 def create(
     place: str, /, *, node: str | None = None, whole: Flag = False, session: Session = SESSION
@@ -93,7 +105,9 @@ def create(
     with session.open() as client:
         status = client.cluster(consistency="strong")
         cluster_id, recoveries = _cluster_id(client), _recoveries(client)
-    with _opened(place, create=True) as repository:
+    advertised = status.members
+    status = asyncio.run(with_reachable_addresses(session, status))
+    with _private_files(), _opened(place, create=True) as repository:
         backups = repository.backups()
         own = Origin(status.cluster, cluster_id)
         others = [str(each) for each in by_origin(backups) if not each.may_be(own)]
@@ -107,7 +121,9 @@ def create(
                 f"{place} holds backups of a cluster that was recovered later and replaces this one: end "
                 "these nodes, or back them up to another folder"
             )
-        *preferred, last = [_member(status, node)] if node else _candidates(status, backups)
+        candidates = [_member(status, node)] if node else _candidates(status, backups)
+        # If one advertised address is unreachable from here, the others probably are, too.
+        *preferred, last = sorted(candidates, key=lambda each: each in advertised)
         copy = partial(_copy, session, repository, [] if whole else backups)
         for member in preferred:
             try:
@@ -117,6 +133,8 @@ def create(
                 complain(f"{member.id} cannot be backed up; trying another node: {error}")
         else:
             backup, copied_size_bytes = asyncio.run(copy(last))
+        if node and backup.node != node:
+            raise Unavailable(f"{last.http} answered as {backup.node}: give an endpoint of {node} alone")
         backup = repository.complete(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )

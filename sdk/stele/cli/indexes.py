@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 
 from cyclopts import App
 
 from stele.cli.connection import SESSION, Session, Unverified
 from stele.cli.exits import Exit, complain
+from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import Bar
 from stele.cli.waiting import WAIT_S_DEFAULT, wait_until
-from stele.client import IndexInfo, SteleError
+from stele.client import ClusterStatus, IndexInfo, SteleError
 from stele.client.models import QueryStatistics
 from stele.query.advice import advise
 from stele.query.schema import Index, index_name
@@ -109,14 +109,14 @@ def advise_on_indexes(ledger: str, /, *, unverified: Unverified = False, session
             ]
             for table in tables
         }
-        nodes = {each.id: each.http for each in client.cluster().members}
-    found = asyncio.run(_statistics(session, ledger, nodes))
+        status = client.cluster()
+    found = asyncio.run(_statistics(session, ledger, status))
     observed = [each for statistics in found for each in statistics.observed if each.table in indexes]
     since = max((each.since for each in found), default="")
     session.printer().items(advise(observed, indexes, since), ADVICE_COLUMNS)
 
 
-async def _statistics(session: Session, ledger: str, nodes: Mapping[str, str]) -> list[QueryStatistics]:
+async def _statistics(session: Session, ledger: str, status: ClusterStatus) -> list[QueryStatistics]:
     """The statistics of all nodes that answer."""
 
     async def ask(node: str, endpoint: str) -> QueryStatistics | None:
@@ -127,5 +127,6 @@ async def _statistics(session: Session, ledger: str, nodes: Mapping[str, str]) -
             complain(f"advice without the statements of node {node}: {error}")
             return None
 
-    answers = await asyncio.gather(*(ask(*each) for each in nodes.items()))
+    status = await with_reachable_addresses(session, status)
+    answers = await asyncio.gather(*(ask(each.id, each.http) for each in status.members))
     return [each for each in answers if each is not None]

@@ -28,6 +28,9 @@ from stele.files import is_special
 from stele.verify.merkle import verify_consistency, verify_inclusion
 
 BLOCK_COLUMNS = ("seq", "kind", "at", "revision_count", "tx")
+_EXPORT_MODE = 0o600
+"""An export has contents, which other users must not read."""
+
 _EXTENSIONS_MAX = 5
 """How often an export is extended at most. Further erasures may overtake each extension."""
 
@@ -169,7 +172,7 @@ def export(
     Parameters
     ----------
     file
-        File to write, atomically; .gz is compressed. By default standard output.
+        File to write, atomically and for its owner only; .gz is compressed. By default standard output.
     from_seq
         The first block.
     to_seq
@@ -177,7 +180,7 @@ def export(
     """
     with connection.open() as client:
         journal, withheld = client.ledger(ledger), 0
-        with destination(file) as out:
+        with destination(file, mode=_EXPORT_MODE) as out:
             lines = journal.export(from_seq, to_seq, verify=connection.trusts)
             first = next(lines)
             head = ExportHead.parse(first)
@@ -211,7 +214,7 @@ def _extend(journal: BlockingLedger, file: str, withheld: int, *, verify: bool) 
                 break
             tail.seek(0)
             withheld = 0
-            with destination(file) as out:
+            with destination(file, mode=_EXPORT_MODE) as out:
                 out.write(head + b"\n")
                 for line in chain(former, tail):
                     marked = erasures.marked(line.removesuffix(b"\n"))
@@ -229,22 +232,25 @@ class Writable(Protocol):
 
 
 @contextmanager
-def destination(path: str | None) -> Iterator[Writable]:
+def destination(path: str | None, *, mode: int = 0o666) -> Iterator[Writable]:
     """Standard output, or a file.
 
     The file appears under its name only when it is complete and synced. Devices and pipes are written to.
+    A symbolic link stays, and its target is replaced.
     """
     if path is None or path == "-":
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
-    partial = path + ".part"
+    target = os.path.realpath(path)
+    partial = target + ".part"
     try:
         if is_special(Path(path)):
             with open(path, "wb") as file:
                 yield file
             return
-        with open(partial, "wb") as file:
+        Path(partial).unlink(missing_ok=True)  # A leftover would keep its mode.
+        with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             if path.endswith(".gz"):
                 with gzip.open(file, "wb") as packed:
                     yield packed
@@ -252,7 +258,7 @@ def destination(path: str | None) -> Iterator[Writable]:
                 yield file
             file.flush()
             os.fsync(file.fileno())
-        os.replace(partial, path)
+        os.replace(partial, target)
     except OSError as error:
         raise InputError(f"cannot write {path}: {error.strerror or error}") from error
     finally:

@@ -17,6 +17,7 @@ from cyclopts import App
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
@@ -251,6 +252,7 @@ async def _alarms(connection: Connection, status: ClusterStatus) -> list[str]:
         except SteleError as error:
             return [f"{member.id}: its alarms are unknown: {error}"]
 
+    status = await with_reachable_addresses(connection, status)
     found = await asyncio.gather(*map(of, status.members))
     return [*(each.detail for each in status.warnings), *chain.from_iterable(found)]
 

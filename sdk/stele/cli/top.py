@@ -11,10 +11,14 @@ from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
+from rich.box import SIMPLE_HEAD
+from rich.console import Group
 from rich.live import Live
 from rich.table import Table
+from rich.text import Text
 
 from stele.cli.connection import CONNECTION, Connection
+from stele.cli.member_addresses import with_reachable_addresses
 from stele.client import Client, ClusterStatus, Forbidden, SteleError
 from stele.client.models import MemberStatus
 
@@ -101,7 +105,7 @@ async def _show(connection: Connection, interval_s: float, rounds: int | None) -
             while rounds is None or done < rounds:
                 if done:
                     await asyncio.sleep(interval_s)
-                status = await _status(client)
+                status = await with_reachable_addresses(connection, await _status(client))
                 looks = await asyncio.gather(*(_look(connection, member) for member in status.members))
                 live.update(_table(status, dict(looks), before), refresh=True)
                 before = {node_id: reading for node_id, (reading, _) in looks if reading is not None}
@@ -132,14 +136,20 @@ async def _look(connection: Connection, member: MemberStatus) -> tuple[str, tupl
 
 def _table(
     status: ClusterStatus, looks: dict[str, tuple[_Reading | None, str]], before: dict[str, _Reading]
-) -> Table:
-    table = Table(title=f"{status.cluster}: leader {status.leader or 'none'}", expand=True)
-    for name in ("zone", "node", "role", "lag", "writes/s", "reads/s", "p99", "disk free", "clock", "alarms"):
+) -> Group:
+    """A row for each node. Alarms follow below, because a column would be too narrow."""
+    notes: list[Text] = []
+    table = Table(
+        title=f"{status.cluster}: leader {status.leader or 'none'}", expand=True, box=SIMPLE_HEAD, padding=0
+    )
+    for name in ("zone", "node", "role", "lag", "writes/s", "reads/s", "p99", "disk free", "clock"):
         table.add_column(name, overflow="fold")
     for member in sorted(status.members, key=lambda each: (each.zone, each.id)):
         reading, said = looks[member.id]
+        if said:
+            notes.append(Text(f"{member.id}: {said}", style="red" if reading is None else "yellow"))
         if reading is None:
-            table.add_row(member.zone, member.id, "unreachable", *["-"] * 6, said, style="red")
+            table.add_row(member.zone, member.id, "unreachable", *["-"] * 6, style="red")
             continue
         earlier = before.get(member.id)
         table.add_row(
@@ -152,7 +162,6 @@ def _table(
             reading.slowest_s(earlier),
             f"{reading.disk_free_bytes / 2**30:,.1f} GiB",
             f"{reading.clock_offset_s:+.3f} s",
-            said,
             style="yellow" if said else "",
         )
-    return table
+    return Group(table, *notes)
