@@ -59,6 +59,11 @@ def check_retention(before: Retention | None, wanted: Retention) -> None:
         )
 
 
+def expires_sooner(before_days: int | None, after_days: int | None) -> bool:
+    """Whether a change of `erase_after_days` lets contents expire sooner."""
+    return after_days is not None and (before_days is None or after_days < before_days)
+
+
 def check_hold(hold: Hold) -> None:
     """Raises RuleInvalid and InvalidSignedWrite."""
     if hold.key is not None and hold.prefix is not None:

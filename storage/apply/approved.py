@@ -30,7 +30,7 @@ from storage.command_versions import OWN_AGE_VERSION, STRICT_VERSION
 from storage.commands import ChangeApprovals, Operation, SetApprovals, SignedOperation, Transact
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
-from storage.retention import DAY_US
+from storage.retention import DAY_US, expires_sooner
 
 _OVERLOADED = Refused("overloaded", "concurrent writes have too many signatures; repeat this one")
 _NOT_ALONE = Refused("signature-invalid", "a signed write is the only one of its document in a transaction")
@@ -335,8 +335,7 @@ def rules_in_force(table: TableState, what: str) -> Refused | None:
 
 def expiry_refusal(table: TableState, erase_after_days: int | None) -> Refused | None:
     """The refusal to let contents expire sooner if erasing them needs approvals: an expiry needs none."""
-    before = table.erase_after_days
-    if erase_after_days is None or (before is not None and before <= erase_after_days):
+    if not expires_sooner(table.erase_after_days, erase_after_days):
         return None
     if table.approvals is None or table.approvals.rule("erase") is None:
         return None

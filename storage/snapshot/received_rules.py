@@ -14,18 +14,18 @@ import msgspec
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidSignedWrite
-from stele.format.hold import Hold, check_recorded
+from stele.format.hold import Hold
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
     SignerKey,
-    disagreeing,
     erasure_statement,
     lacking,
     signers_of,
     write_statement,
 )
 from storage import keys, limits, rows
+from storage.command_versions import STRICT_VERSION
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf, table_number
@@ -34,20 +34,20 @@ from storage.ledger_state import (
     CATALOGUE_TABLE,
     CatalogueEntry,
     LedgerState,
-    TableState,
     stored_block,
     stored_blocks,
     table_changed,
     table_id,
 )
-from storage.retention import DAY_US, Retention, RuleInvalid, check_retention, holds_on, kept_until_us
+from storage.retention import DAY_US, Retention, holds_on, kept_until_us
+from storage.snapshot.received_tables import TableChange, approval_rules, changes_of, check_tables
 from storage.store import Store
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
 def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
-    """Compare the ledgers of `store` that have rules with those in `received`, which are `ledgers`.
+    """Compare the ledgers of `store` with those in `received`, which are `ledgers`.
 
     Raises RulesViolated, and what `LedgerMachine.check_time` raises if only the time could permit a loss.
     """
@@ -57,27 +57,55 @@ def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, Ledge
             f"the leader's snapshot requires version {required} of the protocol, and the log has required "
             f"version {store.required_version}, with which commands are checked more strictly"
         )
-    for name, own in store.machine.ledgers.items():
-        # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
-        if own.is_copy:
-            continue
-        if _has_rules(own):
-            _Comparison(store, received, own, ledgers.get(name)).check()
+    # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
+    known = {name: own for name, own in store.machine.ledgers.items() if not own.is_copy}
+    for name, own in known.items():
+        if name not in ledgers or ledgers[name].row.id != own.row.id:
+            _check_deletable(store, own)
     for name, found in ledgers.items():
-        for seq in _new_erasures(received, store.machine.ledgers.get(name), found):
-            _check_erasure(store, received, found, seq)
+        _check_ledger(store, received, known.get(name), found)
+
+
+def _check_ledger(store: Store, received: Engine, own: LedgerState | None, found: LedgerState) -> None:
+    """Check what has happened to a ledger since `own`, this node's ledger with its name."""
+    if own is not None and own.row.id != found.row.id:
+        own = None
+    if own is None and (found.row.copy_id is not None or found.row.importing):
+        return  # Its blocks are from another cluster, with other times and other checks.
+    # A ledger that this node lacks was created after the last entry that it has applied.
+    records_releases = own is not None or store.required_version >= STRICT_VERSION
+    had_rules = check_tables(received, own, found, records_releases=records_releases)
+    if not (had_rules or found.row.keep_days or (own is not None and _has_rules(own))):
+        return
+    if own is not None:
+        _Comparison(store, received, own, found).check()
+    for seq in _new_erasures(received, own, found):
+        _check_erasure(store, received, found, seq)
+
+
+def _check_deletable(store: Store, own: LedgerState) -> None:
+    """Check that a ledger could be deleted since. Raises as `check_rules_kept`.
+
+    Holds that need no signatures may have been released before.
+    """
+    if any(
+        approval_rules(table) or any(hold.release_quorum for hold in table.holds)
+        for table in own.tables.values()
+    ):
+        raise RulesViolated(
+            "the leader's snapshot lacks tables with approval rules, or with holds that need signatures, of "
+            f"ledger {own.name!r}"
+        )
+    if own.row.keep_days:
+        store.machine.check_time(min(own.last_at + own.row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX))
 
 
 def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:
-    """The erasure blocks that this node has not applied, of a ledger with rules.
+    """The erasure blocks that this node has not applied.
 
     Imported blocks are left out, because their times are those of another cluster.
     """
-    is_known = own is not None and own.row.id == found.row.id and not own.row.importing
-    states = (found, own) if own is not None and is_known else (found,)
-    if not any(map(_has_rules, states)):
-        return
-    if own is not None and is_known:
+    if own is not None and not own.row.importing:
         for seq, block in stored_blocks(received, found.number, own.size, found.size):
             if not block.leaves and parse_header(block.header).kind == "erasure":
                 yield seq
@@ -141,11 +169,9 @@ def _rules_before(
 
 
 def _has_rules(state: LedgerState) -> bool:
-    return bool(state.row.keep_days) or any(each.holds or _rules_of(each) for each in state.tables.values())
-
-
-def _rules_of(table: TableState) -> tuple[ApprovalRule, ...]:
-    return () if table.approvals is None else table.approvals.rules
+    return bool(state.row.keep_days) or any(
+        each.holds or approval_rules(each) for each in state.tables.values()
+    )
 
 
 class _ErasureRule(NamedTuple):
@@ -167,7 +193,7 @@ class _ErasureRule(NamedTuple):
 class _Comparison:
     """Compares a ledger with the received one."""
 
-    def __init__(self, store: Store, received: Engine, own: LedgerState, found: LedgerState | None) -> None:
+    def __init__(self, store: Store, received: Engine, own: LedgerState, found: LedgerState) -> None:
         self._machine = store.machine
         self._disk = store.engine
         self._received = received
@@ -176,23 +202,20 @@ class _Comparison:
 
     def check(self) -> None:
         own, found = self._own, self._found
-        if found is None or found.row.id != own.row.id:
-            self._check_deletable()
-            return
         if (
             found.number != own.number
             or found.size < own.size
             or found.tree.root(own.size) != own.tree.root(own.size)
         ):
             raise self._refused("the blocks that this node has")
+        if found.row.importing and not own.row.importing:
+            raise self._refused("the end of the import")
         if found.row.keep_days < own.row.keep_days:
             raise self._refused(f"the retention of {own.row.keep_days} days")
         catalogue = keys.revisions_of_table(own.number, CATALOGUE_NUMBER)
         for key, row in self._disk.scan(catalogue, keys.end_of(catalogue)):
             if self._received.get(key) != row:
                 raise self._refused("a change of a table")
-        for table in own.tables.values():
-            self._check_rules(table, found)
         self._check_writes(found)
         for number in self._tables():
             name = decode_leaf(stored_block(self._disk, own.number, number).leaves[0]).key
@@ -205,49 +228,11 @@ class _Comparison:
     def _refused(self, what: str) -> RulesViolated:
         return RulesViolated(f"the leader's snapshot lacks {what}, of ledger {self._own.name!r}")
 
-    def _check_deletable(self) -> None:
-        """Check that the ledger could be deleted since. Raises as `check_rules_kept`.
-
-        Holds that need no signatures may have been released before.
-        """
-        own = self._own
-        if any(
-            _rules_of(table) or any(hold.release_quorum for hold in table.holds)
-            for table in own.tables.values()
-        ):
-            raise self._refused("tables with approval rules, or with holds that need signatures")
-        kept_us = min(own.last_at + own.row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
-        self._machine.check_time(kept_us)
-
-    def _check_rules(self, table: TableState, found: LedgerState) -> None:
-        """Check the signatures with which rules of a table were changed since, and holds released."""
-        ledger = self._own.row.id.hex()
-        present = table.retention, table.holds, table.approvals
-        for seq, revision in self._changes(table.name):
-            entry, number = _decode_entry(revision.payload), table_changed(revision, seq)
-            changed = table_id(table.name, seq if number is None else number)
-            retention, holds, approvals = present
-            try:
-                if retention is not None and changed == table.id:
-                    check_retention(retention, entry.retention or Retention(-1))
-                for hold in holds:
-                    if hold not in entry.holds and not check_recorded(
-                        ledger, changed, hold, entry.released_by, entry.released_in
-                    ):
-                        raise self._refused(f"the signatures that release hold {hold.id} of {changed!r}")
-                if approvals is not None and approvals.rules and entry.approvals != approvals:
-                    self._check_change(ledger, changed, approvals, entry.approvals, revision.at)
-            except (FormatError, RuleInvalid) as error:
-                raise self._refused(f"a valid change of {changed!r} in block {seq}: {error}") from error
-            present = entry.retention, entry.holds, entry.approvals
-        received = found.tables.get(table.name)
-        if received is None or (received.retention, received.holds, received.approvals) != present:
-            raise self._refused(f"the rules of table {table.name!r}")
-
     def _check_writes(self, found: LedgerState) -> None:
         """Check that the revisions made since have the approvals that their tables required."""
         own = self._own
-        if not any(_rules_of(each) for each in (*own.tables.values(), *found.tables.values())):
+        entries = (each.entry for name in found.tables for each in self._changes(name))
+        if not any(map(approval_rules, own.tables.values())) and not any(map(approval_rules, entries)):
             return
         approvals = {each.id: each.approvals for each in own.tables.values()}
         for seq, block in stored_blocks(self._received, own.number, own.size, found.size):
@@ -290,22 +275,8 @@ class _Comparison:
             raise self._refused(f"a change of table {name!r}")
         return rows.decode_revision(row)
 
-    def _check_change(
-        self, ledger: str, table: str, before: Approvals, after: Approvals | None, at_us: int
-    ) -> None:
-        if after is None or disagreeing(ledger, table, before, after, at_us) is not None:
-            raise self._refused(f"approvals of a change of the rules of {table!r}")
-
-    def _changes(self, name: str) -> Iterator[tuple[int, rows.RevisionRow]]:
-        """The changes of tables with this name that this node has not applied, the oldest first."""
-        stem = keys.revisions_of_table(self._own.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
-        found = []
-        for key, row in self._received.scan(stem, keys.end_of(stem)):
-            seq, _ = keys.place_of(key[len(stem) :])  # The newest comes first.
-            if seq < self._own.size:
-                break
-            found.append((seq, rows.decode_revision(row)))
-        return reversed(found)
+    def _changes(self, name: str) -> Iterator[TableChange]:
+        return changes_of(self._received, self._own.number, name, self._own.size)
 
     def _erasure_rules(self, name: str, number: int) -> list[_ErasureRule]:
         """What erasures from a table needed since this node's last block, the newest first."""
@@ -313,10 +284,9 @@ class _Comparison:
         found = []
         if table is not None and table.number == number:
             found.append(_ErasureRule.of(0, table.approvals, table.retention))
-        for seq, revision in self._changes(name):
-            if table_changed(revision, seq) == number:
-                entry = _decode_entry(revision.payload)
-                found.append(_ErasureRule.of(seq, entry.approvals, entry.retention))
+        for change in self._changes(name):
+            if change.number == number:
+                found.append(_ErasureRule.of(change.seq, change.entry.approvals, change.entry.retention))
         found.reverse()
         return found
 

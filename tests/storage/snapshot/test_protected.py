@@ -14,10 +14,13 @@ from storage import keys, rows
 from storage.command_versions import STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
+    CreateTable,
     DropLedger,
+    DropTable,
     Erase,
     Import,
     PlaceHold,
+    PlaceHoldById,
     ReleaseHold,
     RequestApprovalOnce,
     RequireVersion,
@@ -25,6 +28,7 @@ from storage.commands import (
     SetLedger,
     SetRetention,
     SignApproval,
+    UndropTable,
 )
 from storage.engine import Engine
 from storage.errors import InvariantBroken, RulesViolated
@@ -207,7 +211,7 @@ def test_stored_rules_are_not_altered(follower: Driver, tmp_path: Path) -> None:
     batch = engine.batch()
     batch.put(key, row.replace(payload, payload.replace(b'"keep_days":30', b'"keep_days":0')))
     engine.write(batch)
-    with pytest.raises(InvariantBroken, match="a change of a table"):
+    with pytest.raises(InvariantBroken, match="the rules of table 'cars'"):
         install(leader, follower)
 
 
@@ -307,3 +311,79 @@ def test_an_erasure_of_contents_that_the_follower_never_had_needs_approvals_or_i
     else:
         install(leader, follower)
         assert asked == [written.at + 30 * DAY_US]
+
+
+def expire_soon(driver: Driver) -> object:
+    return driver.one(SetRetention(LEDGER, "cars", 0, 1, *stamps(driver)))
+
+
+def drop_table(driver: Driver) -> object:
+    return driver.one(DropTable(LEDGER, "cars", *stamps(driver)))
+
+
+def unrequire(driver: Driver) -> object:
+    return driver.one(ChangeApprovals(LEDGER, "cars", (rule("put", 1, [BEN]),), None, *stamps(driver)))
+
+
+@pytest.mark.parametrize("known", ["rules", "table", "ledger", "nothing"])
+@pytest.mark.parametrize(
+    ("protect", "act"),
+    [
+        (require, expire_soon),
+        (require, drop_table),
+        (require, unrequire),
+        (hold, drop_table),
+        (hold, expire_soon),  # Without the hold, which the leader has forgotten.
+        (keep, expire_soon),
+    ],
+)
+def test_changes_of_a_table_are_checked_however_far_the_follower_is_behind(
+    tmp_path: Path, protect: Protect, act: Protect, known: str
+) -> None:
+    steps: dict[str, Protect] = {
+        "nothing": lambda driver: driver.one(RequireVersion(STRICT_VERSION)),
+        "ledger": lambda driver: driver.create(),
+        "table": lambda driver: committed(driver.one(CreateTable(LEDGER, "cars", *stamps(driver)))),
+        "rules": protect,
+    }
+    follower, count = Driver(tmp_path / "follower"), list(steps).index(known) + 1
+    for step in list(steps.values())[:count]:
+        step(follower)
+    leader = leader_of(follower, tmp_path)
+    for step in list(steps.values())[count:]:
+        step(leader)
+    without_rules(leader)
+    assert isinstance(act(leader), Committed)
+    with pytest.raises(RulesViolated, match="a valid change of table 'cars'"):
+        install(leader, follower)
+
+
+def test_rules_that_have_ended_since_are_checked_for_their_time(follower: Driver, tmp_path: Path) -> None:
+    leader = leader_of(follower, tmp_path)
+    since = committed(set_rules(leader, rule("put", 1, [ADA]))).seq
+    table = leader.store.machine.ledgers[LEDGER].tables["cars"]
+    approvals, table.approvals = table.approvals, None
+    committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
+    table.approvals = approvals
+    committed(set_rules(leader, keys=[ADA], since=since))
+    with pytest.raises(RulesViolated, match="approvals of version 1"):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_tables_that_are_dropped_restored_and_replaced_are_installed(
+    follower: Driver, tmp_path: Path, is_known: bool
+) -> None:
+    keep(follower)
+    leader = leader_of(follower, tmp_path)
+    former = leader.store.machine.ledgers[LEDGER].tables["cars"].id
+    assert isinstance(drop_table(leader), Committed)
+    committed(leader.one(UndropTable(LEDGER, "cars", former, *stamps(leader))))
+    assert isinstance(drop_table(leader), Committed)
+    committed(leader.one(CreateTable(LEDGER, "cars", *stamps(leader))))
+    committed(
+        leader.one(PlaceHoldById(LEDGER, "cars", None, None, "case", (), 0, *stamps(leader), table_id=former))
+    )
+    assert isinstance(drop_table(leader), Committed)
+    committed(leader.one(CreateTable(LEDGER, "cars", *stamps(leader))))
+    install(leader, follower if is_known else Driver(tmp_path / "empty"))
