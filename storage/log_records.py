@@ -6,7 +6,10 @@ Format: db/log_format.h and util/crc32c.h of RocksDB.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from storage.errors import StoreDamaged
@@ -24,14 +27,15 @@ def check_log_records(file: Path) -> None:
     """Raises StoreDamaged for a record with a damaged type or length, and OSError."""
     # Another process that has the database open may delete the file; opening it then fails.
     with suppress(FileNotFoundError), file.open("rb") as opened:
-        while block := opened.read(_BLOCK_SIZE_BYTES):
-            if damage := _damage_in(block):
+        blocks = iter(partial(opened.read, _BLOCK_SIZE_BYTES), b"")
+        for block in blocks:
+            if damage := _damage_in(block, blocks):
                 raise StoreDamaged(
                     f"cannot open {file.parent}: a record of {file.name} {damage}", file=file.name
                 )
 
 
-def _damage_in(block: bytes) -> str | None:
+def _damage_in(block: bytes, later: Iterator[bytes]) -> str | None:
     start = 0
     while start + _HEADER.size <= len(block):
         checksum, size_bytes, kind = _HEADER.unpack_from(block, start)
@@ -39,7 +43,9 @@ def _damage_in(block: bytes) -> str | None:
             # Stele never recycles logs. RocksDB would loop forever, or ignore the whole file.
             return f"has the type {kind}"
         if not kind:
-            break  # The rest of the block is unused.
+            # A power cut can leave zeros at the end. RocksDB also skips them before other records.
+            is_end = not any(each.strip(b"\0") for each in chain([block[start + _HEADER.size :]], later))
+            return None if is_end else "is zeroed, and is not the last one"
         end = start + _HEADER.size + size_bytes
         # RocksDB takes a record that is longer than the file for a torn one, and drops it and all after it.
         if end > len(block) and _begins_with_record(block[start + _HEADER.size - 1 :], checksum):

@@ -97,6 +97,17 @@ def test_a_flipped_record_length_is_not_taken_for_a_torn_end(killed: Path, patte
         Engine(killed)
 
 
+def test_zeros_are_a_torn_end_only_at_the_end(killed: Path) -> None:
+    file = log_file(killed)
+    data = file.read_bytes()
+    second = 7 + int.from_bytes(data[4:6], "little")
+    file.write_bytes(data[:second] + bytes(512) + data[second + 512 :])
+    with pytest.raises(StoreDamaged, match=file.name):
+        Engine(killed)
+    file.write_bytes(data + bytes(100_000))
+    Engine(killed).close()
+
+
 def test_a_suffix_is_replaced_in_one_batch(tmp_path: Path) -> None:
     engine = Engine(tmp_path / "db")
     engine.raft_rows.write([(b"e1", b"a"), (b"e2", b"b"), (b"e3", b"c")])

@@ -405,7 +405,7 @@ class _StatementParser(QueryParser):
     def undrop(self) -> Node:
         at = self.need("UNDROP").at
         self.need("TABLE")
-        return Define(UndropTable(self.name("the id of a table, in quotes").text), at=at)
+        return Define(UndropTable(self.name("the id of a table, in double quotes").text), at=at)
 
 
 _BEHIND_TABLE = words(
