@@ -49,6 +49,16 @@ def answer_all(members: Members, path: str) -> bool:
     return all(members.ask(each, "GET", path)[0] == 200 for each in members.http)
 
 
+def admin_and_leader(members: Members, tmp_path: Path) -> tuple[str, str]:
+    """The first API token of a new cluster, and its leader."""
+    members.until(lambda: answer_all(members, "/readyz"), "all are ready")
+    file = tmp_path / "admin.token"
+    assert steled(["token", f"--config={tmp_path / 'n1.toml'}", f"--output={file}"]) == 0
+    admin = file.read_text().strip()
+    members.until(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
+    return admin, ask(members, "n0", admin, "/v1/cluster")[1]["leader"]
+
+
 def test_one_node_with_the_setting_turns_access_control_on_for_all(tmp_path: Path) -> None:
     members = Members(tmp_path)
     documents = "/v1/ledgers/books/tables/cars/documents?consistency=snapshot"
@@ -127,12 +137,7 @@ def test_a_node_that_was_down_when_access_control_was_turned_on_answers_no_stran
 
 
 def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
-    members.until(lambda: answer_all(members, "/readyz"), "all are ready")
-    file = tmp_path / "admin.token"
-    assert steled(["token", f"--config={tmp_path / 'n1.toml'}", f"--output={file}"]) == 0
-    admin = file.read_text().strip()
-    members.until(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
-    leader = ask(members, "n0", admin, "/v1/cluster")[1]["leader"]
+    admin, leader = admin_and_leader(members, tmp_path)
     follower, other = [each for each in members.http if each != leader]
 
     with (
@@ -202,12 +207,7 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
 
 
 def test_denials_are_logged_by_the_node_that_the_client_asked(members: Members, tmp_path: Path) -> None:
-    members.until(lambda: answer_all(members, "/readyz"), "all are ready")
-    file = tmp_path / "admin.token"
-    assert steled(["token", f"--config={tmp_path / 'n1.toml'}", f"--output={file}"]) == 0
-    admin = file.read_text().strip()
-    members.until(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
-    leader = ask(members, "n0", admin, "/v1/cluster")[1]["leader"]
+    admin, leader = admin_and_leader(members, tmp_path)
     follower = next(each for each in members.http if each != leader)
     with BlockingClient(f"127.0.0.1:{members.http[leader]}", token=admin) as client:
         client.create_ledger("cars")
