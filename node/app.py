@@ -73,6 +73,7 @@ from node.telemetry import (
     store_readings,
 )
 from node.tracing import Tracing, tracing_is_wanted
+from node.trust.keys.key_journal import RecordedKeys
 from node.trust.keys.named_keys import take_up_named_keys
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping
@@ -189,7 +190,7 @@ class Node:
     async def _start_with(self, store: Store, tls: MutualTls | None) -> None:
         config = self.config
         try:
-            await on_thread(partial(take_up_named_keys, config))
+            await on_thread(partial(take_up_named_keys, config, RecordedKeys(store).history()))
             self.services = self._compose(store, tls)
         except BaseException:
             store.close()

@@ -46,6 +46,11 @@ async def watch_tokens(keys: Callable[[], Iterable[object]]) -> None:
         await asyncio.sleep(TOKEN_CHECK_S)
 
 
+def is_failing(key: object) -> bool:
+    """Whether a key is in hardware, and its last signature failed."""
+    return isinstance(key, HardwareKey) and key.failure is not None
+
+
 def failures(keys: Iterable[object]) -> list[str]:
     """Why keys in hardware cannot sign at present, without duplicates."""
     found = [key.failure for key in keys if isinstance(key, HardwareKey) and key.failure]

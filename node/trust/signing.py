@@ -24,6 +24,7 @@ from node.trust.cosigning import Cosigning
 from node.trust.hardware import failures, watch_tokens
 from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.key_publishing import KeyPublishing
+from node.trust.keys.named_keys import outdated_setting
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
 from node.trust.quorum import CosignerQuorum
 from storage.rows import Sealed
@@ -68,6 +69,7 @@ class Signing:
             on_statement=self.publishing.stated,
             voters=lambda: replica.membership.voter_ids,
         )
+        self._config = config
         self._store = store
         self._sync = store.raft_rows.sync
         self._work = asyncio.Event()
@@ -82,7 +84,10 @@ class Signing:
 
     def _held_keys(self) -> list[object]:
         """The private keys that this node has: the log's and its own."""
-        return [*self._log_keys.held, *(each.private_key for each in self._own.keys.cosigners)]
+        # After the file was reloaded, the log key in use is another object than the one in `held`.
+        in_use = self.log_key()
+        others = [key for key in self._log_keys.held if key is not in_use]
+        return [in_use, *others, *(each.private_key for each in self._own.held)]
 
     async def watch_tokens(self) -> None:
         """Test keys in hardware regularly, as a background task, and read their secrets."""
@@ -95,9 +100,12 @@ class Signing:
     def alarms(self) -> list[str]:
         """Alarms about keys, disputes and contradictions."""
         about_keys = self.publishing.alarm()
-        cosigning = self.cosigning
+        cosigning, config = self.cosigning, self._config
+        own_key = self._own.keys.plain.private_key
         return [
             *failures(self._held_keys()),
+            *outdated_setting("log_key_file", config.log_key_file, self.log_key()),
+            *outdated_setting("cosigner_key_file", config.cosigner_key_file, own_key),
             *cosigning.disputes.alarms(),
             *cosigning.contradictions.alarms(),
             *([about_keys] if about_keys else []),

@@ -139,7 +139,10 @@ class KeyPublishing:
         """Why this node cannot sign for the log; None if it can."""
         present = self._log_keys.present(self._keys.history())
         if present is None:
-            return "log_key_file lacks the log's current key"
+            return (
+                "log_key_file lacks the log's current key; copy the file from another node or, for a key in "
+                "hardware, set the URI of the current key and restart the node"
+            )
         return next(iter(failures([present])), None)
 
     async def _statement(self, history: KeyHistory) -> str | None:

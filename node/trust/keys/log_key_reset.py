@@ -26,8 +26,9 @@ def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
     makes a new key in this file the log's. Raises SigningKeyInvalid, HardwareKeyError, ConsensusError and
     OSError.
     """
-    take_up_named_keys(config)
-    held, history = LogKeys(config.log_key_path), _history(store)
+    history = _history(store)
+    take_up_named_keys(config, history)
+    held = LogKeys(config.log_key_path)
     if history.log is None or held.present(history) is not None:
         return None
     if not reset:

@@ -5,47 +5,70 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-import structlog
-
 from node.config import Config
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.files import write_private
 from stele.hardware import HardwareKey, HardwareKeyError, KeyUri, is_key_uri
 from stele.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
+from stele.verify.key_history import KeyHistory
 
-_log = structlog.get_logger("node.keys")
 
-
-def take_up_named_keys(config: Config) -> None:
+def take_up_named_keys(config: Config, history: KeyHistory) -> None:
     """Write keys that settings name by a `pkcs11:` URI to key files.
 
-    The token is only needed for a new URI; later starts read the files, even without the token. A new log key
-    is added after the current one, for steled keys rotate-log. A new cosigner key needs steled keys
-    rotate-replica. Raises SigningKeyInvalid and OSError.
+    A setting is used only if its file is missing, or lacks the log's current key. After a rotation, the
+    setting may still name a former key, which must not return. Raises SigningKeyInvalid and OSError.
     """
     if is_key_uri(config.log_key_file):
-        _take_up("log_key_file", str(config.log_key_file), config.log_key_path, may_add=True)
+        _take_up("log_key_file", str(config.log_key_file), config.log_key_path, history)
     if is_key_uri(config.cosigner_key_file):
-        _take_up("cosigner_key_file", str(config.cosigner_key_file), config.cosigner_key_path, may_add=False)
+        _take_up("cosigner_key_file", str(config.cosigner_key_file), config.cosigner_key_path, None)
 
 
-def _take_up(field: str, text: str, path: Path, *, may_add: bool) -> None:
+def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[str]:
+    """An alarm if a setting's URI does not name the key in use.
+
+    Only the data directory names that key then, and it may be lost.
+    """
+    if not is_key_uri(setting) or not isinstance(in_use, HardwareKey):
+        return []
+    if KeyUri.parse(str(setting)).names(in_use.uri):
+        return []
+    return [
+        f"{field} does not name the key in use, {in_use.uri.shown}; set it to the URI of that key and "
+        "restart the node, or the node cannot sign after the loss of its disk"
+    ]
+
+
+def _take_up(field: str, text: str, path: Path, log: KeyHistory | None) -> None:
+    """`log` is the history of the log's keys, if the file holds those."""
     try:
         uri = KeyUri.parse(text)
         before = read_private_keys(path) if path.exists() else []
         keys = [_with_place(key, uri) for key in before]
-        if not any(isinstance(key, HardwareKey) and uri.names(key.uri) for key in keys):
-            if keys and not may_add:
-                _log.warning(
-                    "this setting names another key than the one in use; rotate the key to change it",
-                    setting=field,
-                )
-                return
-            keys.append(HardwareKey.open(uri))
+        if not keys:
+            keys = [HardwareKey.open(uri)]
+        elif log is not None and _lacks_current(keys, log) and not any(_names(uri, key) for key in keys):
+            keys = [*(key for key in keys if not _is_former_uri(key, log)), HardwareKey.open(uri)]
     except (HardwareKeyError, PrivateKeyInvalid) as error:
         raise SigningKeyInvalid(f"{field}: {error}") from error
     if keys != before:
         write_private(path, b"".join(encode_private_key(key) for key in keys))
+
+
+def _names(uri: KeyUri, key: PrivateKey) -> bool:
+    return isinstance(key, HardwareKey) and uri.names(key.uri)
+
+
+def _lacks_current(keys: list[PrivateKey], history: KeyHistory) -> bool:
+    held = {key.public_key().public_bytes_raw() for key in keys}
+    return history.log is not None and history.log.public_key not in held
+
+
+def _is_former_uri(key: PrivateKey, history: KeyHistory) -> bool:
+    """Whether an entry names a former log key in hardware; dropping it loses no secret."""
+    former = {each.public_key for each in history.former_logs}
+    return isinstance(key, HardwareKey) and key.public_key().public_bytes_raw() in former
 
 
 def _with_place(key: PrivateKey, uri: KeyUri) -> PrivateKey:

@@ -8,6 +8,7 @@ from pathlib import Path
 import structlog
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.trust.hardware import is_failing
 from node.trust.keys.signing_keys import (
     CosignerKeys,
     SigningKeyInvalid,
@@ -53,13 +54,14 @@ class LogKeys:
         """The signers for the log `name`: the current key, then former ones in the file.
 
         A former key continues to sign, so that clients that trust it have time to update, until it is removed
-        from the file. Empty if the file lacks the current key.
+        from the file. It is skipped while its token fails. Empty if the file lacks the current key.
         """
         present = self.present(history)
         if present is None:
             return []
         former = [self._private(key.public_key) for key in reversed(history.former_logs)]
-        return [SigningKey(name, key) for key in [present, *former] if key is not None]
+        working = [key for key in former if key is not None and not is_failing(key)]
+        return [SigningKey(name, key) for key in [present, *working]]
 
     def present(self, history: KeyHistory) -> Ed25519PrivateKey | None:
         """The log's current key; None if the file lacks it.
@@ -212,12 +214,17 @@ class ReplicaKeys:
     def signers(self, node_id: str, history: KeyHistory) -> list[Cosigner]:
         """This node's cosigners: its keys once the journal names them, and former ones.
 
-        A former key cosigns as long as its file exists.
+        A former key cosigns as long as its file exists. It is skipped while its token fails.
         """
         if not self.named_in(node_id, history):
             return []
-        former = history.former.get(node_id, ())
-        return [*self.keys.cosigners, *self._former_signers([str(key) for key in former])]
+        former = self._former_signers([str(key) for key in history.former.get(node_id, ())])
+        return [*self.keys.cosigners, *(each for each in former if not is_failing(each.private_key))]
+
+    @property
+    def held(self) -> list[Cosigner]:
+        """The current keys, and the former ones as last read from their file."""
+        return [*self.keys.cosigners, *self._former]
 
     def _former_signers(self, verifier_keys: list[str]) -> list[Cosigner]:
         if not verifier_keys:
