@@ -18,6 +18,7 @@ from multidict import CIMultiDictProxy
 from node.access.aws_signature import Signature, is_signed, parse_signature
 from node.access.registry import Registry
 from node.access.roles import Principal
+from node.trust.checkpoints import LogKeyMissing
 from node.trust.hardware import log_secret
 
 
@@ -45,22 +46,25 @@ class AwsCredentials:
         self._log_key = log_key
         self._clock_us = clock_us
 
-    def secret(self, token_sha256: str) -> str | None:
-        """The secret access key of a token; None while this node lacks the log's key."""
+    def secret(self, token_sha256: str) -> str:
+        """The secret access key of a token. Raises LogKeyMissing."""
         key = log_secret(self._log_key(), b"stele aws secrets")
         if key is None:
-            return None
+            raise LogKeyMissing(
+                "access keys need the log's current key, which this node lacks, or whose hardware token it "
+                "has not reached yet; see its /readyz, and retry or ask another node"
+            )
         return base64.b64encode(hmac.digest(key, token_sha256.encode(), "sha256")).decode()
 
     def check_key(self, headers: CIMultiDictProxy[str]) -> Principal:
         """The principal of the access key that a request names, whose signature is not checked.
 
-        Raises UnknownKey.
+        Raises UnknownKey and LogKeyMissing.
         """
         return self._registry.principal(self._signer(headers)[1])
 
     def principal(self, method: str, target: str, headers: CIMultiDictProxy[str], body: bytes) -> Principal:
-        """The principal that signed a request. Raises UnknownKey and WrongSignature."""
+        """The principal that signed a request. Raises UnknownKey, WrongSignature and LogKeyMissing."""
         signature, name, secret = self._signer(headers)
         if not is_signed(signature, secret, method, target, headers, body, self._clock_us() / 1_000_000):
             raise WrongSignature(
@@ -70,12 +74,14 @@ class AwsCredentials:
         return self._registry.principal(name)
 
     def _signer(self, headers: CIMultiDictProxy[str]) -> tuple[Signature, str, str]:
-        """A request's signature, and the principal and secret of its access key. Raises UnknownKey."""
+        """A request's signature, and the principal and secret of its access key.
+
+        Raises UnknownKey and LogKeyMissing.
+        """
         signature = parse_signature(headers.get("Authorization", ""))
         if signature is None:
             raise UnknownKey("the request is not signed with AWS Signature Version 4 for the service qldb")
         token = self._registry.valid_token(signature.key_id)
-        secret = None if token is None else self.secret(token.sha256)
-        if token is None or secret is None:
+        if token is None:
             raise UnknownKey(f"no valid access key {signature.key_id!r}: stele token aws shows yours")
-        return signature, token.principal, secret
+        return signature, token.principal, self.secret(token.sha256)

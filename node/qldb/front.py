@@ -80,7 +80,7 @@ class Front:
         return response
 
     def _check_sender(self, call: Call) -> None:
-        """Refuse unknown senders. Raises UnknownKey."""
+        """Refuse unknown senders. Raises UnknownKey and LogKeyMissing."""
         if _is_signed(call):
             self.credentials.check_key(call.request.headers)
         elif call.principal.name == NOBODY.name:

@@ -122,8 +122,6 @@ async def get_aws_key(call: Call, gate: Gate, credentials: AwsCredentials) -> Wh
         )
         raise Problem("unsupported", detail)
     secret = credentials.secret(token_hash(token.strip()))
-    if secret is None:
-        raise Problem("log-key-missing", "this node lacks the log's current key; ask another node")
     return answer_struct(AwsKey(access_key_id=key_id, secret_access_key=secret))
 
 
