@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,12 +16,23 @@ PIN = "correct-horse"
 _numbers = itertools.count()
 
 
+def lossy_module(folder: Path, outage: Path) -> Path:
+    """Build lossy_module.c, which fails once the file `outage` exists."""
+    # A library is initialized once per process, so the wrapper needs its own copy of SoftHSM.
+    copy, built = shutil.copy(str(MODULE), folder), folder / "lossy.so"
+    source = Path(__file__).with_name("lossy_module.c")
+    defines = [f'-DSOFTHSM="{copy}"', f'-DOUTAGE="{outage}"']
+    subprocess.run(["cc", "-shared", "-fPIC", *defines, "-o", built, source, "-ldl"], check=True)
+    return built
+
+
 class SoftHsm:
     """All tokens of a test process, in a folder."""
 
     def __init__(self, folder: Path) -> None:
         self._tokens = folder / "tokens"
         self._tokens.mkdir()
+        self._folders: dict[str, Path] = {}
         self.settings = folder / "softhsm2.conf"
         self.settings.write_text(f"directories.tokendir = {self._tokens}\nobjectstore.backend = file\n")
         self.pin_file = folder / "pin"
@@ -42,6 +54,7 @@ class SoftHsm:
             "12345678",
         ]
         subprocess.run(command, check=True, capture_output=True)
+        [self._folders[label]] = set(self._tokens.iterdir()) - set(self._folders.values())
         return label
 
     def uri(self, token: str, label: str, pin_source: str | None = None) -> str:
@@ -49,16 +62,16 @@ class SoftHsm:
         return f"pkcs11:token={token};object={label}?module-path={MODULE}&pin-source={source}"
 
     @contextlib.contextmanager
-    def taken_out(self) -> Iterator[None]:
-        """No token is there meanwhile."""
+    def taken_out(self, label: str | None = None) -> Iterator[None]:
+        """Remove the token with this label meanwhile, or all tokens."""
+        folder = self._tokens if label is None else self._folders[label]
         away = self._tokens.with_name("away")
-        self._tokens.rename(away)
-        self._tokens.mkdir()
+        folder.rename(away)
+        self._tokens.mkdir(exist_ok=True)
         try:
             yield
         finally:
-            self._tokens.rmdir()
-            away.rename(self._tokens)
+            away.replace(folder)
 
     @contextlib.contextmanager
     def hanging(self) -> Iterator[None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ from stele.hardware import (
 )
 from stele.private_keys import PrivateKeyInvalid, encode_private_key, load_or_create_key, read_private_keys
 from stele.verify.note import VerifierKey, open_note
-from tests.hardware.softhsm import PIN, SoftHsm
+from tests.hardware.softhsm import PIN, SoftHsm, lossy_module
 
 
 @pytest.fixture
@@ -70,13 +71,28 @@ def test_a_token_that_was_taken_out_is_reported_and_taken_up_again(
     assert key.failure is None
 
 
+def test_a_module_that_lost_its_connection_is_reinitialized(
+    key: HardwareKey, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(token, "RETRY_S", 0.0)
+    outage = tmp_path / "outage"
+    remote = HardwareKey.open(replace(key.uri, module_path=str(lossy_module(tmp_path, outage))))
+    remote.sign(b"before")
+    outage.touch()
+    for _ in range(2):
+        with pytest.raises(TokenUnavailable, match="DeviceError"):
+            remote.sign(b"without")
+    outage.unlink()
+    assert remote.sign(b"after") == key.sign(b"after")
+
+
 def test_a_token_that_hangs_costs_one_deadline(
     softhsm: SoftHsm, key: HardwareKey, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key.sign(b"before")
     monkeypatch.setattr(token, "CALL_TIMEOUT_S", 3.0)
     with softhsm.hanging():
-        with pytest.raises(TokenUnavailable, match="does not answer"):
+        with pytest.raises(TokenUnavailable, match=r"does not answer.*restart this process"):
             key.sign(b"held up")
         began = time.monotonic()
         with pytest.raises(TokenUnavailable, match="does not answer"):

@@ -90,7 +90,10 @@ class HardwareKey(Ed25519PrivateKey):
             self.failure = str(error)
             raise
         except InvalidSignature as error:
-            self.failure = f"{self.uri.shown} is another key than the one expected"
+            self.failure = (
+                f"{self.uri.shown} made a signature that the expected public key does not verify: the token "
+                "is faulty, or the key was replaced; compare it with the output of steled keys find"
+            )
             raise KeyRefused(self.failure) from error
         self.failure = None
         return signature

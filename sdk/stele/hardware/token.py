@@ -77,7 +77,8 @@ class Module:
 
     def _late(self, uri: KeyUri) -> TokenUnavailable:
         return TokenUnavailable(
-            f"{uri.shown} does not answer within {CALL_TIMEOUT_S:.0f} s; look at {self._path}"
+            f"{uri.shown} does not answer within {CALL_TIMEOUT_S:.0f} s; check the token and {self._path}. "
+            "If the token works again and this error stays, a call hangs in the module: restart this process"
         )
 
     def _work(self, uri: KeyUri, work: Callable[[Session], T], *, writes: bool) -> T:
@@ -86,6 +87,9 @@ class Module:
         failed_s, failure = self._failed.get(uri, (0.0, None))
         if failure is not None and time.monotonic() - failed_s < RETRY_S:
             raise type(failure)(str(failure))
+        if isinstance(failure, TokenUnavailable):
+            # A module that has lost its token may report errors until it is reinitialized.
+            self._begin_again()
         try:
             if uri in self._sessions and not writes:
                 try:
