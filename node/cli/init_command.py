@@ -18,6 +18,8 @@ from node.config import ConfigInvalid, Peer, address, check_data_path, check_ide
 from node.trust.keys.signing_keys import create_log_key
 from stele.files import NotPrivate, read_private, write_private, write_whole
 from stele.format.api_token import new_token
+from stele.hardware import HardwareKey, HardwareKeyError, is_key_uri
+from stele.private_keys import encode_private_key
 from stele.text import decode
 
 _HOST_NAME = re.compile("[A-Za-z0-9_.-]{1,253}")
@@ -53,7 +55,8 @@ def init(
     data_dir
         Directory of the database on the hosts.
     log_key
-        File with the log key of a cluster that is restored from a backup. Default: create a new key.
+        File with the log key of a cluster that is restored from a backup, or the pkcs11: URI of that key.
+        Default: create a new key.
     """
     try:
         check_identifier("cluster", cluster)
@@ -113,7 +116,7 @@ def _write(new: Sequence[Peer], cluster: str, out: Path, data_dir: Path, log_key
         )
     if members and log_key is not None:
         raise ConfigInvalid(f"log_key: the cluster in {out} has one; give another folder")
-    key = None if log_key is None else read_private(log_key, limits.KEY_FILE_SIZE_BYTES_MAX)
+    key = None if log_key is None else _key_file(log_key)
     before = set(out.glob("*"))
     hosts = {each.id: [each.raft_host] for each in new}
     certificates.create(out, cluster, [*hosts], limits.CERTIFICATE_VALID_DAYS, hosts)
@@ -139,6 +142,19 @@ def _write(new: Sequence[Peer], cluster: str, out: Path, data_dir: Path, log_key
         }
         write_whole(out / f"{each.id}.toml", _toml(settings).encode())
     return sorted(set(out.glob("*")) - before)
+
+
+def _key_file(log_key: Path) -> bytes:
+    """The content of log-key.pem for a file or a URI. Raises ConfigInvalid and NotPrivate."""
+    if not is_key_uri(log_key):
+        return read_private(log_key, limits.KEY_FILE_SIZE_BYTES_MAX)
+    try:
+        return encode_private_key(HardwareKey.open(str(log_key)))
+    except HardwareKeyError as error:
+        raise ConfigInvalid(
+            f"log_key: {error}. If only the nodes reach the token, run steled keys find on one of them, and "
+            "give a file with its output"
+        ) from error
 
 
 def _members(out: Path, cluster: str) -> list[Peer]:
