@@ -81,6 +81,12 @@ def _timestamp(key: str, payload: bytes) -> Timestamp:
     return Timestamp(int(key[-_SIZE_DIGITS:]), bytes.fromhex(recorded.root), base64.b64decode(recorded.token))
 
 
+def _reason(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return f"no complete answer within {limits.TIMESTAMP_TIMEOUT_S:g} s; check the authority"
+    return str(error) or type(error).__name__
+
+
 def read_authorities(path: Path | None) -> list[x509.Certificate]:
     """Raises ConfigInvalid."""
     if path is None:
@@ -150,7 +156,7 @@ class Timestamping:
                 if refused is not None:
                     return refused.detail
         except (aiohttp.ClientError, TimeoutError, UnicodeError, InvalidTimestamp) as error:
-            return f"{without_password(self._url)}: {error or type(error).__name__}"
+            return f"{without_password(self._url)}: {_reason(error)}"
         except (NotLeader, CommitError, LogKeyMissing) as error:
             return str(error)
         return ""

@@ -108,8 +108,8 @@ def create_report(
     text = msgspec.json.format(msgspec.json.encode(report), indent=1) + b"\n"
     files = {".json": text, ".html": html}
     if key is not None:
-        complain(f"signed with {key.verifier_key()}")
         files[".note"] = sign_note(f"{_SIGNED}\n{hashlib.sha256(text).hexdigest()}\n", key).encode()
+        complain(f"signed with {key.verifier_key()}")
     for suffix, content in files.items():
         write_whole(stem.with_name(stem.name + suffix), content)
     if key is None:

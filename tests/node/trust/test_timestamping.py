@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
 from base64 import b64encode
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from node import limits
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.trust.keys.key_rotation import add_log_key, rotate_log
 from node.trust.timestamp_reply import in_der_order
@@ -221,6 +223,25 @@ def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Au
     assert node.ask("GET", f"/v1/ledgers/{node.ledger('redirected')}/checkpoint").status == 200
     wait_until(lambda: "307" in str(node.ask("GET", "/readyz").json.get("alarms")), WITHIN_S, "an alarm")
     assert node.fatal == []
+
+
+def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
+    tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "TIMESTAMP_TIMEOUT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        settings = {
+            "timestamp_url": url,
+            "timestamp_ca_file": authority.ca_file,
+            "timestamp_interval_s": 0.05,
+        }
+        node = ServedNode(tmp_path, settings).start()
+        try:
+            assert node.ask("GET", f"/v1/ledgers/{node.ledger('slow')}/checkpoint").status == 200
+            wait_until(lambda: b"no complete answer" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
+        finally:
+            node.stop()
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:
