@@ -8,13 +8,23 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 
 from node.cli.main import app
 from node.trust import hardware
-from node.trust.keys.key_rotation import KeyRotationFailed, add_log_key, rotate_log, rotate_replica
+from node.trust.keys.key_rotation import (
+    KeyRotationFailed,
+    add_log_key,
+    remove_former,
+    rotate_log,
+    rotate_replica,
+)
+from node.trust.keys.signing_keys import load_log_keys
 from stele.client import BlockingClient
 from stele.hardware import HardwareKey, token
 from tests.hardware.softhsm import PIN, SoftHsm
+from tests.node.guarded import Guarded
+from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 from tests.ports import free_port
 
@@ -60,6 +70,43 @@ def put(node: ServedNode, key: str) -> int:
     return node.ask("PUT", f"/v1/ledgers/cars/tables/cars/documents/{key}", {"n": 1}).status
 
 
+def restart(node: ServedNode, **settings: Path) -> None:
+    node.stop()
+    node.settings |= {"http_port": free_port(), "raft_port": free_port(), **settings}
+    node.__post_init__()
+    node.begin()
+
+
+def alarms(node: ServedNode) -> str:
+    return "\n".join(node.ask("GET", "/readyz").json.get("alarms", []))
+
+
+def log_keys(node: ServedNode) -> list[str | None]:
+    """The labels of the keys in the node's log-key.pem."""
+    return [key.uri.label for key in load_log_keys(node.config.log_key_path) if isinstance(key, HardwareKey)]
+
+
+def signatures(
+    node: ServedNode,
+) -> tuple[int, int]:
+    """The numbers of the log's signatures and of cosignatures on the newest checkpoint."""
+    note = node.ask("GET", "/v1/ledgers/cars/checkpoint").body.decode()
+    return note.count("— stele/cars "), note.count("— stele/n0 ")
+
+
+def rotate(softhsm: SoftHsm, node: ServedNode) -> dict[str, Path]:
+    """Rotate both keys to "log2" and "m0" of a new token; return the settings that name them."""
+    label = softhsm.token()
+    log, own = softhsm.uri(label, "log2"), softhsm.uri(label, "m0")
+    HardwareKey.create(log)
+    HardwareKey.create(own)
+    rotate_replica(node.config, ml_dsa=False, uri=own)
+    add_log_key(node.config, log)
+    rotate_log(node.config)
+    within(lambda: "cosigner_key_file does not name" in alarms(node))
+    return {"log_key_file": Path(log), "cosigner_key_file": Path(own)}
+
+
 def check_proved(node: ServedNode, key: str) -> None:
     """The client verifies the log's signature; the node's own has to be there as well."""
     with BlockingClient(node.url) as client:
@@ -77,10 +124,7 @@ def test_a_removed_token_is_an_alarm_and_the_node_goes_on(softhsm: SoftHsm, node
         assert refused.slug == "log-key-missing"
         assert "the token is not there" in refused.json["detail"]
         assert put(node, "b") == 201
-        node.stop()
-        node.settings |= {"http_port": free_port(), "raft_port": free_port()}
-        node.__post_init__()
-        node.begin()
+        restart(node)
         within(lambda: put(node, "c") == 201)
     within(lambda: is_ready(node))
     within(lambda: not node.ask("GET", "/readyz").json.get("alarms"))
@@ -118,6 +162,88 @@ def test_keys_move_from_files_into_hardware(softhsm: SoftHsm, label: str, tmp_pa
             rotate_replica(served.config, ml_dsa=False)
     finally:
         served.stop()
+
+
+def test_a_former_log_key_does_not_return_from_the_settings(
+    softhsm: SoftHsm, label: str, node: ServedNode
+) -> None:
+    node.ledger("cars")
+    settings = rotate(softhsm, node)
+    remove_former(node.config)
+    restart(node)
+    node.until_ready()
+    assert log_keys(node) == ["log2"]
+    assert put(node, "a") == 201
+    within(lambda: signatures(node) == (1, 1))
+    with softhsm.taken_out(label):
+        restart(node)
+        node.until_ready()
+        assert put(node, "b") == 201
+        check_proved(node, "b")
+        assert "log_key_file does not name the key in use, key 'log2'" in alarms(node)
+        restart(node, **settings)
+        node.until_ready()
+        assert alarms(node) == ""
+
+
+def test_the_setting_replaces_a_lost_file_of_log_keys(softhsm: SoftHsm, node: ServedNode) -> None:
+    node.ledger("cars")
+    settings = rotate(softhsm, node)
+    node.config.log_key_path.unlink()
+    restart(node)
+    within(lambda: "set the URI of the current key" in node.ask("GET", "/readyz").json.get("detail", ""))
+    restart(node, **settings)
+    node.until_ready()
+    assert log_keys(node) == ["log2"]
+
+
+def test_former_keys_are_skipped_while_their_token_is_away(
+    softhsm: SoftHsm, label: str, node: ServedNode
+) -> None:
+    node.ledger("cars")
+    rotate(softhsm, node)
+    with softhsm.taken_out(label):
+        within(lambda: "cannot sign: key 'log' " in alarms(node))
+        assert put(node, "a") == 201
+        within(lambda: signatures(node) == (1, 1))
+        check_proved(node, "a")
+        assert "cannot sign: key 'n0' " in alarms(node)
+    within(lambda: signatures(node) == (2, 2))
+
+
+def test_qldb_clients_retry_on_a_node_that_started_without_its_token(
+    softhsm: SoftHsm, label: str, tmp_path: Path
+) -> None:
+    node = Guarded(
+        tmp_path, {"access_control": True, "log_key_file": Path(softhsm.uri(label, "log"))}
+    ).start()
+    try:
+        assert node.send(node.admin, "PUT", "/v1/ledgers/cars").status == 201
+        key = node.send(node.admin, "GET", "/v1/access/aws-key").json
+        credentials = {"key_id": key["access_key_id"], "secret": key["secret_access_key"]}
+        with softhsm.taken_out():
+            restart(node)
+            within(lambda: node.send(node.admin, "GET", "/v1/ledgers/cars").status == 200)
+            with pytest.raises(ClientError, match=r"CapacityExceededException.*hardware token"):
+                Driver(node.url, "cars", **credentials)
+            with pytest.raises(ClientError, match="UnrecognizedClientException"):
+                Driver(node.url, "cars")
+            assert node.send(node.admin, "GET", "/v1/access/aws-key").slug == "log-key-missing"
+        within(lambda: node.send(node.admin, "GET", "/v1/access/aws-key").status == 200)
+        Driver(node.url, "cars", **credentials).run("CREATE TABLE Cars")
+    finally:
+        node.stop()
+
+
+def test_steled_init_takes_a_log_key_in_hardware(
+    softhsm: SoftHsm, label: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    init = ["init", "--out", str(tmp_path / "restored"), "n3,zone-a,127.0.0.1", "--log-key"]
+    assert app([*init, softhsm.uri("absent", "log")]) == 2
+    assert "steled keys find" in capsys.readouterr().err
+    assert app([*init, softhsm.uri(label, "log")]) == 0
+    [key] = load_log_keys(tmp_path / "restored" / "log-key.pem")
+    assert key.public_key() == HardwareKey.open(softhsm.uri(label, "log")).public_key()
 
 
 def test_steled_creates_and_finds_keys(
