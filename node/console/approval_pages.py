@@ -101,9 +101,16 @@ async def show_approval(call: Call, api: OwnApi) -> web.Response:
         approval=approval,
         content=None if isinstance(content, UnsetType) else laid_out(content),
         current=current,
-        ended=None if current is None or approval.op == "put" else laid_out(current.data),
+        ended=laid_out(current.data) if current is not None and _ends(approval, current.version) else None,
         changes=changes,
     )
+
+
+def _ends(approval: _Approval, version: int) -> bool:
+    """Whether the request deletes or erases the document's present version."""
+    if approval.versions is None:
+        return approval.op == "delete"
+    return any(first <= version <= last for first, last in approval.versions)
 
 
 async def _changed_rules(

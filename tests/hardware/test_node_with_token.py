@@ -19,7 +19,8 @@ from node.trust.keys.key_rotation import (
     rotate_log,
     rotate_replica,
 )
-from node.trust.keys.signing_keys import load_log_keys
+from node.trust.keys.signing_keys import SigningKeyInvalid, load_log_keys
+from node.upkeep.recovery import recover
 from stele.client import BlockingClient
 from stele.hardware import HardwareKey, token
 from tests.hardware.softhsm import PIN, SoftHsm
@@ -260,3 +261,29 @@ def test_steled_creates_and_finds_keys(
     refused = capsys.readouterr()
     assert "there is one already" in refused.err
     assert PIN not in made.out + made.err + refused.err
+
+
+def test_a_log_key_whose_token_is_lost_is_reset(softhsm: SoftHsm, tmp_path: Path) -> None:
+    lost = softhsm.token()
+    old, new = softhsm.uri(lost, "log"), softhsm.uri(softhsm.token(), "log")
+    for each in (old, new):
+        HardwareKey.create(each)
+    node = ServedNode(tmp_path, {"log_key_file": Path(old), "seal_interval_s": 0.05}).start()
+    node.ledger("cars")
+    assert put(node, "a") == 201
+    node.stop()
+    with softhsm.taken_out(lost):
+        with pytest.raises(SigningKeyInvalid, match="URI of a new one"):
+            recover(node.config, "a dead token", lambda: None, reset_log_key=True)
+        node.settings |= {"log_key_file": Path(new)}
+        node.__post_init__()
+        assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
+        node.begin()
+        try:
+            within(lambda: is_ready(node))
+            check_proved(node, "a")
+            remove_former(node.config)
+            restart(node)
+            within(lambda: is_ready(node) and not alarms(node))
+        finally:
+            node.stop()

@@ -14,12 +14,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.own_node import NotDone, ask_own_node, repeated
+from node.trust.hardware import is_failing
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import CosignerKeys, former_key_file, load_log_keys, next_key_file
 from stele.files import write_private
 from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
-from stele.hardware import HardwareKey
+from stele.hardware import HardwareKey, HardwareKeyError
 from stele.private_keys import encode_private_key
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
@@ -49,7 +50,15 @@ def rotate_replica(config: Config, *, ml_dsa: bool, uri: str | None = None) -> l
     signers = [_log_signer(config, history), following.plain]
     if not retired.intersection(present.verifier_keys):
         signers.insert(1, present.plain)
-    _record(config, sign_note(set_replica_text(config.node_id, following.verifier_keys), *signers))
+    try:
+        statement = sign_note(set_replica_text(config.node_id, following.verifier_keys), *signers)
+    except HardwareKeyError as error:
+        if not is_failing(present.plain.private_key):
+            raise
+        raise KeyRotationFailed(
+            f"{error}; if this key is lost, retire it first: steled keys retire-replica {config.node_id}"
+        ) from error
+    _record(config, statement)
     return following.verifier_keys
 
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
 from consensus.raft.recovery import payloads_after
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.trust.keys.key_journal import KEYS_TABLE, RecordedKeys
-from node.trust.keys.named_keys import take_up_named_keys
+from node.trust.keys.named_keys import add_named_log_key, take_up_named_keys
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.format.key_statement import reset_log_text
 from stele.format.note import SigningKey, sign_note
+from stele.hardware import HardwareKeyError
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
 from storage.commands import Transact, decode_group
@@ -22,14 +25,15 @@ from storage.store import Store
 def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
     """Check that this node can sign for the log in the store of a stopped node.
 
-    Returns None if log_key_file has the log's key. Otherwise, with `reset`, returns a signed statement that
-    makes a new key in this file the log's. Raises SigningKeyInvalid, HardwareKeyError, ConsensusError and
-    OSError.
+    Returns None if log_key_file has the log's key; with `reset`, a key in hardware must also sign. Otherwise,
+    with `reset`, returns a signed statement that makes a new key in this file the log's. Raises
+    SigningKeyInvalid, HardwareKeyError, ConsensusError and OSError.
     """
     history = _history(store)
     take_up_named_keys(config, history)
     held = LogKeys(config.log_key_path)
-    if history.log is None or held.present(history) is not None:
+    present = held.present(history)
+    if history.log is None or (present is not None and not (reset and _is_lost(present))):
         return None
     if not reset:
         raise SigningKeyInvalid(
@@ -37,15 +41,27 @@ def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
             "Bring the log-key.pem from the time of the data. If that key is lost, --reset-log-key continues "
             "with the key in the file, and clients need a new trust policy"
         )
-    former = {key.public_key for key in history.former_logs}
+    if present is not None:
+        add_named_log_key(config)
+        held = LogKeys(config.log_key_path)
+    former = {key.public_key for key in (history.log, *history.former_logs)}
     new = [key for key in held.held if key.public_key().public_bytes_raw() not in former]
     if not new:
         raise SigningKeyInvalid(
-            f"log_key_file: {config.log_key_path} has only former keys of the log, which cannot return; "
-            "create a new one with openssl genpkey -algorithm ed25519"
+            f"log_key_file: {config.log_key_path} has only former keys of the log, which cannot return, or "
+            "a lost one; create a new one with openssl genpkey -algorithm ed25519, or steled keys create"
         )
     signer = SigningKey(history.log.name, new[0])
     return sign_note(reset_log_text(signer.verifier_key()), signer)
+
+
+def _is_lost(key: Ed25519PrivateKey) -> bool:
+    """Whether the key file only names the key, and its token does not sign with it."""
+    try:
+        key.sign(b"")
+    except HardwareKeyError:
+        return True
+    return False
 
 
 def _history(store: Store) -> KeyHistory:

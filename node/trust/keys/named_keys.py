@@ -25,6 +25,23 @@ def take_up_named_keys(config: Config, history: KeyHistory) -> None:
         _take_up("cosigner_key_file", str(config.cosigner_key_file), config.cosigner_key_path, None)
 
 
+def add_named_log_key(config: Config) -> None:
+    """Add the key that the URI in log_key_file names now to log-key.pem, unless the file has it.
+
+    Raises SigningKeyInvalid and OSError.
+    """
+    if not is_key_uri(config.log_key_file):
+        return
+    try:
+        keys, named = read_private_keys(config.log_key_path), HardwareKey.open(str(config.log_key_file))
+    except (HardwareKeyError, PrivateKeyInvalid) as error:
+        raise SigningKeyInvalid(
+            f"log_key_file: {error}; if that key is lost, set the URI of a new one"
+        ) from error
+    if named.public_key() not in [key.public_key() for key in keys]:
+        write_private(config.log_key_path, b"".join(map(encode_private_key, [*keys, named])))
+
+
 def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[str]:
     """An alarm if a setting's URI does not name the key in use.
 
