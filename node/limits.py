@@ -25,6 +25,8 @@ BACKUP_REQUEST_SIZE_BYTES_MAX = 4 << 20
 
 REQUEST_LINE_SIZE_BYTES_MAX = 8 << 10
 HEADER_SIZE_BYTES_MAX = 16 << 10
+HEAD_SIZE_BYTES_MAX = 32 << 10
+"""The request line and all headers. A head is refused at the latest 16 KiB beyond this."""
 QUERY_PARAMETERS_MAX = 16
 
 CONNECTIONS_MAX = 2_048
@@ -322,6 +324,9 @@ SHUTDOWN_REQUESTS_TIMEOUT_S = 5.0
 SHUTDOWN_COMMITS_TIMEOUT_S = 3.0
 SHUTDOWN_TIMEOUT_S = 25.0
 """After SIGTERM, the process exits within this time. Must be below TimeoutStopSec of the systemd unit."""
+
+LAST_SPANS_TIMEOUT_S = 2.0
+"""How long a stopping node waits for the collector of traces."""
 
 STDERR_QUEUE_SIZE_BYTES_MAX = 1 << 20
 """Log lines that wait for the reader of stderr. Beyond this, the oldest are dropped."""

@@ -7,18 +7,23 @@ Enabled when the environment names a collector (OTEL_EXPORTER_OTLP_ENDPOINT). Ne
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
+import threading
 from collections.abc import MutableMapping
 from typing import Any
 
 from aiohttp import web
 
+from node import limits
 from node.api.edge.answers import Response
 from node.api.edge.server import RequestHandler
 from node.config import ConfigInvalid
 from node.telemetry import Observe
 
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
+_QUOTING_LOGGERS = ("opentelemetry.trace", "opentelemetry.baggage", "opentelemetry.util.re")
+"""Their warnings quote malformed headers: those of any client, and the collector's credentials."""
 
 
 def tracing_is_wanted() -> bool:
@@ -44,10 +49,14 @@ class Tracing:
                 f"{' or '.join(_ENDPOINTS)} is set, but {error.name} is not installed: install the extra "
                 "`tracing` of stele-server, or unset the variable"
             ) from error
+        except ValueError as error:
+            raise ConfigInvalid(f"OTEL_PROPAGATORS: {error}") from error
+        for name in _QUOTING_LOGGERS:
+            logging.getLogger(name).setLevel(logging.ERROR)
         self._propagate, self._trace = propagate, trace
         service = os.environ.get("OTEL_SERVICE_NAME", "stele")
         resource = Resource.create({"service.name": service, "service.instance.id": node_id})
-        self._provider = TracerProvider(resource=resource)
+        self._provider = TracerProvider(resource=resource, shutdown_on_exit=False)
         self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
         self._tracer = self._provider.get_tracer("stele", version)
 
@@ -87,5 +96,7 @@ class Tracing:
         outcome.add_done_callback(lambda _: span.end())
 
     async def close(self) -> None:
-        """Export the remaining spans."""
-        await asyncio.get_running_loop().run_in_executor(None, self._provider.shutdown)
+        """Export the remaining spans, for at most LAST_SPANS_TIMEOUT_S."""
+        exporting = threading.Thread(target=self._provider.shutdown, name="spans", daemon=True)
+        exporting.start()
+        await asyncio.to_thread(exporting.join, limits.LAST_SPANS_TIMEOUT_S)

@@ -8,10 +8,12 @@ Raft log makes every earlier apply batch durable too.
 
 from __future__ import annotations
 
+import stat
 import threading
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -120,6 +122,7 @@ class Engine:
         try:
             if not read_only:
                 path.mkdir(parents=True, exist_ok=True)
+                _make_private(path)
             elif not path.is_dir():
                 raise FileNotFoundError(f"there is no directory {path}")
             _check_current(path)
@@ -332,6 +335,12 @@ def check_table_file(file: Path) -> None:
             failed = Exception(reason.replace(f"{folder}/", "") or "it is unreadable")
         if failed is not None:
             raise failure(f"cannot read {file.name}", failed) from failed
+
+
+def _make_private(path: Path) -> None:
+    """Keep other users out of a database, which may have been copied here. The group's access stays."""
+    with suppress(PermissionError):  # The owner or the file system decides the mode.
+        path.chmod(stat.S_IMODE(path.stat().st_mode) & ~stat.S_IRWXO)
 
 
 def _check_current(path: Path) -> None:

@@ -30,7 +30,8 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
     pipes, are not replaced but written to.
     """
     if is_special(path):
-        path.write_bytes(content)
+        with path.open("ab") as special:
+            special.write(content)
         return
     temporary = path.with_name(path.name + ".tmp")
     temporary.unlink(missing_ok=True)
@@ -85,7 +86,9 @@ def owned_by_other(directory: Path) -> str | None:
 
 
 def is_special(path: Path) -> bool:
-    """Whether the path is a device or a pipe."""
+    """Whether the path is a device, a pipe, or an open descriptor."""
+    if path.as_posix() in ("/dev/stdout", "/dev/stderr") or path.parent.as_posix() == "/dev/fd":
+        return True  # Also if it is redirected to a file.
     return path.exists() and not path.is_file() and not path.is_dir()
 
 

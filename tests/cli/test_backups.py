@@ -25,6 +25,7 @@ from stele.backup.create import Copying
 from stele.backup.repository import Backup, BackupFile, Repository, RepositoryFailed
 from stele.client import Client
 from stele.client.database_copy import DatabaseCopy, DatabaseFile
+from storage.store import Store
 from tests.cli.conftest import Stele
 
 
@@ -78,6 +79,15 @@ def test_only_what_is_new_is_copied(stele: Stele, backups: Path) -> None:
         gc.collect()
     assert again["copied_size_bytes"] < again["size_bytes"]
     assert not [each for each in warned if "not closed" in str(each.message)], "an error may be printed"
+
+
+def test_other_users_cannot_read_a_restored_database(stele: Stele, backups: Path, tmp_path: Path) -> None:
+    assert stele("backup", "restore", backups, tmp_path / "data").code == 0
+    database = tmp_path / "data" / "store"
+    assert database.stat().st_mode & 0o007 == 0
+    database.chmod(0o755)  # As after copying it by hand.
+    Store.open(database.parent).close()
+    assert database.stat().st_mode & 0o007 == 0
 
 
 def test_root_restores_nothing_that_the_user_of_the_node_cannot_open(

@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from node import limits
+from node.api.edge.heads import BoundedHeads
 from node.api.edge.problems import SERVER, Problem
 from node.api.edge.route import Call
 from node.api.edge.unread import UnreadAnswers
@@ -48,7 +49,7 @@ class Request(web.BaseRequest):
         return super().keep_alive and cast(Connection, self.protocol).is_kept
 
 
-class Connection(web.RequestHandler):
+class Connection(BoundedHeads):
     """An aiohttp connection with deadlines, and problem+json for invalid HTTP.
 
     A connection without a complete request head within KEEPALIVE_TIMEOUT_S is closed; aiohttp checks only

@@ -77,7 +77,7 @@ def _restore(
             f"{directory / _STORE} is a database already: restore into another directory, or move it away"
         )
     part = directory / _PART
-    part.mkdir(parents=True, exist_ok=True)
+    part.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _locked(part):
         _write(repository, backup, part, progress)
         part.rename(directory / _STORE)

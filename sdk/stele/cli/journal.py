@@ -246,7 +246,7 @@ def destination(path: str | None, *, mode: int = 0o666) -> Iterator[Writable]:
     partial = target + ".part"
     try:
         if is_special(Path(path)):
-            with open(path, "wb") as file:
+            with open(path, "ab") as file:
                 yield file
             return
         Path(partial).unlink(missing_ok=True)  # A leftover would keep its mode.

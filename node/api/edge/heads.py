@@ -1,0 +1,71 @@
+"""Bounds the memory that the request heads of a connection take.
+
+aiohttp limits each header, but not their sum, and parses 32 pipelined requests ahead. Parsed headers take up
+to five times their size, before any credentials are checked.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from aiohttp import StreamReader, web
+from aiohttp.http_exceptions import BadHttpMessage
+from aiohttp.streams import EMPTY_PAYLOAD
+from aiohttp.web_protocol import _ErrInfo
+
+from node import limits
+
+_PART_SIZE_BYTES = 8 << 10
+"""The parser gets this much at a time, so that it is stopped soon after a limit."""
+
+_WAITING_REQUESTS_MAX = 2
+"""Parsing pauses once this many requests wait for the handler."""
+
+
+class BoundedHeads(web.RequestHandler):
+    """An aiohttp connection that refuses a head or trailers beyond HEAD_SIZE_BYTES_MAX."""
+
+    __slots__ = ("_head_size_bytes", "_newest_body", "_unparsed")
+
+    def __init__(self, manager: web.Server, **options: Any) -> None:
+        super().__init__(manager, **options)
+        self._max_msg_queue_size = _WAITING_REQUESTS_MAX
+        self._msg_queue_resume_size = _WAITING_REQUESTS_MAX - 1
+        self._unparsed = bytearray()
+        """The rest of the last read. The transport is paused while there is one."""
+        self._newest_body: StreamReader = EMPTY_PAYLOAD
+        self._head_size_bytes = 0
+
+    def data_received(self, data: bytes) -> None:
+        if data:
+            self._unparsed += data
+        else:
+            self._parse(b"")  # aiohttp resumes the parser.
+        while self._unparsed and not self._reading_paused and len(self._messages) < _WAITING_REQUESTS_MAX:
+            part = bytes(self._unparsed[:_PART_SIZE_BYTES])
+            del self._unparsed[:_PART_SIZE_BYTES]
+            self._parse(part)
+
+    def _parse(self, part: bytes) -> None:
+        if self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX:
+            return  # The connection closes after the refusal.
+        requests, body_size_bytes = self._request_count, self._newest_body.total_bytes
+        super().data_received(part)
+        if self._request_count != requests:
+            self._head_size_bytes, self._newest_body = 0, self._messages[-1][1]
+        elif self._newest_body.total_bytes != body_size_bytes:
+            self._head_size_bytes = 0
+        else:
+            self._head_size_bytes += len(part)
+            if self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX:
+                self._refuse()
+
+    def _refuse(self) -> None:
+        error = BadHttpMessage(f"the headers of a request may have {limits.HEAD_SIZE_BYTES_MAX} bytes in all")
+        if not self._newest_body.is_eof():
+            self._newest_body.set_exception(error)
+            self._newest_body.feed_eof()
+        self._request_count += 1
+        self._messages.append((_ErrInfo(status=400, exc=error, message=error.message), EMPTY_PAYLOAD))
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)

@@ -1,0 +1,53 @@
+"""The headers of a request are bounded in all, and pipelined requests wait unparsed."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+
+import pytest
+
+from tests.node.served import ServedNode
+
+LIVE = b"GET /livez HTTP/1.1\r\nHost: x\r\n"
+CLOSE = LIVE + b"Connection: close\r\n\r\n"
+
+
+def headers(count: int) -> bytes:
+    return b"".join(b"X-%d: %b\r\n" % (number, b"a" * 7_000) for number in range(count))
+
+
+def answers(node: ServedNode, sent: bytes) -> bytes:
+    """All that the node sends until it closes the connection."""
+    received = b""
+    with socket.create_connection(("127.0.0.1", node.config.http_port), timeout=30) as connection:
+        with suppress(ConnectionError):
+            connection.sendall(sent)
+        with suppress(ConnectionError):
+            while part := connection.recv(1 << 16):
+                received += part
+    return received
+
+
+@pytest.mark.parametrize("before", [0, 1, 40])
+@pytest.mark.parametrize("end", [b"", b"\r\n"])
+def test_a_large_head_is_refused(node: ServedNode, before: int, end: bytes) -> None:
+    received = answers(node, (LIVE + b"\r\n") * before + LIVE + headers(8) + end)
+    assert received.count(b" 200 OK") == before
+    assert b"bytes in all" in received
+
+
+def test_large_trailers_are_refused_and_nothing_is_written(node: ServedNode, ledger: str) -> None:
+    path = f"/v1/ledgers/{ledger}/tables/cars/documents/a"
+    head = f"PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked"
+    received = answers(node, head.encode() + b"\r\n\r\n2\r\n{}\r\n0\r\n" + headers(8) + b"\r\n")
+    assert received.startswith(b"HTTP/1.1 400")
+    assert node.ask("GET", path).status == 404
+
+
+def test_pipelined_requests_within_the_limit_are_all_answered(node: ServedNode, ledger: str) -> None:
+    body = b'{"a":"%b"}' % (b"a" * 300_000)
+    put = b"PUT /v1/ledgers/%b/tables/cars/documents/a HTTP/1.1\r\nHost: x\r\n" % ledger.encode()
+    put += b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    received = answers(node, (put + (LIVE + headers(4) + b"\r\n") * 5) * 4 + CLOSE)
+    assert received.count(b"HTTP/1.1 20") == 25
