@@ -30,8 +30,10 @@ HEAD_SIZE_BYTES_MAX = 32 << 10
 QUERY_PARAMETERS_MAX = 16
 
 CONNECTIONS_MAX = 2_048
-"""Open client connections. Beyond this, a new connection replaces an idle one, or is refused if none is
-idle."""
+"""Open client connections. Beyond this, a new connection replaces an idle or a slow one, or is refused."""
+
+SLOW_CLIENT_S = 1.0
+"""A connection is slow if it still waits for its client this long after its request began."""
 
 CONNECTIONS_MIN = 128
 OPEN_FILES_WANTED = 65_536

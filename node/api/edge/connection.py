@@ -59,6 +59,7 @@ class Connection(BoundedHeads):
 
     __slots__ = (
         "_first_request_timer",
+        "_is_aborted",
         "_lost",
         "_made_s",
         "_socket_transport",
@@ -81,6 +82,7 @@ class Connection(BoundedHeads):
         self._unwritten_size_bytes = 0
         self.unread_timeout_s = limits.UNREAD_TIMEOUT_S
         self._was_paused = False
+        self._is_aborted = False
         self._lost = False
         self.left = False
         """Whether the client has closed the connection, or its sending side."""
@@ -150,6 +152,17 @@ class Connection(BoundedHeads):
             and not self._force_close
             and not self._unsent_size_bytes()
         )
+
+    def waited_for_client_s(self, now_s: float) -> float:
+        """The age of a request whose client has not sent all of it, read the answer, or ended TLS; else 0."""
+        is_waiting = not self._newest_body.is_eof() or self._force_close or self._unsent_size_bytes()
+        return now_s - self._newest_head_s if is_waiting and not self._is_aborted else 0.0
+
+    @property
+    def client_host(self) -> str:
+        """The client's address; empty once the socket is closed."""
+        address = self._socket_transport.get_extra_info("peername")
+        return address[0] if address else ""
 
     @property
     def idle_since_s(self) -> float:
@@ -238,6 +251,7 @@ class Connection(BoundedHeads):
         After an orderly close, a client of HTTP/1.0 would take a partial answer without a length for the
         whole one.
         """
+        self._is_aborted = True
         self._stop_watching()
         open_socket = self._open_socket
         if open_socket is not None:

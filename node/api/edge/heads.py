@@ -25,7 +25,7 @@ _WAITING_REQUESTS_MAX = 2
 class BoundedHeads(web.RequestHandler):
     """An aiohttp connection that refuses a head or trailers beyond HEAD_SIZE_BYTES_MAX."""
 
-    __slots__ = ("_head_size_bytes", "_newest_body", "_unparsed")
+    __slots__ = ("_head_size_bytes", "_newest_body", "_newest_head_s", "_unparsed")
 
     def __init__(self, manager: web.Server, **options: Any) -> None:
         super().__init__(manager, **options)
@@ -34,6 +34,7 @@ class BoundedHeads(web.RequestHandler):
         self._unparsed = bytearray()
         """The rest of the last read. The transport is paused while there is one."""
         self._newest_body: StreamReader = EMPTY_PAYLOAD
+        self._newest_head_s = self._loop.time()
         self._head_size_bytes = 0
 
     def data_received(self, data: bytes) -> None:
@@ -53,6 +54,7 @@ class BoundedHeads(web.RequestHandler):
         super().data_received(part)
         if self._request_count != requests:
             self._head_size_bytes, self._newest_body = 0, self._messages[-1][1]
+            self._newest_head_s = self._loop.time()
         elif self._newest_body.total_bytes != body_size_bytes:
             self._head_size_bytes = 0
         else:

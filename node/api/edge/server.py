@@ -8,6 +8,7 @@ import itertools
 import math
 import os
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from time import perf_counter
@@ -354,7 +355,13 @@ class HttpServer(web.Server):
             return
         # Each connection may hold a read buffer before any handler runs, so their number is bounded.
         idle = [each for each in self._open if each.is_idle]
-        if idle:
+        now_s = self._loop.time()
+        slow = [each for each in self._open if each.waited_for_client_s(now_s) > limits.SLOW_CLIENT_S]
+        # If slow clients held most connections, all others would evict each other.
+        if slow and (not idle or len(slow) > len(self._connections) // 2):
+            hosts = Counter(each.client_host for each in slow)
+            max(slow, key=lambda each: (hosts[each.client_host], each.waited_for_client_s(now_s))).abort()
+        elif idle:
             min(idle, key=Connection.idle_order).force_close()
         else:
             transport.abort()

@@ -76,6 +76,7 @@ def test_one_connection_too_many_is_closed(
     with socket.create_connection(("127.0.0.1", node.port), timeout=60) as first:
         begin_body(first, "/v1/ledgers/busy", 2)
         monkeypatch.setattr("node.limits.CONNECTIONS_MAX", 0)
+        monkeypatch.setattr("node.limits.SLOW_CLIENT_S", 600)
         with socket.create_connection(("127.0.0.1", node.port), timeout=60) as second:
             assert hangs_up(second)
         first.sendall(b"{}")
@@ -105,6 +106,30 @@ def test_idle_connections_make_way(node: ServedNode, monkeypatch: pytest.MonkeyP
             assert is_served(connect())
             assert hangs_up(oldest)
         assert is_served(used)
+
+
+def test_slow_senders_lock_nobody_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They lose their own connections, and not the older upload of another address."""
+    node = ServedNode(tmp_path).start()
+    path = f"/v1/ledgers/{node.ledger('slow')}/tables/cars/documents"
+    node.until_idle()
+    monkeypatch.setattr("node.limits.CONNECTIONS_MAX", 8)
+    monkeypatch.setattr("node.limits.SLOW_CLIENT_S", 0.0)
+    with ExitStack() as connections:
+
+        def begin(host: str, key: str) -> socket.socket:
+            made = socket.create_connection(("127.0.0.1", node.port), 60, (host, 0))
+            begin_body(connections.enter_context(made), f"{path}/{key}", 2)
+            return made
+
+        uploads = [begin("127.0.0.1", "older")]
+        for _ in range(20):
+            begin("127.0.0.99", "never")
+        uploads.append(begin("127.0.0.1", "newer"))
+        for each in uploads:
+            each.sendall(b"{}")
+            assert each.recv(65536).startswith(b"HTTP/1.1 201")
+    node.stop()
 
 
 def test_bodies_that_have_stopped_make_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
