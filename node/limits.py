@@ -459,6 +459,9 @@ QUERY_SIZE_BYTES_MAX = 1 << 20
 QUERY_SCANNED_MAX = 100_000
 """Documents that a statement may scan where an index could find them: about a second."""
 
+QUERY_WAY_SIZE_BYTES_MAX = 512
+"""Longer conditions are not kept in the statistics: names in statements can have any length."""
+
 QUERY_WAYS_KEPT = 1_000
 """Access patterns that a node remembers for advice on indexes."""
 

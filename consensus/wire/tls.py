@@ -84,7 +84,7 @@ class MutualTls:
 
     @property
     def not_after_s(self) -> float:
-        """When this member's certificate expires, in seconds since 1970."""
+        """When this member's certificate or its last authority expires, in seconds since 1970."""
         return self._contexts.current().not_after_s
 
     @property
@@ -105,7 +105,9 @@ def _load(files: CredentialFiles, own_uri: str) -> _Contexts:
         raise CredentialsInvalid(f"{files.certificate}: {error}") from error
     if found_uri != own_uri:
         raise CredentialsInvalid(f"{files.certificate} is the certificate of {found_uri}, not of {own_uri}")
-    return _Contexts(server, client, ssl.cert_time_to_seconds(certificate["notAfter"]))
+    own_s = ssl.cert_time_to_seconds(certificate["notAfter"])
+    authorities_s = [ssl.cert_time_to_seconds(str(each["notAfter"])) for each in client.get_ca_certs()]
+    return _Contexts(server, client, min(own_s, max(authorities_s, default=own_s)))
 
 
 def _context(protocol: int, files: CredentialFiles) -> ssl.SSLContext:

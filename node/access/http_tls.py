@@ -77,7 +77,6 @@ class HttpTls:
 
         Its certificate must be valid for it.
         """
-        self._certificate = certificate
         self._contexts = Reloaded(
             [each for each in (certificate, key, authority, client_authority) if each is not None],
             partial(_load, certificate, key, authority, client_authority, host),
@@ -93,8 +92,9 @@ class HttpTls:
 
     @property
     def not_after_s(self) -> float:
-        """When this node's certificate expires, in seconds since 1970."""
-        return self._contexts.current().periods[self._certificate][0].not_after_s
+        """When this node's certificate, or the last authority in a file, expires; seconds since 1970."""
+        files = self._contexts.current().periods.values()
+        return min(max(each.not_after_s for each in periods) for periods in files if periods)
 
     @property
     def refused(self) -> str:

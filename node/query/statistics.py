@@ -7,6 +7,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from msgspec.json import encode
 from msgspec.structs import replace
 
 from node import limits
@@ -39,6 +40,8 @@ class QueryStatistics:
     def add(self, ledger_id: bytes, observed: Sequence[Observed]) -> None:
         now_us = _now_us()
         for each in observed:
+            if len(encode((each.conditions, each.missing))) > limits.QUERY_WAY_SIZE_BYTES_MAX:
+                each = replace(each, conditions="", missing=())  # It still counts as a use of its index.
             way = ledger_id, each.table, each.conditions, each.index, each.missing
             before = self._seen.pop(way, None)
             if before is not None:

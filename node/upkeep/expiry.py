@@ -40,7 +40,8 @@ class CertificateExpiry:
             if each.refused
         ]
         return refused + [
-            f"the certificate for {use} ends on {datetime.fromtimestamp(end_s, UTC):%Y-%m-%d}: renew it"
+            f"the certificate for {use} ends on {datetime.fromtimestamp(end_s, UTC):%Y-%m-%d}: renew it, "
+            "or its authority if that ends first"
             for use, end_s in self.ends_s().items()
             if end_s - self._clock_s() < limits.CERTIFICATE_EXPIRES_SOON_S
         ]

@@ -19,3 +19,10 @@ def test_the_way_that_was_used_the_longest_time_ago_is_forgotten(monkeypatch: py
     found = [(each.conditions, each.statements, each.documents) for each in statistics.of(b"ledger")]
     assert found == [("a=?", 2, 20), ("c=?", 1, 10)]
     assert statistics.since_us > began_us
+
+
+def test_long_names_are_not_kept_but_their_index_counts_as_used() -> None:
+    statistics = QueryStatistics()
+    for name in ("a" * 60_000, "b" * 60_000):
+        statistics.add(b"ledger", [Observed("cars", f"make=? AND {name}=?", "make", ("make", name), 1, 10)])
+    assert statistics.of(b"ledger") == [Observed("cars", "", "make", (), 2, 20)]

@@ -10,6 +10,7 @@ from cryptography import x509
 
 from consensus.wire.tls import MutualTls
 from node import certificates
+from node.access.http_tls import HttpTls
 from node.certificates import credential_files, renew
 from node.trust.keys.signing_keys import create_log_key
 from tests.node.served import ServedNode
@@ -161,3 +162,15 @@ def test_a_node_whose_certificate_does_not_hold_today_may_be_started_again(
     }
     assert steled("serve", *(f"--{name}={value}" for name, value in settings.items())) == 1
     assert says in capsys.readouterr().err
+
+
+def test_a_certificate_ends_with_its_authority(tmp_path: Path) -> None:
+    authority = certificates.new_authority("test", certificates.Validity.days(5))
+    certificates.write(credential_files(tmp_path, "ca"), authority)
+    files = credential_files(tmp_path, "n0")
+    certificates.write(
+        files, certificates.new_member(authority, "test", "n0", certificates.Validity.days(300))
+    )
+    ends_s = authority.certificate.not_valid_after_utc.timestamp()
+    assert load(tmp_path, "n0").not_after_s == ends_s
+    assert HttpTls(files.certificate, files.key, files.authority, None).not_after_s == ends_s
