@@ -75,6 +75,12 @@ _SLUGS: dict[type[Exception], str] = {
     TooManySessions: "session-limit",
 }
 
+# Replicas store the text of a refusal, so it cannot be reworded in the state machine.
+_KEY_FORGOTTEN = (
+    "the ledger has forgotten idempotency keys with this expiry date, so a request with this key may have "
+    "been carried out: look, and use a new key if there was none; if the key is new, correct the client's "
+    "clock, or, if the nodes' clocks were ahead, give a key that does not expire"
+)
 _REFUSALS = {
     "document-missing": "not-found",
     "table-exists": "condition-failed",
@@ -122,7 +128,7 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         slug = "gone"
     return Problem(
         slug,
-        refused.detail,
+        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else refused.detail,
         tx=UNSET if tx is None else tx.hex(),
         condition=UNSET if refused.condition is None else refused.condition,
         current_version=UNSET if refused.current_version is None else refused.current_version,

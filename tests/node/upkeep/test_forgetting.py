@@ -25,6 +25,8 @@ def test_an_expired_key_is_forgotten_and_refused(tmp_path: Path, monkeypatch: py
     wait_until(lambda: put("expires-2020-01-01-a") == 422, WITHIN_S, "the key is forgotten")
     answer = node.ask("PUT", document, {}, {"Idempotency-Key": "expires-2020-01-01-a"})
     assert answer.slug == "idempotency-key-expired"
+    assert "give a key that does not expire" in answer.json["detail"]
     assert node.ask("GET", document).json["version"] == 0
     assert put("expires-9999-01-01-a") == 200
+    assert put("a") == 200
     node.stop()
