@@ -88,6 +88,44 @@ def test_a_ledger_is_the_same_in_another_cluster(
     assert "none can be removed" in stele("import", export, "--until-seq", "1").err
 
 
+def test_an_unfinished_import_is_shown_wherever_rules_are(
+    stele: Stele, ledger: str, other: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    assert stele("document", "put", ledger, "t", "a", "{}").code == 0
+    hold = stele("hold", "create", ledger, "t", "--reason", "court", "-o", "json").json["id"]
+    export, path = tmp_path / "export.ndjson", f"/v1/ledgers/{ledger}"
+    assert stele("export", ledger, "-o", export).code == 0
+    assert other.ask("POST", f"{path}/import", export.read_bytes().partition(b"\n")[2]).status == 200
+    monkeypatch.setenv("STELE_ENDPOINTS", other.url)
+
+    def check(*, importing: bool) -> None:
+        assert other.ask("GET", path).json.get("importing") == (importing or None)
+        alarms = other.ask("GET", "/readyz").json.get("alarms", [])
+        assert any(f"{ledger!r} is unfinished" in each for each in alarms) == importing
+        (listed,) = [
+            each for each in stele("ledger", "list").out.splitlines() if each.startswith(f"{ledger} ")
+        ]
+        assert listed.endswith("true") == importing
+        for command in (
+            ("ledger", "show", ledger),
+            ("retention", "show", ledger, "t"),
+            ("retention", "explain", ledger, "t", "a"),
+            ("hold", "list", ledger, "t"),
+            ("hold", "show", ledger, "t", hold),
+            ("approval", "rules", ledger, "t"),
+            ("report", "create", ledger, "--begin", "2020-01-01", "--file", tmp_path / "report"),
+        ):
+            done = stele(*command)
+            assert (done.code, "is unfinished" in done.err) == (0, importing), (command, done.err)
+        assert json.loads((tmp_path / "report.json").read_text())["importing"] == importing
+        first_page = (tmp_path / "report.html").read_text().partition("<h2>")[0]
+        assert ("is unfinished" in first_page) == importing
+
+    check(importing=True)
+    assert stele("import", export).code == 0
+    check(importing=False)
+
+
 def test_an_import_says_when_its_indexes_stall(
     stele: Stele, export: Path, other: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -212,4 +212,5 @@ def _described(info: LedgerInfo, signing: Signing) -> schemas.Ledger:
         quota_size_bytes=info.quota_size_bytes,
         verifier_key=signing.checkpoints.verifier_key(info.name),
         copy_id=UNSET if info.copy_id is None else info.copy_id,
+        importing=info.importing or UNSET,
     )

@@ -30,6 +30,7 @@ from node.upkeep.expiry import CertificateExpiry
 from node.upkeep.resources import ResourceWatch
 from node.upkeep.snapshots import Sink
 from storage.directory import unused_databases
+from storage.store import Store
 
 API_VERSION = "v1"
 _DOCS_PAGE = files("node.api.v1").joinpath("docs.html").read_bytes()
@@ -74,6 +75,7 @@ class Health:
     expiry: CertificateExpiry
     leaders_view: LeadersView
     sink: Sink
+    store: Store
     draining = False
     """Whether the node is shutting down."""
 
@@ -124,8 +126,19 @@ class Health:
             *self.resources.alarms(),
             *self.expiry.alarms(),
             *_unused_databases(self.config),
+            *_unfinished_imports(self.store),
         ]
         return [*found, about_clock] if about_clock else found
+
+
+def _unfinished_imports(store: Store) -> list[str]:
+    """Alarms for imports from another cluster. Those from QLDB bring no rules."""
+    return [
+        f"the import of ledger {each.name!r} is unfinished, so no retention, hold or approval rule prevents "
+        "its deletion: if `stele import` is not running, repeat it"
+        for each in store.ledgers()
+        if each.importing and each.replayed is None
+    ]
 
 
 def _unused_databases(config: Config) -> list[str]:

@@ -85,6 +85,8 @@ class Ledger(msgspec.Struct, kw_only=True, frozen=True):
     """A ledger.
 
     One that was imported or recovered has a `copy_id`, which signed statements contain as `nonce`.
+    `importing` is present while its import is unfinished: retention, holds and approval rules then do not
+    prevent its deletion.
     """
 
     name: LedgerName
@@ -95,6 +97,7 @@ class Ledger(msgspec.Struct, kw_only=True, frozen=True):
     quota_size_bytes: QuotaSize
     verifier_key: str
     copy_id: Hex32 | UnsetType = UNSET
+    importing: bool | UnsetType = UNSET
 
 
 class Ledgers(msgspec.Struct, kw_only=True, frozen=True):

@@ -11,6 +11,7 @@ from cyclopts import App, Parameter
 from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session, Unverified
 from stele.cli.erasures import parse_versions
 from stele.cli.exits import Exit, InputError, complain
+from stele.cli.ledgers import warn_if_importing
 from stele.cli.reviews import is_confirmed
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.sources import read_data, read_whole
@@ -43,7 +44,9 @@ def show_rules(
 ) -> None:
     """Show the approval rules of a table."""
     with session.open() as client:
-        found = client.ledger(ledger).approval_rules(table, verify=False if unverified else None)
+        reached = client.ledger(ledger)
+        found = reached.approval_rules(table, verify=False if unverified else None)
+        warn_if_importing(reached.info())
         session.printer().items(found.rules, RULE_COLUMNS)
 
 

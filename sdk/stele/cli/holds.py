@@ -13,6 +13,7 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Session, Unverified
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.journal import destination
+from stele.cli.ledgers import warn_if_importing
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact, read_whole
 from stele.client import BlockingLedger, Hold, SteleError
@@ -87,7 +88,9 @@ def list_holds(
     """List the holds on a table, by its id, or on all tables that have had a name."""
     name = table.partition("@")[0]
     with session.open_unproved("a list of holds", unverified=unverified) as client:
-        holds = client.ledger(ledger).retention(name).holds
+        reached = client.ledger(ledger)
+        holds = reached.retention(name).holds
+        warn_if_importing(reached.info())
     session.printer().items([each for each in holds if table in (name, each.table_id)], HOLD_COLUMNS)
 
 
@@ -98,7 +101,10 @@ def show_hold(ledger: str, table: str, hold: int, /, *, session: Session = SESSI
     With a policy or key, it is proved.
     """
     with session.open() as client:
-        session.printer(signed=True).item(client.ledger(ledger).hold(table, hold))
+        reached = client.ledger(ledger)
+        shown = reached.hold(table, hold)
+        warn_if_importing(reached.info())
+    session.printer(signed=True).item(shown)
 
 
 @hold_app.command(name="sign")

@@ -5,12 +5,23 @@ from __future__ import annotations
 from cyclopts import App
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
+from stele.cli.exits import complain
+from stele.client import LedgerInfo
 
-LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id")
+LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
 
 ledger_app = App(name="ledger", help="Create, list and delete ledgers.")
 table_app = App(name="table", help="Create, list and drop tables.")
+
+
+def warn_if_importing(info: LedgerInfo) -> None:
+    """Warn that the rules of a ledger do not protect it yet."""
+    if info.importing:
+        complain(
+            f"warning: the import of ledger {info.name!r} is unfinished, so no retention, hold or approval "
+            "rule prevents its deletion: repeat the import to finish it"
+        )
 
 
 @ledger_app.command(name="create")
@@ -51,7 +62,9 @@ def list_ledgers(*, unverified: Unverified = False, session: Session = SESSION) 
 def show_ledger(ledger: str, /, *, unverified: Unverified = False, session: Session = SESSION) -> None:
     """Show a ledger: its size, id and verifier key."""
     with session.open_unproved("what a server says of a ledger", unverified=unverified) as client:
-        session.printer().item(client.ledger(ledger).info())
+        info = client.ledger(ledger).info()
+    session.printer().item(info)
+    warn_if_importing(info)
 
 
 @ledger_app.command(name="delete")

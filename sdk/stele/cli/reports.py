@@ -116,6 +116,8 @@ def create_report(
     if key is None:
         stem.with_name(f"{stem.name}.note").unlink(missing_ok=True)  # It signs the report that was replaced.
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
+    if report.importing:
+        complain("the ledger's import is unfinished, so its rules do not protect it: see the report")
     if report.recoveries.count:
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
     if report.unknown_replicas:
@@ -159,6 +161,7 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
             "period": f"{report.period.begin} to {report.period.end}",
             "verdict": "verified" if report.is_verified else "NOT VERIFIED",
             "recoveries": report.recoveries.count,
+            **({"importing": True} if report.importing else {}),
             "html": _check_page(Path(path).with_suffix(".html"), report.page_sha256),
         }
     )
@@ -231,6 +234,7 @@ def _examined(
         period=period,
         trust="policy" if connection.policy else "verifier key" if connection.verifier_key else "first use",
         journal=journal,
+        importing=journal.checked > 0 and client.ledger(ledger).info().importing,
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),
         alarms=asyncio.run(_alarms(connection, status)),

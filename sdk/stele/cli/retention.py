@@ -14,6 +14,7 @@ from msgspec import UNSET
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
+from stele.cli.ledgers import warn_if_importing
 from stele.client import BlockingLedger, NotFound, SteleError
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
@@ -111,7 +112,9 @@ def show_retention(
         Its name or id. The id, such as payslips@2, also reaches a dropped table whose name is in use again.
     """
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
-        rules = client.ledger(ledger).retention(table)
+        reached = client.ledger(ledger)
+        rules = reached.retention(table)
+        warn_if_importing(reached.info())
     session.printer().item(
         {
             "table": table,
@@ -137,6 +140,7 @@ def explain_retention(
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
         reached = client.ledger(ledger)
         rules = reached.retention(table)
+        warn_if_importing(reached.info())
         present = reached.approval_rules(name, verify=False)
         # A table can only be dropped without approval rules.
         approvals = present.rules if present.table_id == rules.table_id else ()

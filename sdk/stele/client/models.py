@@ -25,7 +25,8 @@ Json = Mapping[str, Any] | msgspec.Raw
 class LedgerInfo(msgspec.Struct, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 
-    `copy_id` distinguishes one that was imported or recovered from others with its `id`.
+    `copy_id` distinguishes one that was imported or recovered from others with its `id`. While it is
+    `importing`, retention, holds and approval rules do not prevent its deletion.
     """
 
     name: str
@@ -36,6 +37,7 @@ class LedgerInfo(msgspec.Struct, frozen=True):
     verifier_key: str
     quota_size_bytes: int = 0
     copy_id: str | None = None
+    importing: bool = False
 
 
 class Hold(msgspec.Struct, frozen=True):

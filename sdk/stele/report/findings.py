@@ -155,6 +155,8 @@ class Report(msgspec.Struct, kw_only=True):
     """The source of the log's key."""
 
     journal: JournalReport
+    importing: bool = False
+    """Whether the server says that the ledger's import is unfinished. Its rules then do not protect it."""
     keys: JournalReport | None = None
     access: JournalReport | None = None
     alarms: list[str] = []
