@@ -30,11 +30,11 @@ def make_admin_token(config: Config, principal: str, expires_at_us: int) -> str:
     requests = NodeRequests(lambda: log_key)
 
     def put(path: str, body: dict[str, str] | None = None) -> None:
-        header = requests.header("PUT", path, ROOT.name)
-        if header is None:
+        headers = requests.headers("PUT", path, ROOT.name)
+        if not headers:
             raise NotDone(f"{config.log_key_path} does not have the log's current key")
         text = None if body is None else json.dumps(body)
-        ask_own_node(config, "PUT", path, text, {"Authorization": header})
+        ask_own_node(config, "PUT", path, text, headers)
 
     token = new_token()
     put(f"/v1/access/grants/{principal}/admin")

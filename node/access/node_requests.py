@@ -4,6 +4,10 @@ The header is `Authorization: Stele-Node <principal>:<seconds since the epoch>:<
 and target. Its key is derived from the log's current key, which every node has and no client does. The
 principal is `stele` for a node itself, and `root` for a command on its host. A node that forwards a request
 sends the principal of its client.
+
+A log key in a file yields another MAC than the same key in hardware. A node with the file computes both,
+accepts both, and sends the latter in `X-Stele-Hardware-Mac`. That is a separate header because older versions
+accept only one MAC in `Authorization`.
 """
 
 from __future__ import annotations
@@ -11,13 +15,14 @@ from __future__ import annotations
 import hmac
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.trust.hardware import log_secret
+from node.trust.hardware import log_secrets
 
 SCHEME = "Stele-Node"
+HARDWARE_MAC = "X-Stele-Hardware-Mac"
 _VALID_S = 60
 """How old a header may be. The clocks of nodes differ by a few seconds at most (clock_offset_max_s)."""
 
@@ -36,29 +41,33 @@ class NodeRequests:
         self._log_key = log_key
         self._clock_us = clock_us
 
-    def header(self, method: str, target: str, principal: str) -> str | None:
-        """Create a header; None while this node lacks the log's current key."""
+    def headers(self, method: str, target: str, principal: str) -> dict[str, str]:
+        """Create the headers; none while this node lacks the log's current key."""
         said = f"{principal}:{self._clock_us() // 1_000_000}"
-        mac = self._mac(method, target, said)
-        return None if mac is None else f"{SCHEME} {said}:{mac}"
+        macs = list(self._macs(method, target, said))
+        if not macs:
+            return {}
+        return {"Authorization": f"{SCHEME} {said}:{macs[0]}", HARDWARE_MAC: macs[-1]}
 
-    def principal(self, method: str, target: str, credentials: str, age_s: float = 0.0) -> str | None:
+    def principal(
+        self, method: str, target: str, credentials: str, age_s: float = 0.0, hardware_mac: str | None = None
+    ) -> str | None:
         """The principal of a request that arrived `age_s` ago.
 
-        None for an invalid MAC, or a header that had expired by then.
+        None without a valid MAC, or for a header that had expired by then.
         """
-        said, _, sent = credentials.rpartition(":")
+        said, _, first = credentials.rpartition(":")
         principal, _, at = said.rpartition(":")
         arrived_s = self._clock_us() / 1_000_000 - age_s
         if not re.fullmatch("[0-9]{1,12}", at) or abs(int(at) - arrived_s) > _VALID_S:
             return None
-        mac = self._mac(method, target, said)
-        if mac is None or not hmac.compare_digest(mac.encode(), sent.encode("utf-8", "replace")):
-            return None
-        return principal
+        sent = [each.encode("utf-8", "replace") for each in (first, hardware_mac or "")]
+        for mac in self._macs(method, target, said):
+            if any(hmac.compare_digest(mac.encode(), each) for each in sent):
+                return principal
+        return None
 
-    def _mac(self, method: str, target: str, said: str) -> str | None:
-        key = log_secret(self._log_key(), b"stele node requests")
-        if key is None:
-            return None
-        return hmac.digest(key, f"{method}\n{target}\n{said}".encode("utf-8", "replace"), "sha256").hex()
+    def _macs(self, method: str, target: str, said: str) -> Iterator[str]:
+        message = f"{method}\n{target}\n{said}".encode("utf-8", "replace")
+        for key in log_secrets(self._log_key(), b"stele node requests"):
+            yield hmac.digest(key, message, "sha256").hex()

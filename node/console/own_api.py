@@ -127,8 +127,7 @@ class OwnApi:
         if token:
             return {"Authorization": f"Bearer {token}"}
         if call.principal.name != NOBODY.name:
-            vouched = self._node_requests.header(method, target, call.principal.name)
-            return {} if vouched is None else {"Authorization": vouched}
+            return self._node_requests.headers(method, target, call.principal.name)
         return {}
 
     def _trusted(self, own: bool) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from stele.format.cosignature import Cosigner
 from stele.format.note import SigningKey
 from stele.hardware import HardwareKey, HardwareKeyError
+from stele.hardware.key import SEED_MESSAGE
 
 T = TypeVar("T")
 
@@ -62,7 +63,21 @@ def log_secret(log_key: Ed25519PrivateKey | None, purpose: bytes) -> bytes | Non
 
     Only the nodes can derive it. None while this node lacks the log's key, or has not reached its token.
     """
-    if log_key is None:
-        return None
-    seed = log_key.seed if isinstance(log_key, HardwareKey) else log_key.private_bytes_raw()
-    return None if seed is None else HKDF(SHA256(), 32, salt=None, info=purpose).derive(seed)
+    return next(log_secrets(log_key, purpose), None)
+
+
+def log_secrets(log_key: Ed25519PrivateKey | None, purpose: bytes) -> Iterator[bytes]:
+    """Yield `log_secret`, then for a key in a file the secret that it has in hardware.
+
+    The two differ, because a token does not reveal the key's bytes.
+    """
+    if isinstance(log_key, HardwareKey):
+        if log_key.seed is not None:
+            yield _derive(log_key.seed, purpose)
+    elif log_key is not None:
+        yield _derive(log_key.private_bytes_raw(), purpose)
+        yield _derive(log_key.sign(SEED_MESSAGE), purpose)
+
+
+def _derive(seed: bytes, purpose: bytes) -> bytes:
+    return HKDF(SHA256(), 32, salt=None, info=purpose).derive(seed)

@@ -105,10 +105,14 @@ class Signing:
         return [
             *failures(self._held_keys()),
             *outdated_setting("log_key_file", config.log_key_file, self.log_key()),
-            *outdated_setting("cosigner_key_file", config.cosigner_key_file, own_key),
             *cosigning.disputes.alarms(),
             *cosigning.contradictions.alarms(),
-            *([about_keys] if about_keys else []),
+            # The setting must not be changed to a key that the journal does not name.
+            *(
+                [about_keys]
+                if about_keys
+                else outdated_setting("cosigner_key_file", config.cosigner_key_file, own_key)
+            ),
         ]
 
     def split_view(self) -> str | None:

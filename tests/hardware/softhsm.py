@@ -57,6 +57,12 @@ class SoftHsm:
         [self._folders[label]] = set(self._tokens.iterdir()) - set(self._folders.values())
         return label
 
+    def import_key(self, token: str, label: str, path: Path) -> str:
+        """Copy the key in a PEM file into a token; return its URI."""
+        where = ["--token", token, "--label", label, "--id", "01", "--pin", PIN]
+        subprocess.run(["softhsm2-util", "--import", path, *where], check=True, capture_output=True)
+        return self.uri(token, label)
+
     def uri(self, token: str, label: str, pin_source: str | None = None) -> str:
         source = pin_source or f"file:{self.pin_file}"
         return f"pkcs11:token={token};object={label}?module-path={MODULE}&pin-source={source}"

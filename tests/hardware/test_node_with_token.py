@@ -198,6 +198,17 @@ def test_the_setting_replaces_a_lost_file_of_log_keys(softhsm: SoftHsm, node: Se
     assert log_keys(node) == ["log2"]
 
 
+def test_a_key_that_the_cluster_has_used_is_no_next_key(
+    softhsm: SoftHsm, label: str, node: ServedNode
+) -> None:
+    with pytest.raises(KeyRotationFailed, match="create a new key"):
+        add_log_key(node.config, softhsm.uri(label, "n0"))
+    with pytest.raises(KeyRotationFailed, match="create a new key"):
+        rotate_replica(node.config, ml_dsa=False, uri=softhsm.uri(label, "log"))
+    rotate(softhsm, node)
+    assert log_keys(node) == ["log", "log2"]
+
+
 def test_former_keys_are_skipped_while_their_token_is_away(
     softhsm: SoftHsm, label: str, node: ServedNode
 ) -> None:

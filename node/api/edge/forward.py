@@ -28,7 +28,7 @@ from consensus.wire.handshake import PROTOCOL_VERSION_MAX
 from node import limits
 from node.access.aws_signature import parse_signature
 from node.access.http_tls import HttpTls, expiry_s
-from node.access.node_requests import NodeRequests
+from node.access.node_requests import HARDWARE_MAC, NodeRequests
 from node.access.roles import NOBODY, NODE
 from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
@@ -221,12 +221,12 @@ class Forwarder:
         Returns status and body of its answer. Raises Problem (no-leader, not-a-member).
         """
         leader_id, url = self._url_of_leader(call, self._replica.leader_id)
-        authorization = call.header("Authorization")
-        if authorization is None and call.principal.name != NOBODY.name:
-            authorization = self._vouch("GET", WHOAMI_PATH, call.principal.name)
         headers = {"Accept-Encoding": "identity", "X-Request-Id": call.request_id, FORWARDED: self._node_id}
-        if authorization is not None:
-            headers["Authorization"] = authorization
+        headers |= {
+            name: sent for name in ("Authorization", HARDWARE_MAC) if (sent := call.header(name)) is not None
+        }
+        if "Authorization" not in headers and call.principal.name != NOBODY.name:
+            headers |= self._vouch("GET", WHOAMI_PATH, call.principal.name)
         try:
             timeout = aiohttp.ClientTimeout(total=limits.READ_TIMEOUT_S)
             async with self._session.get(
@@ -291,12 +291,10 @@ class Forwarder:
 
     async def get(self, node_id: str, path: str, timeout_s: float) -> bytes | None:
         """GET `path` from another node; None without a 200 answer in time."""
-        url, authorization = self._url_of_node(node_id), self._node_requests.header("GET", path, NODE.name)
+        url = self._url_of_node(node_id)
         if url is None:
             return None
-        headers = {"Accept-Encoding": "identity"}
-        if authorization is not None:
-            headers["Authorization"] = authorization
+        headers = {"Accept-Encoding": "identity", **self._node_requests.headers("GET", path, NODE.name)}
         try:
             timeout = aiohttp.ClientTimeout(total=timeout_s)
             async with self._session.get(
@@ -313,18 +311,18 @@ class Forwarder:
     @property
     def can_vouch(self) -> bool:
         """Whether this node can authenticate itself to the others, which needs the log's current key."""
-        return self._node_requests.header("GET", WHOAMI_PATH, NODE.name) is not None
+        return bool(self._node_requests.headers("GET", WHOAMI_PATH, NODE.name))
 
     def _trusted(self) -> ssl.SSLContext | bool:
         return True if self._tls is None else self._tls.client_context()
 
-    def _vouch(self, method: str, target: str, principal: str) -> str:
-        """The Authorization header that names `principal` to the leader.
+    def _vouch(self, method: str, target: str, principal: str) -> dict[str, str]:
+        """The headers that name `principal` to the leader.
 
         Raises Problem (log-key-missing): the leader would answer 401, and clients do not retry that.
         """
-        vouched = self._node_requests.header(method, target, principal)
-        if vouched is None:
+        vouched = self._node_requests.headers(method, target, principal)
+        if not vouched:
             raise Problem(
                 "log-key-missing",
                 "without the log's current key, this node forwards only requests with an API token; "
@@ -344,7 +342,7 @@ class Forwarder:
             headers[FORWARDED_REGION] = signature.region
         if "Authorization" not in headers and call.principal.name != NOBODY.name:
             target = URL(call.raw_path, encoded=True).raw_path_qs  # As it is sent: without an empty query.
-            headers["Authorization"] = self._vouch(call.method, target, call.principal.name)
+            headers.update(self._vouch(call.method, target, call.principal.name))
             certificate = cast(Connection, call.request.protocol).certificate
             if certificate is not None and signature is None:
                 headers[FORWARDED_EXPIRY] = f"{expiry_s(certificate):.0f}"

@@ -17,7 +17,7 @@ from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
 from node import limits
 from node.access.http_tls import certified_principal
-from node.access.node_requests import SCHEME, NodeRequests
+from node.access.node_requests import HARDWARE_MAC, SCHEME, NodeRequests
 from node.access.rate_limit import RateLimit
 from node.access.registry import Registry
 from node.access.roles import (
@@ -260,7 +260,9 @@ class Gate:
             expires = call.header(FORWARDED_EXPIRY) or ""
             if expires.isascii() and expires.isdecimal() and time() >= float(expires):
                 return None
-            name = self._node_requests.principal(call.method, call.raw_path, credentials, call.age_s)
+            name = self._node_requests.principal(
+                call.method, call.raw_path, credentials, call.age_s, call.header(HARDWARE_MAC)
+            )
             return None if name is None else _WITH_LOG_KEY.get(name) or self._named(name)
         return None
 

@@ -129,7 +129,8 @@ class KeyPublishing:
         if named:
             return (
                 f"the journal names another key of {self._own.name} than cosigner_key_file holds; if that "
-                f"one is lost, give it up with steled keys retire-replica {self._node_id}"
+                "one is in hardware, set cosigner_key_file to its URI and restart the node; if it is lost, "
+                f"give it up with steled keys retire-replica {self._node_id}"
             )
         if any(str(key) in self._own.keys.verifier_keys for _, key in history.retired):
             return f"the key of {self._own.name} was retired; rotate it"

@@ -46,7 +46,7 @@ def rotate_replica(config: Config, *, ml_dsa: bool, uri: str | None = None) -> l
     present = repeated(lambda: _present_keys(config, history), _KeysPending)
     path = config.cosigner_key_path
     retired = {str(key) for _, key in history.retired}
-    following = _following(path, present, ml_dsa=ml_dsa, uri=uri)
+    following = _following(path, present, history, ml_dsa=ml_dsa, uri=uri)
     signers = [_log_signer(config, history), following.plain]
     if not retired.intersection(present.verifier_keys):
         signers.insert(1, present.plain)
@@ -76,12 +76,15 @@ def _present_keys(config: Config, history: KeyHistory) -> CosignerKeys:
     if waiting.exists() and CosignerKeys.read(present.plain.name, waiting).verifier_keys == named:
         raise _KeysPending(f"{config.node_id} has not taken up the key of its last rotation: does it run?")
     raise KeyRotationFailed(
-        f"the journal names another key of {config.node_id} than {path} holds; if that one is lost, "
+        f"the journal names another key of {config.node_id} than {path} holds; if that one is in "
+        "hardware, set cosigner_key_file to its URI and restart the node; if it is lost, "
         f"retire it first: steled keys retire-replica {config.node_id}"
     )
 
 
-def _following(path: Path, present: CosignerKeys, *, ml_dsa: bool, uri: str | None) -> CosignerKeys:
+def _following(
+    path: Path, present: CosignerKeys, history: KeyHistory, *, ml_dsa: bool, uri: str | None
+) -> CosignerKeys:
     """Read or create the next key.
 
     It is on disk before the journal names it. An existing next key is never replaced, because the journal may
@@ -90,18 +93,25 @@ def _following(path: Path, present: CosignerKeys, *, ml_dsa: bool, uri: str | No
     waiting, name = next_key_file(path), present.plain.name
     if waiting.exists():
         return CosignerKeys.read(name, waiting)
-    following = CosignerKeys.with_new(name, _next_key(present.plain.private_key, uri), ml_dsa=ml_dsa)
+    following = CosignerKeys.with_new(name, _next_key(present.plain.private_key, uri, history), ml_dsa=ml_dsa)
     following.write(waiting, owner_of=path)
     return following
 
 
-def _next_key(present: Ed25519PrivateKey, uri: str | None) -> Ed25519PrivateKey:
+def _next_key(present: Ed25519PrivateKey, uri: str | None, history: KeyHistory) -> Ed25519PrivateKey:
     """Generate a key, or open the one in hardware that the URI names.
 
     Raises KeyRotationFailed and HardwareKeyError.
     """
     if uri is not None:
-        return HardwareKey.open(uri)
+        key = HardwareKey.open(uri)
+        # The leader would refuse it, too, but it would stay in the file and block the next rotation.
+        if history.has_named(key.public_key().public_bytes_raw()):
+            raise KeyRotationFailed(
+                f"{key.uri.shown} is or was a log key or cosigner key of this cluster; create a new key with "
+                "steled keys create"
+            )
+        return key
     if isinstance(present, HardwareKey):
         raise KeyRotationFailed(
             "the present key is in hardware: make the next one there, too, with steled keys create, and give "
@@ -115,10 +125,11 @@ def add_log_key(config: Config, uri: str | None = None) -> bool:
 
     `uri` names a key in hardware. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
     """
-    if _next_log_key(config, _history(config)) is not None:
+    history = _history(config)
+    if _next_log_key(config, history) is not None:
         return False
     present = load_log_keys(config.log_key_path)
-    keys = [*present, _next_key(present[0], uri)]
+    keys = [*present, _next_key(present[0], uri, history)]
     path = config.log_key_path
     write_private(path, b"".join(encode_private_key(key) for key in keys), owner_of=path)
     return True

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.config import Config
-from node.trust.keys.signing_keys import SigningKeyInvalid
+from node.trust.keys.signing_keys import CosignerKeys, SigningKeyInvalid, next_key_file
 from stele.files import write_private
 from stele.hardware import HardwareKey, HardwareKeyError, KeyUri, is_key_uri
 from stele.private_keys import PrivateKey, PrivateKeyInvalid, encode_private_key, read_private_keys
@@ -16,13 +16,14 @@ from stele.verify.key_history import KeyHistory
 def take_up_named_keys(config: Config, history: KeyHistory) -> None:
     """Write keys that settings name by a `pkcs11:` URI to key files.
 
-    A setting is used only if its file is missing, or lacks the log's current key. After a rotation, the
+    A setting is used only if its file is missing, or lacks the current key. After a rotation, the
     setting may still name a former key, which must not return. Raises SigningKeyInvalid and OSError.
     """
     if is_key_uri(config.log_key_file):
         _take_up("log_key_file", str(config.log_key_file), config.log_key_path, history)
     if is_key_uri(config.cosigner_key_file):
         _take_up("cosigner_key_file", str(config.cosigner_key_file), config.cosigner_key_path, None)
+        _stage_current_cosigner_key(config, history)
 
 
 def add_named_log_key(config: Config) -> None:
@@ -71,6 +72,28 @@ def _take_up(field: str, text: str, path: Path, log: KeyHistory | None) -> None:
         raise SigningKeyInvalid(f"{field}: {error}") from error
     if keys != before:
         write_private(path, b"".join(encode_private_key(key) for key in keys))
+
+
+def _stage_current_cosigner_key(config: Config, history: KeyHistory) -> None:
+    """Make the setting's key the next one, if the journal names it and the file lacks it.
+
+    The node then switches to it as after a rotation (`ReplicaKeys.named_in`).
+    """
+    path, name = config.cosigner_key_path, f"{config.cluster}/{config.node_id}"
+    current = [str(key) for key in history.replicas.get(config.node_id, ())]
+    held, uri = CosignerKeys.read(name, path), KeyUri.parse(str(config.cosigner_key_file))
+    if (
+        current in ([], held.verifier_keys)
+        or _names(uri, held.plain.private_key)
+        or next_key_file(path).exists()
+    ):
+        return
+    try:
+        named = CosignerKeys(name, [HardwareKey.open(uri)])
+    except HardwareKeyError as error:
+        raise SigningKeyInvalid(f"cosigner_key_file: {error}") from error
+    if named.verifier_keys == current:
+        named.write(next_key_file(path))
 
 
 def _names(uri: KeyUri, key: PrivateKey) -> bool:

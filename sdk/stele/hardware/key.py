@@ -25,7 +25,7 @@ _ED25519: Final = bytes.fromhex("06032b6570")
 _ED25519_NAMED: Final = b"\x13\x0cedwards25519"
 """Another encoding of the same curve, allowed by PKCS#11 3.0: a PrintableString."""
 
-_SEED_MESSAGE: Final = b"stele: a secret that others derive from this key"
+SEED_MESSAGE: Final = b"stele: a secret that others derive from this key"
 """Cannot be mistaken for a note or a cosignature, because these end in a newline."""
 
 
@@ -121,8 +121,8 @@ class HardwareKey(Ed25519PrivateKey):
         It is a signature, which is deterministic (RFC 8032) and needs the key. Blocks as `sign` does. Raises
         as `sign` does, and KeyRefused for a token whose signatures vary.
         """
-        made = self.sign(_SEED_MESSAGE)
-        if made != (self._seed or self.sign(_SEED_MESSAGE)):
+        made = self.sign(SEED_MESSAGE)
+        if made != (self._seed or self.sign(SEED_MESSAGE)):
             raise KeyRefused(f"{self.uri.shown}: its signatures are not those of RFC 8032, which never vary")
         self._seed = made
         return made

@@ -175,6 +175,10 @@ class KeyHistory:
             raise InvalidKeyStatement(f"replica {node_id} does not have these keys")
         return [self._present_log()]
 
+    def has_named(self, public_key: bytes) -> bool:
+        """Whether a statement has ever set this key, for the log or a replica."""
+        return public_key in self._ever
+
     def _present_log(self) -> VerifierKey:
         if self.log is None:
             raise InvalidKeyStatement("the first statement sets the log's key")
@@ -182,7 +186,7 @@ class KeyHistory:
 
     def _check_new(self, keys: Sequence[VerifierKey]) -> None:
         for key in keys:
-            if key.public_key in self._ever:
+            if self.has_named(key.public_key):
                 raise InvalidKeyStatement(f"{key.name} with id {key.key_id.hex()} stood here before")
 
 

@@ -51,8 +51,7 @@ def test_the_rate_limit_counts_each_principal() -> None:
 def test_the_log_key_authenticates_one_request() -> None:
     now_s, key = 1_000_000, Ed25519PrivateKey.generate()
     requests = NodeRequests(lambda: key, lambda: now_s * 1_000_000)
-    header = requests.header("PUT", "/a?b=c", "root")
-    assert header is not None
+    header = requests.headers("PUT", "/a?b=c", "root")["Authorization"]
     scheme, _, credentials = header.partition(" ")
     assert scheme == SCHEME
     assert requests.principal("PUT", "/a?b=c", credentials) == "root"
@@ -68,7 +67,16 @@ def test_the_log_key_authenticates_one_request() -> None:
     assert requests.principal("PUT", "/a?b=c", credentials) is None
 
 
+def test_a_log_key_in_a_file_sends_the_authorization_of_older_versions() -> None:
+    key = Ed25519PrivateKey.from_private_bytes(bytes(32))
+    requests = NodeRequests(lambda: key, lambda: 1_000_000)
+    older = "root:1:0ed60fb89a5e5f5176fbe82fe751e3bf0e96c90412f5368695b0fb39a6962af9"
+    assert requests.headers("GET", "/", "root")["Authorization"] == f"{SCHEME} {older}"
+    assert requests.principal("GET", "/", older) == "root"
+    assert requests.principal("GET", "/", "root:1:", 0.0, "0" * 64) is None
+
+
 def test_without_the_log_key_nothing_is_authenticated() -> None:
     requests = NodeRequests(lambda: None)
-    assert requests.header("GET", "/", "stele") is None
+    assert requests.headers("GET", "/", "stele") == {}
     assert requests.principal("GET", "/", "stele:0:") is None

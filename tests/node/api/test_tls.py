@@ -243,7 +243,7 @@ def test_a_follower_without_the_log_key_sends_certificate_clients_on(
     assert first.send(first.admin, "PUT", "/v1/access/grants/keyless/admin").status == 201
     follower = next(each for each in cluster if not each.node.services.replica.is_leader)
     tls = trusting(folder, certificates.create_client(folder, "stele", "keyless", days=1))
-    monkeypatch.setattr(NodeRequests, "header", lambda *_: None)
+    monkeypatch.setattr(NodeRequests, "headers", lambda *_: {})
     with closing(HTTPSConnection("127.0.0.1", follower.port, context=tls, timeout=60)) as connection:
         connection.request("PUT", "/v1/ledgers/keyless")
         answer = connection.getresponse()

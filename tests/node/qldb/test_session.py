@@ -461,8 +461,7 @@ def test_credentials_are_those_of_the_cluster(tmp_path_factory: pytest.TempPathF
         # A follower forwards requests without their signature. It may not know yet that the key was revoked.
         revoked = node.token("admin")
         forwarded = {
-            "Authorization": NodeRequests(node.node.services.signing.log_key).header("POST", "/", "admin")
-            or "",
+            **NodeRequests(node.node.services.signing.log_key).headers("POST", "/", "admin"),
             FORWARDED: "n1",
             FORWARDED_KEY: key_id_of(revoked) or "",
             "X-Amz-Target": commands.TARGET,
