@@ -298,3 +298,16 @@ def test_a_log_key_whose_token_is_lost_is_reset(softhsm: SoftHsm, tmp_path: Path
             within(lambda: is_ready(node) and not alarms(node))
         finally:
             node.stop()
+
+
+def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
+    softhsm: SoftHsm, label: str, tmp_path: Path
+) -> None:
+    node, uri = ServedNode(tmp_path).start(), softhsm.uri(label, "n0")
+    try:
+        restart(node, cosigner_key_file=Path(uri))
+        within(lambda: "the key in use is in a file" in alarms(node))
+        rotate_replica(node.config, ml_dsa=False, uri=uri)
+        within(lambda: is_ready(node) and not alarms(node))
+    finally:
+        node.stop()

@@ -48,8 +48,13 @@ def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[s
 
     Only the data directory names that key then, and it may be lost.
     """
-    if not is_key_uri(setting) or not isinstance(in_use, HardwareKey):
+    if not is_key_uri(setting) or in_use is None:
         return []
+    if not isinstance(in_use, HardwareKey):
+        return [
+            f"{field} names a key in hardware, but the key in use is in a file of the data directory; rotate "
+            "to the key in hardware (docs/hardware-keys.md)"
+        ]
     if KeyUri.parse(str(setting)).names(in_use.uri):
         return []
     return [
