@@ -199,7 +199,8 @@ def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures
     timed.start("n2")
     assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE
     assert "set accept_erasures_until to the latest time that they showed" in timed.log("n2")
-    timed.start("n2", "--accept-erasures-until", f"{datetime.now(UTC) + timedelta(days=3):%FT%TZ}")
+    erased_by = datetime.now(UTC) + timedelta(days=3, seconds=1)  # The format drops fractions.
+    timed.start("n2", "--accept-erasures-until", f"{erased_by:%FT%TZ}")
     wait_until(lambda: ledger.erasure(erasure.seq).complete, 60, "n2 has erased it, too")
     timed.stop("n2")
     timed.start("n2")  # It needs the setting only once.
