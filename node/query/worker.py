@@ -417,5 +417,5 @@ if __name__ == "__main__":
     try:
         serve(sys.stdin.buffer, sys.stdout.buffer)
     finally:
-        # A traceback blocks while nobody reads stderr, and the node waits for this process.
+        # Printing a traceback blocks if the stderr pipe is full, and the node waits for this process.
         signal.alarm(limits.STDERR_DRAIN_TIMEOUT_S)
