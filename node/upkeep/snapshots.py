@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
@@ -20,6 +21,8 @@ from storage.snapshot.received import ReceivedSnapshot
 from storage.store import Store
 
 T = TypeVar("T")
+
+_PROGRESS_INTERVAL_S = 10
 
 _log = structlog.get_logger("node.snapshots")
 
@@ -77,6 +80,18 @@ class Source:
         """Cancel the snapshot, and wait until the thread has finished with the store."""
         self.release()
         await on_thread(self._thread.shutdown)
+
+
+class _LoggedProgress:
+    """Logs the progress of a snapshot's check, if it takes long."""
+
+    def __init__(self) -> None:
+        self._logged_s = time.monotonic()
+
+    def __call__(self, what: str, done: int, total: int) -> None:
+        if time.monotonic() - self._logged_s >= _PROGRESS_INTERVAL_S:
+            self._logged_s = time.monotonic()
+            _log.info("checking the snapshot", part=what, done=done, total=total)
 
 
 class Sink:
@@ -169,7 +184,7 @@ class Sink:
         """
         own_rows = store.raft_rows
         own = partial(replace_log, own=own_rows, snapshot=snapshot)
-        self._thread.submit(self._received.complete, store, own).result()
+        self._thread.submit(self._received.complete, store, own, progress=_LoggedProgress()).result()
 
     async def close(self) -> None:
         """Stop receiving. A partial snapshot is kept, and continued after the next start."""

@@ -69,7 +69,7 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> 
     state.replayed = end.replayed
     state.sealed = end.sealed
     state.unsealed_from = end.size
-    _load_map(disk, state)
+    load_map(disk, state)
     _load_tables(disk, state)
     _load_dropped_indexes(disk, state)
     _load_erasures(disk, state)
@@ -101,7 +101,8 @@ def _load_approval_requests(disk: Disk, state: LedgerState) -> None:
         state.approval_requests[key[len(prefix) :]] = pending(decode_request(value))
 
 
-def _load_map(disk: Disk, state: LedgerState) -> None:
+def load_map(disk: Disk, state: LedgerState) -> None:
+    """Load `state.map` as of `state.sealed`; `disk` has the blocks. Raises InvariantBroken."""
     name, sealed = state.name, state.sealed
     start = state.map.load()
     size, expected = (0, EMPTY) if sealed is None else (sealed.size, sealed.state_root)

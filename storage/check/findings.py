@@ -12,6 +12,10 @@ Progress = Callable[[str, int, int], None]
 """Called with (what is being checked, how much is done, how much there is)."""
 
 
+def no_progress(_what: str, _done: int, _total: int) -> None:
+    """Progress that goes nowhere."""
+
+
 class Finding(NamedTuple):
     """One thing that is wrong: `where` names the ledger and the row, `what` says what and at which byte."""
 

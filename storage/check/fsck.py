@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from storage import directory, keys, rows
-from storage.check.findings import Finding, FsckReport, Progress
+from storage.check.findings import Finding, FsckReport, Progress, no_progress
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import check_journal
 from storage.check.fsck_records import check_records
@@ -69,7 +69,7 @@ def check(
             if stored_format != STORE_FORMAT:
                 report.add("store format", other_format(stored_format))
                 return report
-            _check_store(engine, report, progress or _silent, unchecked)
+            _check_store(engine, report, progress or no_progress, unchecked)
             applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")
             fault = None if check_log is None else check_log(engine.raft_rows, applied_index)
             if fault is not None:
@@ -96,10 +96,6 @@ def _locked(path: Path) -> Iterator[None]:
         except BlockingIOError as error:
             raise StoreInUse(f"{path} is in use by another process; stop the node first") from error
         yield
-
-
-def _silent(_what: str, _done: int, _total: int) -> None:
-    """Progress that goes nowhere."""
 
 
 def _check_store(engine: Engine, report: FsckReport, progress: Progress, unchecked: Container[str]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, field
+from typing import Protocol
 
 import msgspec
 
@@ -18,6 +19,7 @@ from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine
 from storage.journal.blocks import decode_leaf, table_number
 from storage.journal.tree import JournalTree
+from storage.ledger_state import LedgerState
 
 PROGRESS_EVERY_BLOCKS = 256
 
@@ -41,10 +43,20 @@ class CheckedJournal:
     """Erasure blocks, with the number of the table and the key of the document that they name."""
 
 
-class _Blocks:
+class StateCheck(Protocol):
+    """Recomputes the state map from the revisions, and checks the seals."""
+
+    def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None: ...
+    def seal(self, where: str, header: Header, size: int, root: bytes) -> None: ...
+    def check_end(self, end: rows.JournalEnd) -> None: ...
+
+
+class JournalCheck:
     """Walks the blocks of one ledger in order, keeping what the next one must continue."""
 
-    def __init__(self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow) -> None:
+    def __init__(
+        self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, state: StateCheck
+    ) -> None:
         self.engine = engine
         self.report = report
         self.name = name
@@ -52,10 +64,33 @@ class _Blocks:
         self.prev = bytes(32)
         self.last_at = 0
         self.corrections: tuple[tuple[int, int], ...] = ()
-        self.state = ReplayedState(engine, report, name, row)
+        self.state = state
         tiles: dict[tuple[int, int], bytes] = {}
         self.tiles = tiles
+        self.first_seq = 0
         self.result = CheckedJournal(JournalTree(lambda level, index: tiles[level, index]))
+
+    def continue_after(self, known: CheckedJournal, state: LedgerState) -> None:
+        """Skip the blocks of `state`, whose results are `known`."""
+        self.result, self.first_seq = known, state.size
+        self.prev, self.last_at, self.corrections = state.head, state.last_at, state.corrections
+
+    def check_to_end(self, progress: Progress) -> rows.JournalEnd | None:
+        """Check the blocks, and the row of the journal's end. Returns that, if it can be read."""
+        where = f"ledger {self.name!r} end of journal"
+        try:
+            end = rows.decode_journal_end(self.engine.get(keys.journal_end(self.row.number)) or b"")
+        except msgspec.MsgspecError as error:
+            self.report.add(where, f"the row is missing or unreadable: {error}")
+            return None
+        for seq in range(self.first_seq, end.size):
+            self.check(seq, self.engine.get(keys.block(self.row.number, seq)))
+            if seq % PROGRESS_EVERY_BLOCKS == 0:
+                progress(f"{self.name}: blocks", seq, end.size)
+        progress(f"{self.name}: blocks", end.size, end.size)
+        self.check_erased()
+        self.check_end(where, end)
+        return end
 
     def where(self, seq: int) -> str:
         return f"ledger {self.name!r} block {seq}"
@@ -237,24 +272,13 @@ def check_journal(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> CheckedJournal:
     """Recomputes the chain, the leaves' roots, the revisions' commitments and the tiles."""
-    blocks = _Blocks(engine, report, name, row)
-    where = f"ledger {name!r} end of journal"
-    stored_end = engine.get(keys.journal_end(row.number))
-    try:
-        end = rows.decode_journal_end(stored_end or b"")
-    except msgspec.MsgspecError as error:
-        report.add(where, f"the row is missing or unreadable: {error}")
+    blocks = JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row))
+    end = blocks.check_to_end(progress)
+    if end is None:
         return blocks.result
-    for seq in range(end.size):
-        blocks.check(seq, engine.get(keys.block(row.number, seq)))
-        if seq % PROGRESS_EVERY_BLOCKS == 0:
-            progress(f"{name}: blocks", seq, end.size)
-    progress(f"{name}: blocks", end.size, end.size)
-    blocks.check_erased()
     tree = blocks.result.tree
     if tree.size:
         report.roots[name] = tree.root(tree.size).hex()
-    blocks.check_end(where, end)
     _check_genesis(report, name, row, engine)
     _count_rows(engine, report, name, row.number, b"B", end.size, "blocks")
     _count_rows(engine, report, name, row.number, b"T", len(blocks.tiles), "tiles")

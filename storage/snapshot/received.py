@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from storage import directory
+from storage.check.findings import Progress, no_progress
 from storage.directory import Step, nothing
 from storage.engine import Engine, RaftRows
 from storage.errors import SnapshotInvalid
@@ -184,7 +185,13 @@ class ReceivedSnapshot:
             raise SnapshotInvalid("a snapshot that was received is not the one that was sent")
         check_received(files, applied_index)
 
-    def complete(self, store: Store, own: Callable[[RaftRows], None], step: Step = nothing) -> None:
+    def complete(
+        self,
+        store: Store,
+        own: Callable[[RaftRows], None],
+        step: Step = nothing,
+        progress: Progress = no_progress,
+    ) -> None:
         """Makes the checked snapshot the database that the next start opens.
 
         `own` replaces its Raft rows by this node's. `store` is this node's current store. It must not
@@ -199,7 +206,7 @@ class ReceivedSnapshot:
         self.discard()
         engine = Engine(completing)
         try:
-            carry_own_rows(store, engine)
+            carry_own_rows(store, engine, progress)
             step("own")
             own(engine.raft_rows)
             engine.flush()

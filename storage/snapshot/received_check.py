@@ -4,25 +4,24 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
 from storage import keys, rows
 from storage.apply.recovery import load_ledgers
+from storage.check.findings import Progress, no_progress
 from storage.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken
 from storage.format_upgrade import STORE_FORMAT, upgrade_closed
 from storage.ledger_state import LedgerState
+from storage.snapshot.received_rows import copy_rows, row_batches
 from storage.snapshot.received_rules import check_rules_kept
 from storage.statemap.buckets import WriteBack
 from storage.store import Store
 
 _OWN_KINDS = (b"K", b"Q", b"V")
 """Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
-
-_ROWS_A_BATCH = 1_000
 
 
 def check_received(path: Path, applied_index: int) -> None:
@@ -52,7 +51,7 @@ def check_received(path: Path, applied_index: int) -> None:
         engine.close()
 
 
-def carry_own_rows(store: Store, received: Engine) -> None:
+def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progress) -> None:
     """Copies this node's keys and signatures into `received`, instead of its sender's keys.
 
     That is every checkpoint, cosignature and contradiction that this node has stored, because they are
@@ -61,14 +60,14 @@ def carry_own_rows(store: Store, received: Engine) -> None:
     """
     _copy_cosigner(store.engine, received)
     ledgers = load_ledgers(received, WriteBack())
-    check_rules_kept(store, received, ledgers)
+    check_rules_kept(store, received, ledgers, progress)
     for name, own in store.machine.ledgers.items():
         state = ledgers.get(name)
         if state is None or state.row.id != own.row.id:
             continue  # Dropped, or created anew, in what this node has not seen.
         _check_newest_note(store.engine, own, state)
         for kind in _OWN_KINDS:
-            _copy(store.engine, received, keys.of_ledger(kind, own.number))
+            copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
     for state in ledgers.values():
         _carry_erasures(store.engine, received, state)
 
@@ -109,7 +108,7 @@ def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
     (docs/adr/0012).
     """
     prefix = keys.of_ledger(b"E", state.number)
-    for found in _batches(received.scan(prefix, keys.end_of(prefix))):
+    for found in row_batches(received, prefix):
         batch = received.batch()
         for key, value in found:
             row = rows.decode_erasure(value)
@@ -117,22 +116,3 @@ def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
             done = row.completed_at and before is not None and rows.decode_erasure(before).completed_at
             batch.put(key, rows.encode(msgspec.structs.replace(row, completed_at=done or 0)))
         received.write(batch)
-
-
-def _copy(source: Engine, received: Engine, prefix: bytes) -> None:
-    for rows_of_batch in _batches(source.scan(prefix, keys.end_of(prefix))):
-        batch = received.batch()
-        for key, value in rows_of_batch:
-            batch.put(key, value)
-        received.write(batch)
-
-
-def _batches(found: Iterator[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
-    gathered: list[tuple[bytes, bytes]] = []
-    for row in found:
-        gathered.append(row)
-        if len(gathered) == _ROWS_A_BATCH:
-            yield gathered
-            gathered = []
-    if gathered:
-        yield gathered

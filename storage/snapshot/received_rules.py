@@ -25,6 +25,7 @@ from stele.format.signed_write import (
     write_statement,
 )
 from storage import keys, limits, rows
+from storage.check.findings import Progress
 from storage.command_versions import STRICT_VERSION
 from storage.engine import Engine
 from storage.errors import RulesViolated
@@ -40,13 +41,17 @@ from storage.ledger_state import (
     table_id,
 )
 from storage.retention import DAY_US, Retention, holds_on, kept_until_us
+from storage.snapshot.received_journal import check_continued
+from storage.snapshot.received_rows import paired_rows
 from storage.snapshot.received_tables import TableChange, approval_rules, changes_of, check_tables
 from storage.store import Store
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
-def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
+def check_rules_kept(
+    store: Store, received: Engine, ledgers: Mapping[str, LedgerState], progress: Progress
+) -> None:
     """Compare the ledgers of `store` with those in `received`, which are `ledgers`.
 
     Raises RulesViolated, and what `LedgerMachine.check_time` raises if only the time could permit a loss.
@@ -63,10 +68,12 @@ def check_rules_kept(store: Store, received: Engine, ledgers: Mapping[str, Ledge
         if name not in ledgers or ledgers[name].row.id != own.row.id:
             _check_deletable(store, own)
     for name, found in ledgers.items():
-        _check_ledger(store, received, known.get(name), found)
+        _check_ledger(store, received, known.get(name), found, progress)
 
 
-def _check_ledger(store: Store, received: Engine, own: LedgerState | None, found: LedgerState) -> None:
+def _check_ledger(
+    store: Store, received: Engine, own: LedgerState | None, found: LedgerState, progress: Progress
+) -> None:
     """Check what has happened to a ledger since `own`, this node's ledger with its name."""
     if own is not None and own.row.id != found.row.id:
         own = None
@@ -79,6 +86,7 @@ def _check_ledger(store: Store, received: Engine, own: LedgerState | None, found
         return
     if own is not None:
         _Comparison(store, received, own, found).check()
+        check_continued(store.engine, own, received, progress)
     for seq in _new_erasures(received, own, found):
         _check_erasure(store, received, found, seq)
 
@@ -107,7 +115,7 @@ def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState)
     """
     if own is not None and not own.row.importing:
         for seq, block in stored_blocks(received, found.number, own.size, found.size):
-            if not block.leaves and parse_header(block.header).kind == "erasure":
+            if parse_header(block.header).kind == "erasure":
                 yield seq
     elif found.row.copy_id is None and not found.row.importing:
         # Reading all blocks would take long, and this node cannot tell forged ones of an unknown ledger.
@@ -212,10 +220,6 @@ class _Comparison:
             raise self._refused("the end of the import")
         if found.row.keep_days < own.row.keep_days:
             raise self._refused(f"the retention of {own.row.keep_days} days")
-        catalogue = keys.revisions_of_table(own.number, CATALOGUE_NUMBER)
-        for key, row in self._disk.scan(catalogue, keys.end_of(catalogue)):
-            if self._received.get(key) != row:
-                raise self._refused("a change of a table")
         self._check_writes(found)
         for number in self._tables():
             name = decode_leaf(stored_block(self._disk, own.number, number).leaves[0]).key
@@ -237,7 +241,10 @@ class _Comparison:
         approvals = {each.id: each.approvals for each in own.tables.values()}
         for seq, block in stored_blocks(self._received, own.number, own.size, found.size):
             for leaf in map(decode_leaf, block.leaves):
-                known = approvals.get(leaf.table)
+                if leaf.table not in approvals:
+                    # Under another name, the rules would not apply, and the rows would be the table's.
+                    raise self._refused(f"the table {leaf.table!r} of block {seq}")
+                known = approvals[leaf.table]
                 rule = None if known is None else known.rule(leaf.op)
                 if rule is not None and lacking(rule, self._signers(leaf)):
                     what = f"version {leaf.version} of document {leaf.key!r} in {leaf.table!r}"
@@ -309,12 +316,7 @@ class _Comparison:
     ) -> None:
         """Check that each content of this node is received too, unless it could be erased since."""
         prefix = keys.revisions_of_table(self._own.number, number)
-        received = self._received.scan(prefix, keys.end_of(prefix))
-        found = next(received, None)
-        for key, row in self._disk.scan(prefix, keys.end_of(prefix)):
-            while found is not None and found[0] < key:
-                found = next(received, None)
-            other = found[1] if found is not None and found[0] == key else None
+        for key, row, other in paired_rows(self._disk, self._received, prefix):
             if other == row:
                 continue
             document = key[len(prefix) : -keys.REVISION_SUFFIX_SIZE_BYTES - 1].decode()

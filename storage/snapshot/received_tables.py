@@ -39,16 +39,16 @@ class TableChange(NamedTuple):
 def changes_of(received: Engine, ledger_number: int, name: str, since_seq: int) -> Iterator[TableChange]:
     """The changes of tables with this name from block `since_seq` on, the oldest first."""
     stem = keys.revisions_of_table(ledger_number, CATALOGUE_NUMBER) + name.encode() + b"\0"
-    found = []
-    for key, row in received.scan(stem, keys.end_of(stem)):
-        seq, _ = keys.place_of(key[len(stem) :])  # The newest comes first.
-        if seq < since_seq:
-            break
-        revision = rows.decode_revision(row)
+    # The keys are in the order of descending blocks.
+    end = stem + keys.revision_suffix(since_seq, 0) + b"\0"
+    while (row := received.last(stem, end)) is not None:
+        end = row[0]
+        seq, _ = keys.place_of(end[len(stem) :])
+        revision = rows.decode_revision(row[1])
         number = table_changed(revision, seq)
-        entry = _decode_entry(revision.payload)
-        found.append(TableChange(seq, revision.at, seq if number is None else number, entry))
-    return reversed(found)
+        yield TableChange(
+            seq, revision.at, seq if number is None else number, _decode_entry(revision.payload)
+        )
 
 
 def approval_rules(table: TableState | CatalogueEntry) -> tuple[ApprovalRule, ...]:

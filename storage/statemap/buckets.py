@@ -88,6 +88,11 @@ class WriteBack:
             self._write(disk, limits.STATE_WRITE_BACK_MIN + too_much // limits.STATE_WRITE_BACK_SHARE)
             self._let_go(self.count - limits.STATE_BUCKETS_KEPT_MAX)
 
+    def write_excess(self, disk: Disk) -> None:
+        """Writes back all of the excess, for a caller that no client waits for. Call between seals."""
+        while self._too_much() > 0:
+            self.write(disk)
+
     def write_all(self, disk: Disk) -> None:
         """Writes back all dirty buckets and empties the cache. Call between entries."""
         while self._oldest:

@@ -1,0 +1,135 @@
+"""Check that a received ledger is this node's ledger, continued by the blocks that it has missed.
+
+The checks of rules read rows, and clients rely on seals. A compromised leader could forge both, and so get
+this node's cosignature for a state that no journal leads to. This is `steled fsck`, started at this node's
+last block.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from stele.format.block import Header
+from stele.format.merkle import leaf_hash
+from stele.format.state_map import key_hash, pack_row
+from storage import keys, rows
+from storage.apply.recovery import load_map
+from storage.check.findings import FsckReport, Progress
+from storage.check.fsck_journal import CheckedJournal, JournalCheck
+from storage.check.fsck_revisions import check_revisions
+from storage.engine import Engine
+from storage.errors import RulesViolated
+from storage.journal.blocks import decode_leaf
+from storage.ledger_state import (
+    CATALOGUE_NUMBER,
+    LedgerState,
+    new_tree,
+    stored_block,
+    stored_blocks,
+    table_id,
+)
+from storage.snapshot.received_rows import copy_rows, paired_rows
+from storage.statemap.buckets import WriteBack
+from storage.statemap.state_map import StateMap
+
+
+def check_continued(disk: Engine, own: LedgerState, received: Engine, progress: Progress) -> None:
+    """Check a ledger in `received` against `own` in `disk`, and replace its state map.
+
+    Compares each block and revision that this node has, and recomputes those that it has missed. Raises
+    RulesViolated, InvariantBroken and StorageFailed.
+    """
+    report = _Refusal()
+    for kind, what in ((b"B", "block"), (b"T", "tile"), (b"Z", "seal")):
+        for key, row, other in paired_rows(disk, received, keys.of_ledger(kind, own.number)):
+            if other != row:
+                report.compare(f"ledger {own.name!r} {what} {key[5:].hex()}", other, row)
+    tree = new_tree(received, own.number)
+    tree.load(own.size, lambda seq: leaf_hash(stored_block(disk, own.number, seq).header))
+    known = CheckedJournal(tree, blocks_size_bytes=own.blocks_size_bytes)
+    _compare_revisions(disk, own, received, known, report)
+    journal = JournalCheck(received, report, own.name, own.row, _ContinuedState(disk, own, received, report))
+    journal.continue_after(known, own)
+    journal.check_to_end(progress)
+    check_revisions(received, report, progress, own.name, own.number, known)
+
+
+class _Refusal(FsckReport):
+    """Ends the check at its first finding."""
+
+    def add(self, where: str, what: str) -> None:
+        raise RulesViolated(f"the leader's snapshot does not follow from the journal: {where}: {what}")
+
+
+def _compare_revisions(
+    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
+) -> None:
+    """Count this node's revisions in `known`, and note those that a missed block must have erased."""
+
+    @cache
+    def id_of_table(number: int) -> str:
+        return table_id(decode_leaf(stored_block(disk, own.number, number).leaves[0]).key, number)
+
+    prefix = keys.of_ledger(b"D", own.number)
+    for key, row, other in paired_rows(disk, received, prefix):
+        known.revisions += 1
+        if other == row:
+            continue
+        number = rows.U64.unpack_from(key, len(prefix))[0]
+        document = key[len(prefix) + rows.U64.size : -keys.REVISION_SUFFIX_SIZE_BYTES - 1].decode()
+        revision = rows.decode_revision(row)
+        where = f"ledger {own.name!r} table {number} document {document!r}, version {revision.version}"
+        erased_by = None if other is None else rows.decode_revision(other).erased_by
+        if erased_by is None or revision.erased_by is not None or number == CATALOGUE_NUMBER:
+            report.compare(where, other, row)
+        else:
+            report.compare(where, other, rows.erased_revision(row, erased_by))
+            known.erased.setdefault((id_of_table(number), document), {})[revision.version] = erased_by
+
+
+class _ContinuedState:
+    """This node's state map, continued seal by seal.
+
+    It replaces the map in `received`, and writes changed buckets there, which bounds its memory.
+    """
+
+    def __init__(self, disk: Engine, own: LedgerState, received: Engine, report: FsckReport) -> None:
+        self._received = received
+        self._report = report
+        self._own = own
+        self._newest = own.sealed
+        batch = received.batch()
+        for prefix in (keys.of_ledger(b"S", own.number), keys.state_written(own.number)):
+            batch.delete_range(prefix, keys.end_of(prefix))
+        written = disk.get(keys.state_written(own.number))
+        if written is not None:
+            batch.put(keys.state_written(own.number), written)
+        received.write(batch)
+        copy_rows(disk, received, keys.of_ledger(b"S", own.number))
+        self._write_back = WriteBack()
+        self._map = StateMap(received, own.number, self._write_back)
+        state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)
+        state.sealed = own.sealed
+        load_map(disk, state)
+        for seq, block in stored_blocks(disk, own.number, own.sealed.size if own.sealed else 0, own.size):
+            for encoded in block.leaves:
+                leaf = decode_leaf(encoded)
+                self.put(leaf.table, leaf.key, leaf.version, seq, leaf_hash(encoded))
+
+    def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
+        self._map.stage([pack_row(key_hash(self._own.row.id, table, key), version, seq, leaf_hash)])
+
+    def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
+        self._map.seal(size)
+        if header.state_root != self._map.root.hex():
+            self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")
+        self._newest = rows.Sealed(size, root, self._map.root)
+        stored = self._received.get(keys.seal(self._own.number, size))
+        self._report.compare(f"{where} seal", stored, rows.encode(self._newest))
+        self._write_back.write_excess(self._received)
+
+    def check_end(self, end: rows.JournalEnd) -> None:
+        if end.sealed != self._newest:
+            self._report.add(f"ledger {self._own.name!r} end of journal", "it does not name the newest seal")
+        self._map.forget()
+        self._write_back.write_all(self._received)
