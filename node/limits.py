@@ -487,6 +487,9 @@ QUERY_PAGE_SIZE_BYTES = 512 << 10
 
 # --- web console ------------------------------------------------------------------------------
 
+CONSOLE_CONNECTIONS_SHARE = 8
+"""The console waits for at most one answer of the API for this many connections that a node allows."""
+
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
 """How long a page waits for this node's API; a query takes half of it at most."""
 

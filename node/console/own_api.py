@@ -23,6 +23,7 @@ from node.access.roles import NOBODY
 from node.api.edge.problems import TYPE_PREFIX, Problem
 from node.api.edge.route import Call
 from node.config import Config
+from node.upkeep.open_files import connections_max
 
 COOKIE = "stele-token"
 
@@ -51,7 +52,9 @@ class OwnApi:
         self._config = config
         self._node_requests = node_requests
         self._tls = tls
+        self._waiting = 0
         self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0),
             timeout=aiohttp.ClientTimeout(total=limits.CONSOLE_ANSWER_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
@@ -106,6 +109,10 @@ class OwnApi:
         token = token or call.request.cookies.get(COOKIE)
         headers = {"X-Request-Id": call.request_id, **self._credentials(call, method, target, token)}
         own = url == self._config.own_http_url
+        # The gate does not count pages, because it does not know their principal.
+        if self._waiting >= connections_max() // limits.CONSOLE_CONNECTIONS_SHARE:
+            raise Problem("overloaded", "too many pages of the console are being loaded")
+        self._waiting += 1
         try:
             async with self._session.request(
                 method,
@@ -118,6 +125,8 @@ class OwnApi:
                 return answer.status, await answer.read()
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Problem("overloaded", f"{url} does not answer the console: {error!r}") from error
+        finally:
+            self._waiting -= 1
 
     def _credentials(self, call: Call, method: str, target: str, token: str | None) -> Mapping[str, str]:
         """The Authorization header: the token, or this node's own for a certificate.

@@ -31,12 +31,14 @@ from node.access.roles import (
     Principal,
     role_with,
 )
+from node.access.shares import Shares
 from node.api.edge.connection import Connection
 from node.api.edge.forward import Forwarder
 from node.api.edge.problems import Problem
 from node.api.edge.route import FORWARDED_EXPIRY, FORWARDED_KEY, Call
 from node.config import Config
 from node.ledger.reads import Reads
+from node.upkeep.open_files import connections_max
 
 _log = structlog.get_logger("node.access")
 
@@ -74,6 +76,7 @@ class Gate:
         self._reads = reads
         self._forwarder = forwarder
         self._rate_limit = RateLimit(config.requests_per_s)
+        self._in_progress = Shares()
         self._asking = 0
         self._has_heard = False
         """Whether a leader has confirmed since the start that there is no access control."""
@@ -176,12 +179,29 @@ class Gate:
                 self._has_heard = not _sender(body).access_control
 
     def count(self, call: Call) -> None:
-        """Count a request of the principal. Raises Problem (rate-limited)."""
-        principal = call.principal
-        if principal.name not in _WITH_LOG_KEY and not self._rate_limit.take(principal.name):
+        """Count a request of the principal, until `release`. Raises Problem (rate-limited)."""
+        name = call.principal.name
+        if name in _WITH_LOG_KEY:
+            return
+        if not self._rate_limit.take(name):
+            raise Problem("rate-limited", f"{name!r} sends more requests a second than a node allows")
+        self.release(call)
+        # A request that waits for the node holds a connection that cannot be evicted.
+        if self._in_progress.has_its_share(name, connections_max()):
             raise Problem(
-                "rate-limited", f"{principal.name!r} sends more requests a second than a node allows"
+                "rate-limited",
+                f"{name!r} has its share of this node's requests in progress; send fewer at once",
+                headers={"Connection": "close"},
+                limit=self._in_progress.held_by(name),
             )
+        self._in_progress.take(name)
+        call.counted_for = name
+
+    def release(self, call: Call) -> None:
+        """End the count of a request, if it was counted."""
+        if call.counted_for is not None:
+            self._in_progress.release(call.counted_for)
+            call.counted_for = None
 
     async def check(self, call: Call) -> None:
         """Authenticate and authorize a request, as of now.

@@ -18,6 +18,9 @@ from node import limits
 _PART_SIZE_BYTES = 8 << 10
 """The parser gets this much at a time, so that it is stopped soon after a limit."""
 
+_UNPARSED_SIZE_BYTES_MAX = 2 << 20
+"""More than one read returns. This bound holds even if aiohttp fails to pause the transport."""
+
 _WAITING_REQUESTS_MAX = 2
 """Parsing pauses once this many requests wait for the handler."""
 
@@ -38,6 +41,8 @@ class BoundedHeads(web.RequestHandler):
         self._head_size_bytes = 0
 
     def data_received(self, data: bytes) -> None:
+        if self._is_refused:
+            return  # The connection closes after the refusal.
         if data:
             self._unparsed += data
         else:
@@ -46,10 +51,18 @@ class BoundedHeads(web.RequestHandler):
             part = bytes(self._unparsed[:_PART_SIZE_BYTES])
             del self._unparsed[:_PART_SIZE_BYTES]
             self._parse(part)
+        if len(self._unparsed) > _UNPARSED_SIZE_BYTES_MAX and self.transport is not None:
+            self.transport.abort()
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._unparsed.clear()  # A closed connection may stay in a reference cycle.
+        super().connection_lost(exc)
+
+    @property
+    def _is_refused(self) -> bool:
+        return self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX
 
     def _parse(self, part: bytes) -> None:
-        if self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX:
-            return  # The connection closes after the refusal.
         requests, body_size_bytes = self._request_count, self._newest_body.total_bytes
         super().data_received(part)
         if self._request_count != requests:
@@ -59,7 +72,7 @@ class BoundedHeads(web.RequestHandler):
             self._head_size_bytes = 0
         else:
             self._head_size_bytes += len(part)
-            if self._head_size_bytes > limits.HEAD_SIZE_BYTES_MAX:
+            if self._is_refused:
                 self._refuse()
 
     def _refuse(self) -> None:
@@ -67,6 +80,7 @@ class BoundedHeads(web.RequestHandler):
         if not self._newest_body.is_eof():
             self._newest_body.set_exception(error)
             self._newest_body.feed_eof()
+        self._unparsed.clear()
         self._request_count += 1
         self._messages.append((_ErrInfo(status=400, exc=error, message=error.message), EMPTY_PAYLOAD))
         if self._waiter is not None and not self._waiter.done():

@@ -44,6 +44,7 @@ class Call:
     __slots__ = (
         "_arrived_s",
         "body",
+        "counted_for",
         "ledger_id",
         "names",
         "principal",
@@ -72,6 +73,9 @@ class Call:
         self.read_seq: int | None = None
         self.principal = ANONYMOUS
         """The sender, set by node.api.edge.gate."""
+
+        self.counted_for: str | None = None
+        """The principal among whose requests in progress this one counts."""
 
         self.tx: bytes | None = None
         """The id of the request's transaction, once it is chosen."""

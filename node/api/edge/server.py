@@ -128,6 +128,7 @@ class Dispatcher:
             response = await self._failed(call, error)
         finally:
             self._in_flight -= 1
+            self._gate.release(call)
             if call.reserved_bytes:
                 self._bodies.release(call)
         if not response.prepared:

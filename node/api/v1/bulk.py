@@ -21,6 +21,7 @@ from msgspec import Meta
 
 from consensus.errors import ConsensusError
 from node import limits
+from node.access.shares import Shares
 from node.api.edge.answers import begin_stream
 from node.api.edge.bodies import BROKEN_BODY, Bodies, accept_body, broken_off, check_encoding
 from node.api.edge.denials import Denials
@@ -78,19 +79,22 @@ class Loads:
     def __post_init__(self) -> None:
         self.reading = asyncio.Lock()
         """Held while lines are parsed."""
-        self._count = 0
+        self._running = Shares()
 
     @contextmanager
-    def admitted(self) -> Iterator[None]:
+    def admitted(self, principal: str) -> Iterator[None]:
         """Count a load. Raises Problem (overloaded)."""
-        if self._count >= limits.BULK_LOADS_MAX:
+        if self._running.total >= limits.BULK_LOADS_MAX:
             detail = "too many bulk loads at once; nothing was written"
             raise Problem("overloaded", detail, limit=limits.BULK_LOADS_MAX)
-        self._count += 1
+        if self._running.has_its_share(principal, limits.BULK_LOADS_MAX) and not self.gate.is_open:
+            detail = f"{principal!r} has its share of the bulk loads; nothing was written"
+            raise Problem("overloaded", detail, limit=self._running.held_by(principal))
+        self._running.take(principal)
         try:
             yield
         finally:
-            self._count -= 1
+            self._running.release(principal)
 
 
 @ROUTES(
@@ -120,7 +124,7 @@ async def bulk_load(call: Call, query: BulkQuery, config: Config, loads: Loads) 
     call.ledger_id = store.id_of(ledger)
     store.check_identity(ledger, query.wanted_ledger or call.ledger_id)
     load = _Load(loads, call, query.table, call.ledger_id)
-    with loads.admitted():
+    with loads.admitted(call.principal.name):
         await accept_body(call)
         response = await begin_stream(call, config.node_id)
         await load.run(response)

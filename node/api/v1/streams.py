@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections import Counter
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from consensus.replica import Replica
 from node import limits
+from node.access.shares import Shares
 from node.api.edge.answers import begin_stream
 from node.api.edge.connection import Connection
 from node.api.edge.failures import problem_of
@@ -94,8 +94,7 @@ class ChangeStreams:
 
     def __post_init__(self) -> None:
         self.news = News(self.machine, limits.STREAM_GATHER_S)
-        self._open: Counter[str] = Counter()
-        """The number of open streams of each principal."""
+        self._open = Shares()
 
     def end(self) -> None:
         """End all streams: the node stops. Their readers resume with another one."""
@@ -108,26 +107,21 @@ class ChangeStreams:
 
         With access control, a principal gets at most half of the streams that the others leave free.
         """
-        free, own = limits.CHANGE_STREAMS_MAX - self._open.total(), self._open[principal]
-        if not free:
+        if self._open.total >= limits.CHANGE_STREAMS_MAX:
             detail = "this node serves the maximum number of change streams; use another node"
             raise Problem("stream-limit", detail, limit=limits.CHANGE_STREAMS_MAX)
-        if own >= free and not self.gate.is_open:
+        if self._open.has_its_share(principal, limits.CHANGE_STREAMS_MAX) and not self.gate.is_open:
             detail = f"{principal!r} has its share of this node's change streams; use another node"
-            raise Problem("stream-limit", detail, limit=own)
-        self._count(principal, 1)
+            raise Problem("stream-limit", detail, limit=self._open.held_by(principal))
+        self._open.take(principal)
+        self.metrics.change_streams.set(self._open.total)
         connection.on_left = self.news.tell
         try:
             yield
         finally:
             connection.on_left = None
-            self._count(principal, -1)
-
-    def _count(self, principal: str, change: int) -> None:
-        self._open[principal] += change
-        if not self._open[principal]:
-            del self._open[principal]
-        self.metrics.change_streams.set(self._open.total())
+            self._open.release(principal)
+            self.metrics.change_streams.set(self._open.total)
 
     async def feed(self, call: Call, query: StreamQuery) -> Feed:
         """Create the feed for a request.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import tracemalloc
 from contextlib import suppress
 
 import pytest
@@ -51,3 +52,34 @@ def test_pipelined_requests_within_the_limit_are_all_answered(node: ServedNode, 
     put += b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
     received = answers(node, (put + (LIVE + headers(4) + b"\r\n") * 5) * 4 + CLOSE)
     assert received.count(b"HTTP/1.1 20") == 25
+
+
+@pytest.mark.parametrize("waiting", range(4))
+@pytest.mark.parametrize(
+    "last",
+    [
+        LIVE + headers(8),
+        b"no HTTP\r\n\r\n",
+        LIVE + b"Connection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+        CLOSE,
+    ],
+    ids=["large head", "malformed", "upgrade", "close"],
+)
+def test_input_behind_waiting_requests_is_not_kept(
+    node: ServedNode, ledger: str, waiting: int, last: bytes
+) -> None:
+    slow = f"GET /v1/ledgers/{ledger}/tables/cars/documents/a?consistency=snapshot&min_seq=999 HTTP/1.1"
+    piece = b"x" * (1 << 20)
+    with socket.create_connection(("127.0.0.1", node.port), timeout=0.2) as client:
+        tracemalloc.start()
+        try:
+            client.sendall(f"{slow}\r\nHost: x\r\n\r\n".encode() + (LIVE + b"\r\n") * waiting)
+            assert node.ask("GET", "/livez").status == 200  # The node has read those requests by now.
+            with suppress(TimeoutError):  # The node may stop reading, but owes the earlier answers.
+                client.sendall(last)
+                for _ in range(32):
+                    client.sendall(piece)
+            _, peak_size_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert peak_size_bytes < 8 << 20
