@@ -126,6 +126,7 @@ class Engine:
             elif not path.is_dir():
                 raise FileNotFoundError(f"there is no directory {path}")
             _check_current(path)
+            _check_log_exists(path)
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
                 check_log_records(file)
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
@@ -349,6 +350,17 @@ def _check_current(path: Path) -> None:
     others = [each for each in path.glob("MANIFEST-*") if each.name != _FIRST_MANIFEST]
     if others and not (path / "CURRENT").exists():
         raise StoreDamaged(f"cannot open {path}: CURRENT is missing beside {others[0].name}", file="CURRENT")
+
+
+def _check_log_exists(path: Path) -> None:
+    """Raises StoreDamaged if no write-ahead log is left: RocksDB would not notice."""
+    # RocksDB syncs the name of a new log before it writes the first OPTIONS file, and before it deletes an
+    # older log. Its copies for snapshots and backups include the current log, also an empty one.
+    if any(path.glob("OPTIONS-*")) and not any(path.glob("*.log")):
+        raise StoreDamaged(
+            f"cannot open {path}: the write-ahead log (*.log) is missing, and with it the newest writes",
+            file="*.log",
+        )
 
 
 def _check_end(rows: RdictIter) -> None:

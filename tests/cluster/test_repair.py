@@ -71,6 +71,12 @@ def no_current(store: Path) -> str:
     return "CURRENT"
 
 
+def no_write_ahead_log(store: Path) -> str:
+    for file in store.glob("*.log"):
+        file.unlink()
+    return "*.log"
+
+
 ROT: list[Callable[[Path], str]] = [
     rot_in_the_write_ahead_log,
     rot_in_the_manifest,
@@ -78,6 +84,7 @@ ROT: list[Callable[[Path], str]] = [
     rot_in_every_block_of_tables,
     rot_in_current,
     no_current,
+    no_write_ahead_log,
 ]
 
 

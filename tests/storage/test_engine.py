@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
+import os
 import random
+import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -29,6 +33,16 @@ for n in range(50):
     engine.write(batch)
     engine.raft_rows.write([(b"raft%03d" % n, b"y" * 100)])
 os.kill(os.getpid(), signal.SIGKILL)
+"""
+REOPENER = """
+import sys
+from pathlib import Path
+from storage.engine import Engine
+for _ in range(2):
+    engine = Engine(Path(sys.argv[1]))
+    engine.raft_rows.write([(b"raft", b"y")])
+    engine.flush()
+    engine.close()
 """
 
 
@@ -106,6 +120,48 @@ def test_zeros_are_a_torn_end_only_at_the_end(killed: Path) -> None:
         Engine(killed)
     file.write_bytes(data + bytes(100_000))
     Engine(killed).close()
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_a_deleted_log_is_refused_every_time(killed: Path, read_only: bool) -> None:
+    log_file(killed).unlink()
+    for _ in range(2):
+        with pytest.raises(StoreDamaged, match=r"write-ahead log .* is missing"):
+            Engine(killed, read_only=read_only)
+
+
+def test_an_empty_log_opens_what_was_flushed(killed: Path) -> None:
+    """docs/operating.md gives this as the last resort."""
+    Engine(killed).close()
+    log_file(killed).unlink()
+    (killed / "000001.log").touch()
+    engine = Engine(killed)
+    assert len(list(engine.raft_rows.scan(b"raft", b"rafu"))) == 50
+    engine.close()
+
+
+def test_a_copy_has_a_log_even_if_it_is_empty(killed: Path, tmp_path: Path) -> None:
+    """Older versions of RocksDB left empty logs out. Snapshots and backups would then be refused."""
+    engine = Engine(killed)
+    engine.checkpoint(tmp_path / "copy")
+    engine.close()
+    assert log_file(tmp_path / "copy").stat().st_size == 0
+    Engine(tmp_path / "copy").close()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
+@pytest.mark.parametrize("call", ["fsync", "fdatasync", "rename", "unlink"])
+def test_no_kill_looks_like_a_deleted_log(tmp_path: Path, call: str) -> None:
+    """Kills at each such call of the first open, a switch of logs, and the next open."""
+    for number in itertools.count(1):
+        path = tmp_path / str(number)
+        strace = ["strace", "-f", "-o", os.devnull, "-e", f"inject=/^{call}:signal=KILL:when={number}"]
+        ended = subprocess.run([*strace, sys.executable, "-c", REOPENER, path], check=False, timeout=200)
+        Engine(path).close()
+        if ended.returncode != -signal.SIGKILL:
+            assert (ended.returncode, number > 1) == (0, True)
+            break
 
 
 def test_a_suffix_is_replaced_in_one_batch(tmp_path: Path) -> None:

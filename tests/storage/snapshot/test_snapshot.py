@@ -323,7 +323,9 @@ def test_kill_9_at_every_step_leaves_one_whole_store(leader: Driver, tmp_path: P
         follower.store.machine.apply(follower.store.machine.applied_index + 1, entry)
     follower.store.close()
     snapshots, snapshot = made(leader)
-    send(snapshots, snapshot, path).close()
+    received = send(snapshots, snapshot, path)
+    received.check(snapshot.applied_index, NEVER)  # Also creates the empty write-ahead log.
+    received.close()
     killed = subprocess.run([sys.executable, "-c", DYING, str(path), step], check=False)
     assert killed.returncode == -9
     store = Store.open(path)
