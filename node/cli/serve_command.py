@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 
 import uvloop
 from cyclopts import App
@@ -26,8 +25,6 @@ def serve(settings: Config, *, config: ConfigFile = None) -> int:
     A setting on the command line overrides the environment (STELED_ and its name in capitals), which
     overrides the file.
     """
-    # Operators send SIGHUP to reload files, which a node does by itself. systemd would not restart it.
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     os.umask(os.umask(0o077) | 0o007)  # Other users must not read copies of the database.
     # Most of the program, which help does not need.
     from node.app import StartFailed, run

@@ -33,6 +33,16 @@ for number in range({LINES}):
     logging.info("flood %s", "x" * 500)
 print(stderr_queue.dropped_lines(), flush=True)
 """
+HANGUP_DURING_IMPORTS = """
+import signal, sys
+def hang_up(event, arguments):
+    if event == "import" and arguments[0] == "cyclopts":
+        signal.raise_signal(signal.SIGHUP)
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+sys.addaudithook(hang_up)
+from node.cli.main import main
+main()
+"""
 ENDINGS = [
     ("fatal.exit_at_once(RuntimeError('last words'), pathlib.Path())", limits.FATAL_EXIT_CODE),
     ("from node.cli.exits import fail; sys.exit(fail('last words', 2))", 2),
@@ -128,3 +138,10 @@ def test_a_node_ignores_sighup(tmp_path: Path) -> None:
         log = node.communicate(timeout=TIMEOUT_S)[1]
     assert node.returncode == 0
     assert json.loads(log.splitlines()[-1])["event"] == "stopped"
+
+
+@pytest.mark.parametrize(("command", "status"), [("serve", 0), ("fsck", -signal.SIGHUP)])
+def test_only_a_node_ignores_sighup_during_its_imports(command: str, status: int) -> None:
+    with python("-c", HANGUP_DURING_IMPORTS, command, "--help", stderr=subprocess.DEVNULL) as process:
+        process.communicate(timeout=TIMEOUT_S)
+    assert process.returncode == status
