@@ -7,7 +7,6 @@ acknowledged. Entries that only the lost servers had are lost.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from consensus import limits, membership
 from consensus.errors import InvariantBroken
@@ -15,16 +14,6 @@ from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind, kind_of, payload_of
 from consensus.log.store import LogStore
 from consensus.membership import Member, Membership
-
-
-class Recovered(NamedTuple):
-    """`lost` has the ids of the members left behind, which are never used again.
-
-    `last_index` is that of the newest entry.
-    """
-
-    last_index: int
-    lost: tuple[str, ...]
 
 
 def members_of(store: LogStore) -> Membership:
@@ -65,7 +54,7 @@ def payloads_after(store: LogStore, index: int) -> Iterator[tuple[int, bytes]]:
 
 def make_only_voter(
     store: LogStore, member: Member, payload: bytes, *, discard_from: int | None = None
-) -> Recovered:
+) -> None:
     """Append a membership of `member` alone, then an entry with `payload`, and sync.
 
     Nothing else may use the log meanwhile. At the next start, the member elects itself and commits its whole
@@ -89,6 +78,5 @@ def make_only_voter(
     log.set_hard_state(term, None)
     new = Membership((alone,), (*former.retired, *lost), recovered_at=log.last_index + 1)
     log.append_new(term, Kind.MEMBERSHIP, membership.encode(new))
-    index = log.append_new(term, Kind.REGULAR, payload)
+    log.append_new(term, Kind.REGULAR, payload)
     log.sync()
-    return Recovered(index, lost)

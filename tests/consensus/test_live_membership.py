@@ -12,7 +12,7 @@ import pytest
 from consensus.config import Timing
 from consensus.errors import ConsensusError, LeftBehind, NotLeader, OutcomeUnknown
 from consensus.membership import Membership, MembershipRefused
-from consensus.raft.recovery import make_only_voter
+from consensus.raft.recovery import make_only_voter, members_of
 from consensus.replica import Replica
 from tests.consensus.cluster import DEADLINE_S, Cluster, until
 from tests.consensus.rocks import RocksStore
@@ -190,7 +190,8 @@ async def test_a_cluster_made_by_recovery_leaves_a_running_one_alone(tmp_path: P
             await write(cluster, b"since%d" % number)
         await join(cluster, "n3")  # The others have a newer membership than n2 now.
         store = RocksStore(tmp_path / "n2")
-        assert make_only_voter(store, cluster.member("n2"), b"recovered").lost == ("n0", "n1")
+        make_only_voter(store, cluster.member("n2"), b"recovered")
+        assert set(members_of(store).retired) == {"n0", "n1"}
         store.close()
         n2 = await cluster.start("n2")
         await until(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")
@@ -210,7 +211,8 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
         for node_id in ("n0", "n1", "n2"):
             await cluster.stop(node_id)
         store = RocksStore(tmp_path / "n2")
-        assert make_only_voter(store, cluster.member("n2"), b"recovered").lost == ("n0", "n1")
+        make_only_voter(store, cluster.member("n2"), b"recovered")
+        assert set(members_of(store).retired) == {"n0", "n1"}
         store.close()
         await cluster.start("n2")
         await until(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")

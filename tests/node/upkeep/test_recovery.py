@@ -357,7 +357,7 @@ def test_contents_survive_an_erasure_that_was_dated_ahead(
     node.stop()
 
 
-def test_a_removed_node_is_told_how_to_recover_its_data(stopped: ServedNode) -> None:
+def test_a_node_whose_removal_is_uncommitted_is_recovered_under_a_new_id(stopped: ServedNode) -> None:
     store = Store.open(stopped.config.data_dir)
     log = DurableLog(store.raft_rows)
     without = Membership((Member("n1", "b", "127.0.0.1", free_port()),), ("n0",))
@@ -366,6 +366,16 @@ def test_a_removed_node_is_told_how_to_recover_its_data(stopped: ServedNode) -> 
     store.close()
     with pytest.raises(NotRecovered, match="to a node with a new id"):
         recover(stopped.config, "an attack", lambda: None)
+    folder = stopped.directory / "copied"
+    shutil.copytree(stopped.config.data_dir / "store", folder / "store")
+    copy = ServedNode(stopped.directory, {"node_id": "n3", "data_dir": folder})
+    done = recover(copy.config, "a fire", lambda: next(map(str, fsck.check(folder).findings), None))
+    assert done.lost == ("n0", "n1")
+    copy.start()
+    assert copy.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/a", {"n": 1}).status == 201
+    assert [each["id"] for each in copy.ask("GET", "/v1/cluster").json["members"]] == ["n3"]
+    copy.stop()
+    assert fsck.check(folder).findings == []
 
 
 def test_an_uncommitted_removal_does_not_hide_a_running_member(stopped: ServedNode) -> None:
