@@ -105,6 +105,8 @@ def test_an_auditor_proves_what_it_may_not_read(
     audited = stele("audit", "cars", "--copy", tmp_path / "copy", "--policy", policy)
     assert audited.code == 0, audited.err
     assert (audited.json["result"], audited.json["withheld"]) == ("holds", verified.json["withheld"])
+    exported = stele("export", "cars")
+    assert (exported.code, "may not read them" in exported.err) == (0, True)
 
     assert stele("receipt", "get", "cars", "t", "a", "--policy", policy).code == 7
     for arguments in (["get", "cars", "t", "a", "--without-data"], ["block", "cars", 2]):

@@ -239,6 +239,32 @@ def test_an_export_during_an_erasure_can_be_imported(
     )
 
 
+@pytest.mark.parametrize("options", ["", "-o /dev/stdout", "--from 1 -o part", "-o whole"])
+@pytest.mark.parametrize("is_marked", [False, True], ids=["withheld", "marked"])
+def test_an_export_that_lacks_an_erasure_fails(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: str, is_marked: bool
+) -> None:
+    """An erasure overtakes each request. A node marks it if an export without a seal is resumed."""
+    keys, export = list("abcdefgh"), BlockingLedger.export
+
+    def overtaken(journal: BlockingLedger, start: int, *end: Any, **options: Any) -> Iterator[bytes]:
+        key = keys.pop()
+        journal.put("t", key, {})
+        head = next(export(journal, start, *end, **options))
+        journal.erase("t", key, "all", reason="meanwhile")
+        to_seq = json.loads(head)["to"]
+        lines = list(export(journal, start, None if is_marked else to_seq))
+        return iter([head, *lines[1 : 1 + to_seq - start]])
+
+    monkeypatch.chdir(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(BlockingLedger, "export", overtaken)
+        exported = stele("export", ledger, *options.split())
+    assert (exported.code, "repeat it" in exported.err) == (5, True)
+    repeated = stele("export", ledger, *options.split())
+    assert (repeated.code, repeated.err) == (0, "")
+
+
 def test_another_import_is_not_finished_with_a_shorter_file(
     stele: Stele,
     ledger: str,

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Annotated, Any, Protocol
@@ -163,11 +163,12 @@ def export(
     from_seq: Annotated[int, Parameter(name="--from")] = 0,
     to_seq: Annotated[int | None, Parameter(name="--to")] = None,
     connection: Connection = CONNECTION,
-) -> None:
+) -> int:
     """Export the journal as NDJSON, which `stele verify --file` checks offline.
 
     With a policy or key, it is verified while it is written. If that fails, the exit code is 6, and standard
     output may already have all of it. If contents are erased meanwhile, a file is extended by those erasures.
+    If that is impossible, as for a pipe, the exit code is 5: repeat the export.
 
     Parameters
     ----------
@@ -188,24 +189,46 @@ def export(
             with progress_bar("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
                 for number, line in enumerate(lines, start=1):
                     out.write(line + b"\n")
-                    withheld += withheld_in(line)
+                    withheld += withheld_in(line, head.to_seq)
                     bar.update(number, completed=number)
-        is_whole = (from_seq, to_seq) == (0, None)
+        is_whole, end_seq = (from_seq, to_seq) == (0, None), head.to_seq
         if withheld and is_whole and file not in (None, "-") and not is_special(Path(str(file))):
-            withheld = _extend(journal, str(file), withheld, verify=connection.trusts)
+            withheld, end_seq = _extend(journal, str(file), withheld, end_seq, verify=connection.trusts)
+        # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
+        if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
+            complain(
+                f"the export cannot be imported, because {withheld} revisions were erased while it ran: "
+                "repeat it. A whole export with -o FILE includes such erasures"
+            )
+            return Exit.UNAVAILABLE
     if withheld:
         complain(
             f"warning: {withheld} revisions lack their contents, so the export cannot be imported: they were "
             "erased after its last block, or this principal may not read them"
         )
+    return Exit.OK
 
 
-def _extend(journal: BlockingLedger, file: str, withheld: int, *, verify: bool) -> int:
-    """Extend an export by the erasures that were committed meanwhile. Returns how many contents it lacks."""
+def _erased_from(journal: BlockingLedger, from_seq: int) -> int:
+    """The number of revisions that the blocks from `from_seq` on have erased."""
+    erasures = LateErasures()
+    for line in islice(journal.export(from_seq), 1, None):
+        erasures.note(line)
+    return erasures.revision_count
+
+
+def _extend(
+    journal: BlockingLedger, file: str, withheld: int, end_seq: int, *, verify: bool
+) -> tuple[int, int]:
+    """Extend an export by the erasures that were committed meanwhile.
+
+    Returns how many contents it still lacks, and its new end.
+    """
     for _ in range(_EXTENSIONS_MAX):
         with opened(file) as source, TemporaryFile(dir=Path(file).parent) as tail:
             former = source.begin()
-            lines = journal.export(ExportHead.parse(former.readline()).to_seq, verify=verify)
+            former.readline()  # The head is replaced.
+            lines = journal.export(end_seq, verify=verify)
             head, erasures = from_first_block(next(lines)), LateErasures()
             for line in lines:
                 erasures.note(line)
@@ -213,16 +236,16 @@ def _extend(journal: BlockingLedger, file: str, withheld: int, *, verify: bool) 
             if not erasures:
                 break
             tail.seek(0)
-            withheld = 0
+            withheld, end_seq = 0, ExportHead.parse(head).to_seq
             with destination(file, mode=_EXPORT_MODE) as out:
                 out.write(head + b"\n")
                 for line in chain(former, tail):
                     marked = erasures.marked(line.removesuffix(b"\n"))
-                    withheld += withheld_in(marked)
+                    withheld += withheld_in(marked, end_seq)
                     out.write(marked + b"\n")
         if not withheld:
             break
-    return withheld
+    return withheld, end_seq
 
 
 class Writable(Protocol):

@@ -7,6 +7,7 @@ them. The export is therefore extended by the blocks since then, and the revisio
 from __future__ import annotations
 
 from collections import defaultdict
+from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
@@ -33,19 +34,19 @@ class _Block(msgspec.Struct):
     revisions: list[_Revision]
 
 
-_decode_block = msgspec.json.Decoder(_Block).decode
+_Shape = TypeVar("_Shape")
 
 
-def _decoded(line: bytes) -> _Block:
+def _decoded(line: bytes, kind: type[_Shape]) -> _Shape:
     try:
-        return _decode_block(line)
+        return msgspec.json.decode(line, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ServerFailed(f"a block of the export cannot be read: {error}") from error
 
 
-def withheld_in(line: bytes) -> int:
-    """The number of revisions in an exported block that have neither content nor an erasure."""
-    return sum(each.is_withheld for each in _decoded(line).revisions)
+def withheld_in(line: bytes, to_seq: int) -> int:
+    """Count a block's revisions without content or an erasure before `to_seq`."""
+    return sum(each.is_withheld or (each.erased or 0) >= to_seq for each in _decoded(line, _Block).revisions)
 
 
 def from_first_block(head: bytes) -> bytes:
@@ -62,17 +63,23 @@ class LateErasures:
     def __bool__(self) -> bool:
         return bool(self._found)
 
+    @property
+    def revision_count(self) -> int:
+        """The number of revisions that these erasures name."""
+        erasures = (erasure for found in self._found.values() for _, erasure in found)
+        return sum(last - first + 1 for erasure in erasures for first, last in erasure.versions)
+
     def note(self, line: bytes) -> None:
         """Read one of these blocks."""
         if b'"erasure"' in line:
-            block = msgspec.json.decode(line, type=shape.Block)
+            block = _decoded(line, shape.Block)
             erasure = block.info.erasure
             if isinstance(erasure, shape.Erasure):
                 self._found[erasure.table, erasure.key].append((block.header.seq, erasure))
 
     def marked(self, line: bytes) -> bytes:
         """An exported block, in which withheld revisions that were erased name their erasure."""
-        block = _decoded(line)
+        block = _decoded(line, _Block)
         withheld = [each for each in block.revisions if each.is_withheld]
         for revision in withheld:
             leaf = msgspec.json.decode(revision.leaf, type=shape.Leaf)
