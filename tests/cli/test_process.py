@@ -183,6 +183,29 @@ def test_pipes_and_devices_are_written_to_and_not_replaced(stele: Stele, ledger:
     assert pipe.is_fifo()
 
 
+@pytest.mark.parametrize("name", ["/dev/stdout", "/dev/fd/1"])
+@pytest.mark.parametrize("redirection", [">>", "| cat >>"])
+def test_an_export_to_standard_output_by_name_is_appended(
+    stele: Stele, ledger: str, tmp_path: Path, name: str, redirection: str
+) -> None:
+    file = tmp_path / "exports"
+    file.write_text("earlier\n")
+    ended = shell(f'"$@" export {ledger} --to 2 -o {name} {redirection} {file}')
+    assert (ended.returncode, ended.stderr) == (0, "")
+    earlier, _, *blocks = file.read_text().splitlines()
+    assert earlier == "earlier"
+    assert [json.loads(each)["header"]["seq"] for each in blocks] == [0, 1]
+
+
+def test_a_private_file_on_standard_output_is_appended(tmp_path: Path) -> None:
+    """Tokens are written like this. The name is not /dev/stdout, which a failure would replace."""
+    file = tmp_path / "tokens"
+    file.write_bytes(b"earlier\n")
+    with file.open("ab") as redirected:
+        write_private(Path(f"/dev/fd/{redirected.fileno()}"), b"secret\n")
+    assert file.read_bytes() == b"earlier\nsecret\n"
+
+
 def test_output_is_utf_8_in_any_locale(stele: Stele, ledger: str) -> None:
     assert stele("document", "put", ledger, "t", "Zürich", '{"a":"✓"}').code == 0
     for environment in ({"LC_ALL": "C"}, {"PYTHONIOENCODING": "ascii"}, {"LC_ALL": "C", "PYTHONUTF8": "0"}):
