@@ -119,3 +119,31 @@ def test_the_corrected_setting_replaces_a_former_cosigner_key_after_the_loss_of_
         client.create_ledger("cars")
         client.ledger("cars").create_table("cars")
         assert client.ledger("cars").checkpoint(cosignatures=3).size > 0
+
+
+def test_the_cosigner_key_of_another_node_is_an_alarm_until_it_is_rotated(
+    softhsm: SoftHsm, cluster: list[Guarded]
+) -> None:
+    token = softhsm.token()
+    used, new = softhsm.uri(token, "used"), softhsm.uri(token, "new")
+    for each in (used, new):
+        HardwareKey.create(each)
+    for node in cluster[1:]:
+        configure(node, cosigner_key_file=used)
+    for node in cluster:
+        node.begin()
+    for node in cluster:
+        node.until_ready()
+
+    def alarmed() -> list[Guarded]:
+        way_out = b"steled keys create, and run steled keys rotate-replica --uri"
+        return [each for each in cluster if way_out in each.send(each.admin, "GET", "/readyz").body]
+
+    until(lambda: bool(alarmed()), "an alarm")
+    (second,) = alarmed()
+    rotate_replica(second.config, ml_dsa=False, uri=new)
+    with BlockingClient(second.url, tls=second.tls, token=second.admin) as client:
+        client.create_ledger("cars")
+        client.ledger("cars").create_table("cars")
+        assert client.ledger("cars").checkpoint(cosignatures=3).size > 0
+    assert alarmed() == []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -21,9 +22,10 @@ from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
 from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
-from stele.hardware import HardwareKeyError
+from stele.hardware import HardwareKey, HardwareKeyError
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
+from stele.verify.note import VerifierKey
 
 _log = structlog.get_logger("node.keys")
 
@@ -32,6 +34,9 @@ KEY_PUBLISHING_PAUSE_S = 0.3
 
 KEY_CHECK_S = 5.0
 """How often this node's keys are compared with the journal while it does not change."""
+
+KEY_OVERDUE_S = 30.0
+"""How long a voter that knows a leader may lack a recorded key without an alarm."""
 
 
 class _Unsigned(NamedTuple):
@@ -86,12 +91,15 @@ class KeyPublishing:
         self._background = background
         self._recording = 0
         self._refusal: str | None = None
+        self._unrecorded_since_s: float | None = None
+        self._logged_alarm: str | None = None
 
     async def run(self) -> None:
         """Publish keys until cancelled. Raises what a broken store raises."""
         while True:
             seen = self._keys.size
             note = await self._statement(self._keys.history())
+            self._watch(self._keys.history())
             if note is None:
                 changed = await self._machine.wait_until(partial(self._has_grown, seen), KEY_CHECK_S)
                 if not changed and self._speaker.is_leader:
@@ -103,6 +111,20 @@ class KeyPublishing:
             elif self._speaker.leader_id is not None:
                 self._speaker.notify(self._speaker.leader_id, encode_notice(Stated(note)))
             await asyncio.sleep(KEY_PUBLISHING_PAUSE_S)
+
+    def _watch(self, history: KeyHistory) -> None:
+        """Note since when this voter has no recorded key, and log each new alarm."""
+        speaker = self._speaker
+        # Without the log's key in its journal, a node may still be waiting for a snapshot.
+        is_due = history.log and speaker.leader_id and self._node_id in speaker.membership.voter_ids
+        if not is_due or self._node_id in history.replicas:
+            self._unrecorded_since_s = None
+        elif self._unrecorded_since_s is None:
+            self._unrecorded_since_s = time.monotonic()
+        alarm = self.alarm()
+        if alarm is not None and alarm != self._logged_alarm:
+            _log.warning("this node does not cosign", reason=alarm)
+        self._logged_alarm = alarm
 
     def _has_grown(self, size: int) -> bool:
         return self._keys.size != size
@@ -121,8 +143,18 @@ class KeyPublishing:
         self._recording -= 1
 
     def alarm(self) -> str | None:
-        """Why this node's cosignatures are invalid, if the journal names another key."""
-        history = self._keys.history()
+        """Why this node does not cosign, if the journal does not name its key."""
+        history, since_s = self._keys.history(), self._unrecorded_since_s
+        unusable = self._why_unusable(history)
+        if unusable is None and since_s is not None and time.monotonic() - since_s > KEY_OVERDUE_S:
+            return (
+                f"no key of {self._own.name} was recorded within {KEY_OVERDUE_S:g} s, so this voter does not "
+                'cosign; look for "statement about keys" in the logs of this node and of the leader'
+            )
+        return unusable
+
+    def _why_unusable(self, history: KeyHistory) -> str | None:
+        """Why the journal neither names this node's keys nor would accept them."""
         named = [str(key) for key in history.replicas.get(self._node_id, ())]
         if named == self._own.keys.verifier_keys:
             return None
@@ -133,8 +165,18 @@ class KeyPublishing:
                 f"give it up with steled keys retire-replica {self._node_id}"
             )
         if any(str(key) in self._own.keys.verifier_keys for _, key in history.retired):
-            return f"the key of {self._own.name} was retired; rotate it"
+            return f"the key of {self._own.name} was retired; {self._how_to_rotate()}"
+        if any(history.has_named(VerifierKey.parse(key).public_key) for key in self._own.keys.verifier_keys):
+            return (
+                f"the key of {self._own.name} is or was the key of another node or of the log, and cannot be "
+                f"recorded again; {self._how_to_rotate()}"
+            )
         return None
+
+    def _how_to_rotate(self) -> str:
+        if isinstance(self._own.keys.plain.private_key, HardwareKey):
+            return "create a new key with steled keys create, and run steled keys rotate-replica --uri"
+        return "run steled keys rotate-replica"
 
     def why_unsigned(self) -> str | None:
         """Why this node cannot sign for the log; None if it can."""
@@ -163,7 +205,7 @@ class KeyPublishing:
         if history.log is None:
             return _Unsigned(set_log_text(log.verifier_key()), [log])
         self._own.named_in(self._node_id, history)
-        if not history.replicas.get(self._node_id) and self.alarm() is None:
+        if not history.replicas.get(self._node_id) and self._why_unusable(history) is None:
             own = self._own.keys
             return _Unsigned(set_replica_text(self._node_id, own.verifier_keys), [log, own.plain])
         return self._retirement(history, log)
@@ -189,13 +231,11 @@ class KeyPublishing:
         """Record a statement; return whether it was recorded."""
         try:
             recorded = await self._keys.record(note)
-        except (ConsensusError, CommitError) as error:
-            _log.debug("a statement about keys was not recorded yet", reason=str(error))
-        except VerificationError as error:
-            # A node that is far behind repeats outdated statements, so a refusal is logged once.
+        except (ConsensusError, CommitError, VerificationError) as error:
+            # Statements are repeated, outdated ones too, so a reason is logged once.
             if str(error) != self._refusal:
                 self._refusal = str(error)
-                _log.info("a statement about keys was refused", reason=self._refusal)
+                _log.info("a statement about keys was not recorded", reason=self._refusal)
         else:
             _log.info("keys recorded", seq=recorded.seq, statement=note.split("\n")[1])
             return True

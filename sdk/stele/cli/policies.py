@@ -54,7 +54,10 @@ def make_policy(
             if not missing:
                 break
             if monotonic() > late_s:
-                raise Unavailable(f"{', '.join(missing)}: no key is recorded for this voter; does it run?")
+                raise Unavailable(
+                    f"{', '.join(missing)}: no key is recorded for this voter; start it, or see its alarms "
+                    "with stele top"
+                )
             sleep(FOLLOW_KEYS_PAUSE_S)
     # A replica has one vote. Its first key is the Ed25519 one.
     place = int(ml_dsa)

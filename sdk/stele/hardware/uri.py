@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from string import whitespace
 from typing import Final, Self
 from urllib.parse import quote, unquote_to_bytes
 
@@ -23,8 +24,12 @@ _percent_encoded = re.compile(r"(?:[A-Za-z0-9\-._~:\[\]@!$'()*+,=&/?|]|%[0-9A-Fa
 
 
 def is_key_uri(text: object) -> bool:
-    """Whether a setting is the URI of a key in hardware rather than a file."""
-    return str(text).lower().startswith(_SCHEME)
+    """Whether a setting is the URI of a key in hardware rather than a file.
+
+    Also after stray spaces or quotes, which `KeyUri.parse` refuses: as a file name, such a URI would get a
+    new key in software.
+    """
+    return str(text).lstrip(whitespace + "\"'").lower().startswith(_SCHEME)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,7 +54,7 @@ class KeyUri:
         The path may also have `serial`, `id` and `type`. A PIN in the URI itself (`pin-value`) is refused.
         Raises KeyUriInvalid.
         """
-        if not is_key_uri(text):
+        if not text.lower().startswith(_SCHEME):
             raise KeyUriInvalid(f"{text[:64]!r} does not begin with {_SCHEME}")
         path, _, query = text[len(_SCHEME) :].partition("?")
         found: dict[str, str | bytes | None] = {}

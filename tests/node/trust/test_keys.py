@@ -48,7 +48,7 @@ from stele.verify.note import VerifierKey, open_note, split_note
 from storage import keys as storage_keys
 from storage.journal.checkpoints import Cosignature
 from storage.store import Store
-from tests.node.served import Answer, ServedNode
+from tests.node.served import Answer, ServedNode, until
 from tests.ports import free_port
 
 NAME = "stele/n0"
@@ -595,6 +595,38 @@ def test_a_retired_key_is_an_alarm_until_it_is_rotated(node: ServedNode) -> None
     assert keys_of(node)["n0"] == made
     until_signed_by(node, "cars", [VerifierKey.parse(made[0])])
     assert "alarms" not in node.ask("GET", "/readyz").json
+
+
+def alarms(node: ServedNode) -> str:
+    return "\n".join(node.ask("GET", "/readyz").json.get("alarms", []))
+
+
+def test_the_log_key_as_a_cosigner_key_is_an_alarm_until_it_is_rotated(tmp_path: Path) -> None:
+    served = ServedNode(tmp_path, {"cosigner_key_file": tmp_path / "cosigner.pem"})
+    CosignerKeys(NAME, [*load_log_keys(served.config.log_key_path)]).write(tmp_path / "cosigner.pem")
+    served.begin()
+    try:
+        until(lambda: "recorded again; run steled keys rotate-replica" in alarms(served), "an alarm")
+        assert rotate_replica(served.config, ml_dsa=False) == keys_of(served)["n0"]
+        until(lambda: not alarms(served), "no alarm")
+    finally:
+        served.stop()
+
+
+def test_a_voter_whose_key_is_not_recorded_has_an_alarm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(key_publishing, "KEY_OVERDUE_S", 0.0)
+    served = ServedNode(tmp_path)
+    try:
+        with monkeypatch.context() as refusing:
+            refusing.setattr(key_publishing, "set_replica_text", lambda *_: "no statement\n")
+            served.begin()
+            until(lambda: "no key of stele/n0 was recorded" in alarms(served), "an alarm")
+        until(lambda: not alarms(served), "no alarm")
+        assert "n0" in keys_of(served)
+    finally:
+        served.stop()
 
 
 def test_a_rotation_that_nobody_answers_changes_nothing(tmp_path: Path) -> None:
