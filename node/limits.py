@@ -262,6 +262,8 @@ TIMESTAMP_INTERVAL_S = 3600.0
 TIMESTAMP_RETRY_S = 30.0
 """The pause after a failed round, and on nodes that do not lead."""
 TIMESTAMP_TIMEOUT_S = 20.0
+TIMESTAMP_OFFSET_S_MAX = 600.0
+"""How far the time of a new timestamp, with its accuracy, may be from the leader's clock."""
 
 WITNESS_INTERVAL_S = 60.0
 WITNESS_PAUSE_S = 0.02

@@ -6,42 +6,18 @@ strict decoders require the order of DER. No signature covers the order.
 
 from __future__ import annotations
 
-from typing import Annotated
-
-from cryptography import x509
 from cryptography.hazmat import asn1
 
 from stele.verify.errors import InvalidTimestamp
 from stele.verify.timestamp import check_size
-
-
-@asn1.sequence
-class _SignedData:
-    version: int
-    digest_algorithms: asn1.TLV
-    content: asn1.TLV
-    certificates: Annotated[list[asn1.TLV] | None, asn1.Implicit(0)]
-    revocation_lists: Annotated[list[asn1.TLV] | None, asn1.Implicit(1)]
-    signers: asn1.TLV
-
-
-@asn1.sequence
-class _Token:
-    type: x509.ObjectIdentifier
-    signed_data: Annotated[_SignedData, asn1.Explicit(0)]
-
-
-@asn1.sequence
-class _Reply:
-    status: asn1.TLV
-    token: _Token | None
+from stele.verify.timestamp_der import Reply
 
 
 def in_der_order(reply: bytes) -> bytes:
     """A TimeStampResp with its certificates and revocation lists sorted. Raises InvalidTimestamp."""
     check_size(reply)
     try:
-        decoded = asn1.decode_der(_Reply, reply)
+        decoded = asn1.decode_der(Reply, reply)
         if decoded.token is None:
             return reply
         signed_data = decoded.token.signed_data

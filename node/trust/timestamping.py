@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
@@ -85,6 +86,19 @@ def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"no complete answer within {limits.TIMESTAMP_TIMEOUT_S:g} s; check the authority"
     return str(error) or type(error).__name__
+
+
+def _check_time(existed_at: datetime) -> None:
+    """Raise InvalidTimestamp for a time far from this node's clock.
+
+    A recorded timestamp is never replaced, so receipts would keep the wrong time.
+    """
+    if abs((existed_at - datetime.now(UTC)).total_seconds()) > limits.TIMESTAMP_OFFSET_S_MAX:
+        raise InvalidTimestamp(
+            f"the timestamp's time, {existed_at.isoformat()} with its accuracy, is more than "
+            f"{limits.TIMESTAMP_OFFSET_S_MAX:g} s from this node's clock; correct the clock, or use another "
+            "authority"
+        )
 
 
 def read_authorities(path: Path | None) -> list[x509.Certificate]:
@@ -186,7 +200,7 @@ class Timestamping:
             while len(token) <= TOKEN_SIZE_BYTES_MAX and (part := await answer.content.readany()):
                 token += part
         token = in_der_order(token)
-        verify_timestamp(token, text, self._authorities)
+        _check_time(verify_timestamp(token, text, self._authorities, nonce=request.nonce))
         return token
 
     async def _record(self, tree: Tree, token: bytes) -> Refused | None:

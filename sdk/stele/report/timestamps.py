@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from math import ceil
 
@@ -79,6 +80,13 @@ class Timestamps(msgspec.Struct, kw_only=True):
     gaps_count: int = 0
 
 
+def _rounded_up(when: datetime) -> str:
+    """A time in whole seconds that is not earlier than `when`."""
+    with suppress(OverflowError):  # The last second of the year 9999.
+        when += timedelta(microseconds=-when.microsecond % 1_000_000)
+    return when.isoformat().replace("+00:00", "Z")
+
+
 class Coverage:
     """Finds the first timestamp of each block in a period."""
 
@@ -141,7 +149,7 @@ class Coverage:
                     f"the timestamp of the first {stamp.size} blocks is forged, or its authority is not in "
                     f"--timestamp-ca-file: {error}"
                 )
-        at = when.isoformat(timespec="seconds").replace("+00:00", "Z")
+        at = _rounded_up(when)
         authority = self._authors.setdefault(name, Authority(name, at))
         authority.last_at = at
         authority.timestamps += 1

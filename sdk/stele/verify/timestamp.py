@@ -7,20 +7,38 @@ The stamped data is the text of the checkpoint (C2SP tlog-checkpoint) without si
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from fractions import Fraction
+from math import ceil
 from typing import Final
 
 from cryptography import x509
+from cryptography.hazmat import asn1
+from cryptography.hazmat.primitives import hashes
+from cryptography.x509.oid import SignatureAlgorithmOID
 from rfc3161_client import TimeStampResponse, VerifierBuilder, decode_timestamp_response
-from rfc3161_client.tsp import TimeStampTokenInfo
+from rfc3161_client.tsp import PKIStatus
 
 from stele.verify.errors import InvalidTimestamp
+from stele.verify.timestamp_der import Accuracy, Reply, SignedData, SignerInfo, TstInfo
+from stele.verify.timestamp_pss import check_chain, check_signature
 
 TOKEN_SIZE_BYTES_MAX = 64 << 10
 AUTHORITIES_SIZE_BYTES_MAX = 1 << 20
-_DIGESTS: Final = ("sha256", "sha384", "sha512")
+_DIGESTS: Final = {
+    "2.16.840.1.101.3.4.2.1": hashes.SHA256(),
+    "2.16.840.1.101.3.4.2.2": hashes.SHA384(),
+    "2.16.840.1.101.3.4.2.3": hashes.SHA512(),
+}
+_TST_INFO: Final = x509.ObjectIdentifier("1.2.840.113549.1.9.16.1.4")
+_CONTENT_TYPE: Final = "1.2.840.113549.1.9.3"
+_MESSAGE_DIGEST: Final = "1.2.840.113549.1.9.4"
+_SIGNING_CERTIFICATES: Final = ("1.2.840.113549.1.9.16.2.12", "1.2.840.113549.1.9.16.2.47")
+
+_generalized_time = re.compile(r"([0-9]{14})(\.[0-9]+)?Z").fullmatch
 
 
 @contextmanager
@@ -51,7 +69,7 @@ def check_stamped(response: bytes, text: str) -> None:
     check_size(response)
     with _refusing():
         found = decode_timestamp_response(response).tst_info.message_imprint.message
-    if found not in [hashlib.new(name, text.encode()).digest() for name in _DIGESTS]:
+    if found not in [hashlib.new(each.name, text.encode()).digest() for each in _DIGESTS.values()]:
         raise InvalidTimestamp("the timestamp is not of this checkpoint")
 
 
@@ -65,31 +83,106 @@ def stated_by(response: bytes) -> tuple[datetime, str]:
         decoded = decode_timestamp_response(response)
         names = [each.subject for each in _of_signer(decoded)]
         name = [str(each.value) for each in names[0]] if names else ["no name"]
-        return _latest(decoded.tst_info), ", ".join(reversed(name))
+        return _latest(_stated(_signed_data(response))), ", ".join(reversed(name))
 
 
-def verify_timestamp(response: bytes, text: str, authorities: Sequence[x509.Certificate]) -> datetime:
+def verify_timestamp(
+    response: bytes, text: str, authorities: Sequence[x509.Certificate], *, nonce: int | None = None
+) -> datetime:
     """The time by which the checkpoint `text` existed: the stated one plus its stated accuracy.
 
     `response` is a TimeStampResp (DER) of one of `authorities`. Certificates must have been valid at that
-    time, not today. Raises InvalidTimestamp.
+    time, not today. `nonce` is that of the request, if it is known. Raises InvalidTimestamp.
     """
     check_size(response)
     with _refusing():
         decoded = decode_timestamp_response(response)
+        if decoded.status != PKIStatus.GRANTED:
+            raise ValueError(f"the authority did not grant the request (status {decoded.status})")
         # The library could check the signature with one certificate, and the key's purpose with another.
         if len(_of_signer(decoded, authorities)) > 1:
             raise ValueError("several certificates claim to be that of its signer")
-        VerifierBuilder(roots=list(authorities)).build().verify_message(decoded, text.encode())
-        return _latest(decoded.tst_info)
+        signed = _signed_data(response)
+        signer = _signer(signed)
+        if signer.signature_algorithm[0].parse(x509.ObjectIdentifier) == SignatureAlgorithmOID.RSASSA_PSS:
+            _verify_pss(decoded, signer, signed.content.data, text, authorities)
+        else:
+            VerifierBuilder(roots=list(authorities)).build().verify_message(decoded, text.encode())
+        stated = _stated(signed)
+        if nonce is not None and stated.nonce != nonce:
+            raise ValueError("it lacks the nonce of the request")
+        return _latest(stated)
 
 
-def _latest(stated: TimeStampTokenInfo) -> datetime:
-    """The upper limit of a token's time (RFC 3161, section 2.4.2)."""
-    # The library's types omit that the accuracy and its members are optional.
-    parts = [getattr(stated.accuracy, name, None) or 0 for name in ("seconds", "millis", "micros")]
-    accuracy = timedelta(seconds=parts[0], milliseconds=parts[1], microseconds=parts[2])
-    return stated.gen_time.astimezone(UTC) + accuracy
+def _signed_data(response: bytes) -> SignedData:
+    token = asn1.decode_der(Reply, response).token
+    if token is None:
+        raise ValueError("the reply has no token")
+    return token.signed_data
+
+
+def _stated(signed: SignedData) -> TstInfo:
+    return asn1.decode_der(TstInfo, signed.content.data)
+
+
+def _signer(signed: SignedData) -> SignerInfo:
+    """The only signer, which must have signed the content as a timestamp (RFC 3161, section 2.4.2)."""
+    signers = signed.signers.as_list()
+    if len(signers) != 1:
+        raise ValueError(f"it has {len(signers)} signers instead of one")
+    types = [each.parse(x509.ObjectIdentifier) for each in _values(signers[0], _CONTENT_TYPE)]
+    if types != [_TST_INFO] or signed.content.type != _TST_INFO:
+        raise ValueError("its signed attributes lack the content type of a timestamp")
+    if not _values(signers[0], *_SIGNING_CERTIFICATES):
+        raise ValueError("its signed attributes do not name the signer's certificate")
+    return signers[0]
+
+
+def _values(signer: SignerInfo, *types: str) -> list[asn1.TLV]:
+    """The values of the signed attributes of these types."""
+    found = [each for each in signer.signed_attributes or () if each.type.dotted_string in types]
+    return [value for each in found for value in each.values.as_list()]
+
+
+def _verify_pss(
+    decoded: TimeStampResponse,
+    signer: SignerInfo,
+    content: bytes,
+    text: str,
+    authorities: Sequence[x509.Certificate],
+) -> None:
+    """Make the checks that the library makes for other signature algorithms."""
+    imprint = decoded.tst_info.message_imprint
+    if imprint.message != hashlib.new(_digest(imprint.hash_algorithm).name, text.encode()).digest():
+        raise ValueError("it is not of this checkpoint")
+    digest = _digest(signer.digest_algorithm[0].parse(x509.ObjectIdentifier))
+    signed_digests = [each.parse(bytes) for each in _values(signer, _MESSAGE_DIGEST)]
+    if signed_digests != [hashlib.new(digest.name, content).digest()]:
+        raise ValueError("its signature is of another content")
+    certificate = next(iter(_of_signer(decoded)), None)
+    if certificate is None:
+        raise ValueError("it lacks the certificate of its signer")
+    check_signature(signer, certificate, digest)
+    others = [x509.load_der_x509_certificate(each) for each in decoded.signed_data.certificates]
+    check_chain(certificate, others, authorities, decoded.tst_info.gen_time)
+
+
+def _digest(algorithm: x509.ObjectIdentifier) -> hashes.HashAlgorithm:
+    if algorithm.dotted_string not in _DIGESTS:
+        raise ValueError(f"the hash {algorithm.dotted_string} is not SHA-256, SHA-384 or SHA-512")
+    return _DIGESTS[algorithm.dotted_string]
+
+
+def _latest(stated: TstInfo) -> datetime:
+    """The upper limit of a token's time (RFC 3161, section 2.4.2), rounded up to microseconds."""
+    time = _generalized_time(bytes(stated.gen_time.data).decode())
+    accuracy = stated.accuracy or Accuracy(seconds=None, millis=None, micros=None)
+    seconds, millis, micros = accuracy.seconds or 0, accuracy.millis or 0, accuracy.micros or 0
+    if time is None or min(seconds, millis, micros) < 0:
+        raise ValueError("its time or its accuracy is malformed")
+    micros += ceil(Fraction(time[2] or 0) * 1_000_000)
+    whole = datetime.strptime(time[1], "%Y%m%d%H%M%S").replace(tzinfo=UTC)
+    return whole + timedelta(seconds=seconds, milliseconds=millis, microseconds=micros)
 
 
 def _of_signer(decoded: TimeStampResponse, others: Sequence[x509.Certificate] = ()) -> set[x509.Certificate]:

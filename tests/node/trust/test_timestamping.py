@@ -57,6 +57,7 @@ class Authority(ThreadingHTTPServer):
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.redirect = ""
+        self.replayed = b""
         folder.mkdir()
         self.ca_file = folder / "ca.pem"
         self._write_files()
@@ -115,8 +116,8 @@ class Authority(ThreadingHTTPServer):
 
 class _Intake(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        answer = cast(Authority, self.server).reply(self.rfile.read(int(self.headers["Content-Length"])))
-        redirect = cast(Authority, self.server).redirect
+        authority, query = cast(Authority, self.server), self.rfile.read(int(self.headers["Content-Length"]))
+        answer, redirect = authority.replayed or authority.reply(query), authority.redirect
         self.send_response(307 if redirect else 200)
         self.send_header("Location", redirect)
         self.send_header("Content-Type", "application/timestamp-reply")
@@ -242,6 +243,24 @@ def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
             wait_until(lambda: b"no complete answer" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
         finally:
             node.stop()
+
+
+def test_a_timestamp_far_from_the_clock_is_an_alarm(node: ServedNode, authority: Authority) -> None:
+    (authority.folder / "openssl.cnf").write_text(f"{SETTINGS}accuracy = secs:3600\n")
+    ledger = node.ledger("late")
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint").status == 200
+    wait_until(lambda: b"from this node's clock" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/timestamps").json["timestamps"] == []
+
+
+def test_the_reply_to_another_request_is_an_alarm(node: ServedNode, authority: Authority) -> None:
+    authority.replayed = b"no timestamp"
+    ledger = node.ledger("replayed")
+    with BlockingClient(node.url) as client:
+        checkpoint = client.ledger(ledger).checkpoint()
+    text = f"stele/{ledger}\n{checkpoint.size}\n{b64encode(checkpoint.root).decode()}\n"
+    authority.replayed = authority.stamp(text)
+    wait_until(lambda: b"lacks the nonce" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:

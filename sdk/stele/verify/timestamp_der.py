@@ -1,0 +1,84 @@
+"""ASN.1 structures of timestamps (RFC 3161 and RFC 5652).
+
+The library rfc3161_client does not show the signed attributes, and drops the fraction of a token's time.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from cryptography.hazmat import asn1
+from cryptography.x509 import ObjectIdentifier
+
+
+@asn1.sequence
+class Accuracy:
+    seconds: int | None
+    millis: Annotated[int | None, asn1.Implicit(0)]
+    micros: Annotated[int | None, asn1.Implicit(1)]
+
+
+@asn1.sequence
+class TstInfo:
+    version: int
+    policy: ObjectIdentifier
+    message_imprint: asn1.TLV
+    serial_number: asn1.TLV
+    gen_time: asn1.TLV
+    accuracy: Accuracy | None
+    ordering: bool | None
+    nonce: int | None
+    authority: Annotated[list[asn1.TLV] | None, asn1.Implicit(0)]
+    extensions: Annotated[list[asn1.TLV] | None, asn1.Implicit(1)]
+
+
+@asn1.sequence
+class Content:
+    type: ObjectIdentifier
+    data: Annotated[bytes, asn1.Explicit(0)]
+
+
+@asn1.sequence
+class Attribute:
+    type: ObjectIdentifier
+    values: asn1.SetOf[asn1.TLV]
+
+
+@asn1.sequence
+class SignerInfo:
+    version: int
+    signer: asn1.TLV
+    digest_algorithm: list[asn1.TLV]
+    signed_attributes: Annotated[list[Attribute] | None, asn1.Implicit(0)]
+    signature_algorithm: list[asn1.TLV]
+    signature: bytes
+    unsigned_attributes: Annotated[list[asn1.TLV] | None, asn1.Implicit(1)]
+
+
+@asn1.sequence
+class Attributes:
+    """A wrapper, because only classes can be encoded."""
+
+    members: list[Attribute]
+
+
+@asn1.sequence
+class SignedData:
+    version: int
+    digest_algorithms: asn1.TLV
+    content: Content
+    certificates: Annotated[list[asn1.TLV] | None, asn1.Implicit(0)]
+    revocation_lists: Annotated[list[asn1.TLV] | None, asn1.Implicit(1)]
+    signers: asn1.SetOf[SignerInfo]
+
+
+@asn1.sequence
+class Token:
+    type: ObjectIdentifier
+    signed_data: Annotated[SignedData, asn1.Explicit(0)]
+
+
+@asn1.sequence
+class Reply:
+    status: asn1.TLV
+    token: Token | None

@@ -1,0 +1,74 @@
+"""Verify timestamps that are signed with RSASSA-PSS (RFC 4056), which rfc3161_client refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat import asn1
+from cryptography.hazmat.primitives.asymmetric.padding import MGF1, PSS
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+from cryptography.hazmat.primitives.hashes import HashAlgorithm
+from cryptography.x509.oid import ExtendedKeyUsageOID
+from cryptography.x509.verification import Criticality, ExtensionPolicy, Policy, PolicyBuilder, Store
+
+from stele.verify.timestamp_der import Attributes, SignerInfo
+
+
+def _check_issuer_usage(_policy: Policy, _certificate: x509.Certificate, usage: x509.KeyUsage | None) -> None:
+    if usage is not None and not usage.key_cert_sign:
+        raise ValueError("an issuer's key must be for signing certificates")
+
+
+def _check_signer_usage(_policy: Policy, _certificate: x509.Certificate, usage: x509.KeyUsage | None) -> None:
+    if usage is not None and not (usage.digital_signature or usage.content_commitment):
+        raise ValueError("the signer's key must be for signatures")
+
+
+def _check_purpose(_policy: Policy, _certificate: x509.Certificate, usage: x509.ExtendedKeyUsage) -> None:
+    if list(usage) != [ExtendedKeyUsageOID.TIME_STAMPING]:
+        raise ValueError("the signer's key must be for timestamps only")
+
+
+_ISSUERS: Final = (
+    ExtensionPolicy.permit_all()
+    .require_present(x509.BasicConstraints, Criticality.AGNOSTIC, None)
+    .may_be_present(x509.KeyUsage, Criticality.AGNOSTIC, _check_issuer_usage)
+)
+_SIGNER: Final = (
+    ExtensionPolicy.permit_all()
+    .require_present(x509.ExtendedKeyUsage, Criticality.CRITICAL, _check_purpose)
+    .may_be_present(x509.KeyUsage, Criticality.AGNOSTIC, _check_signer_usage)
+)
+
+
+def check_chain(
+    signer: x509.Certificate,
+    others: Sequence[x509.Certificate],
+    authorities: Sequence[x509.Certificate],
+    at: datetime,
+) -> None:
+    """Check that one of `authorities` had certified `signer` for timestamps at that time.
+
+    Raises cryptography's VerificationError.
+    """
+    builder = PolicyBuilder().store(Store(list(authorities))).time(at)
+    verifier = builder.extension_policies(ca_policy=_ISSUERS, ee_policy=_SIGNER).build_client_verifier()
+    verifier.verify(signer, list(others))
+
+
+def check_signature(info: SignerInfo, signer: x509.Certificate, digest: HashAlgorithm) -> None:
+    """Check the signature of the signed attributes. Raises ValueError."""
+    key = signer.public_key()
+    if not isinstance(key, RSAPublicKey):
+        raise ValueError("RSASSA-PSS needs an RSA key")
+    wrapped = asn1.encode_der(Attributes(members=info.signed_attributes or []))
+    # They are signed with the tag of a SET OF (RFC 5652, section 5.4).
+    signed = b"\x31" + bytes(asn1.decode_der(asn1.TLV, wrapped).data)[1:]
+    try:
+        key.verify(info.signature, signed, PSS(MGF1(digest), PSS.AUTO), digest)
+    except InvalidSignature:
+        raise ValueError("its signature is wrong") from None

@@ -1,0 +1,184 @@
+"""Timestamps that OpenSSL does not make: with RSASSA-PSS, exact times, and wrong attributes."""
+
+from __future__ import annotations
+
+import hashlib
+from base64 import b64encode
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat import asn1
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from stele.client.models import Timestamp
+from stele.report.timestamps import Coverage
+from stele.verify.errors import InvalidTimestamp
+from stele.verify.timestamp import stated_by, verify_timestamp
+
+TEXT = f"bank/loans\n1\n{b64encode(bytes(32)).decode()}\n"
+PSS = padding.PSS(padding.MGF1(SHA256()), 32)
+KEYS = [rsa.generate_private_key(65537, 2048) for _ in range(3)]
+IS_CA = x509.BasicConstraints(ca=True, path_length=None)
+FOR_TIMESTAMPS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.TIME_STAMPING])
+FOR_SERVERS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+ENCRYPTS = x509.KeyUsage(False, False, True, False, False, False, False, False, False)
+
+
+class Holder(NamedTuple):
+    certificate: x509.Certificate
+    key: rsa.RSAPrivateKey
+
+
+def certified(name: str, key: int, issuer: Holder | None, *extensions: x509.ExtensionType) -> Holder:
+    subject = x509.Name.from_rfc4514_string(f"CN={name}")
+    builder = x509.CertificateBuilder(
+        issuer.certificate.subject if issuer else subject,
+        subject,
+        KEYS[key].public_key(),
+        x509.random_serial_number(),
+        datetime(2020, 1, 1, tzinfo=UTC),
+        datetime(2022, 1, 1, tzinfo=UTC),
+    )
+    for each in extensions:
+        builder = builder.add_extension(each, critical=True)
+    return Holder(builder.sign(issuer.key if issuer else KEYS[key], SHA256(), rsa_padding=PSS), KEYS[key])
+
+
+ROOT = certified("root", 0, None, IS_CA)
+ISSUER = certified("issuer", 1, ROOT, IS_CA)
+SIGNER = certified("signer", 2, ISSUER, FOR_TIMESTAMPS)
+
+
+def der(tag: int, *members: bytes) -> bytes:
+    return bytes([tag]) + asn1.encode_der(b"".join(members))[1:]
+
+
+def oid(text: str) -> bytes:
+    return asn1.encode_der(x509.ObjectIdentifier(text))
+
+
+def attribute(name: str, value: bytes) -> bytes:
+    return der(0x30, oid(f"1.2.840.113549.1.9.{name}"), der(0x31, value))
+
+
+TST_INFO = oid("1.2.840.113549.1.9.16.1.4")
+HASH = der(0x30, oid("2.16.840.1.101.3.4.2.1"), der(5))
+PSS_PARAMETERS = der(
+    0x30, der(0xA0, HASH), der(0xA1, der(0x30, oid("1.2.840.113549.1.1.8"), HASH)), der(0xA2, der(2, b" "))
+)
+
+
+@dataclass(frozen=True)
+class Token:
+    is_pss: bool = False
+    time: str = "20210101235959Z"
+    accuracy: bytes = b""
+    text: str = TEXT
+    status: int = 0
+    signer: Holder = SIGNER
+    issuer: Holder = ISSUER
+    content_type: bytes = TST_INFO
+    has_attributes: bool = True
+    names_certificate: bool = True
+
+    def encoded(self) -> bytes:
+        certificate, key = self.signer
+        imprint = der(0x30, HASH, der(4, hashlib.sha256(self.text.encode()).digest()))
+        one, time = der(2, b"\1"), der(0x18, self.time.encode())
+        content = der(0x30, one, oid("1.2.3"), imprint, one, time, self.accuracy)
+        named = der(0x30, der(0x30, der(0x30, der(4, certificate.fingerprint(SHA256())))))
+        attributes = [
+            attribute("3", self.content_type),
+            attribute("4", der(4, hashlib.sha256(content).digest())),
+            attribute("16.2.47", named) if self.names_certificate else b"",
+        ]
+        signed = der(0x31, *attributes) if self.has_attributes else content
+        pss, pkcs1 = oid("1.2.840.113549.1.1.10") + PSS_PARAMETERS, oid("1.2.840.113549.1.1.1") + der(5)
+        signer = der(
+            0x30,
+            one,
+            der(0x30, certificate.issuer.public_bytes(), asn1.encode_der(certificate.serial_number)),
+            HASH,
+            der(0xA0, *attributes) if self.has_attributes else b"",
+            der(0x30, pss if self.is_pss else pkcs1),
+            der(4, key.sign(signed, PSS if self.is_pss else padding.PKCS1v15(), SHA256())),
+        )
+        chain = sorted(each.certificate.public_bytes(Encoding.DER) for each in (self.signer, self.issuer))
+        wrapped = der(0x30, TST_INFO, der(0xA0, der(4, content)))
+        data = der(0x30, der(2, b"\3"), der(0x31, HASH), wrapped, der(0xA0, *chain), der(0x31, signer))
+        status = der(0x30, asn1.encode_der(self.status))
+        return der(0x30, status, der(0x30, oid("1.2.840.113549.1.7.2"), der(0xA0, data)))
+
+
+def verified(reply: bytes) -> datetime:
+    return verify_timestamp(reply, TEXT, [ROOT.certificate])
+
+
+@pytest.mark.parametrize("is_pss", [False, True])
+@pytest.mark.parametrize(
+    ("time", "accuracy", "latest"),
+    [
+        ("20210101235959Z", b"", "2021-01-01T23:59:59Z"),
+        ("20210101235959.9Z", der(0x30, der(0x80, b"\0\xc8")), "2021-01-02T00:00:00.1Z"),
+        ("20210101235959.0000001Z", b"", "2021-01-01T23:59:59.000001Z"),
+        (
+            "20210101235959.5Z",
+            der(0x30, der(2, b"\1"), der(0x80, b"\x03\xe7"), der(0x81, b"\x03\xe7")),
+            "2021-01-02T00:00:01.499999Z",
+        ),
+    ],
+)
+def test_the_time_is_never_too_early(is_pss: bool, time: str, accuracy: bytes, latest: str) -> None:
+    reply = Token(is_pss, time, accuracy).encoded()
+    assert verified(reply) == stated_by(reply)[0] == datetime.fromisoformat(latest)
+
+
+def test_a_report_rounds_the_time_up() -> None:
+    stamp = Timestamp(1, bytes(32).hex(), Token(time="20210101235959.1Z").encoded())
+    coverage = Coverage("bank/loans", [ROOT.certificate], lambda _: iter([stamp]), "2021-02-01T00:00:00Z")
+    coverage.append(0, "2021-01-01T23:00:00Z", lambda: bytes(32), is_of_period=True)
+    assert [each.at for each in coverage.finish().stamps] == ["2021-01-02T00:00:00Z"]
+
+
+BOTH_PURPOSES = x509.ExtendedKeyUsage([*FOR_TIMESTAMPS, *FOR_SERVERS])
+INVALID = {
+    "no attributes": Token(has_attributes=False),
+    "signed as data": Token(content_type=oid("1.2.840.113549.1.7.1")),
+    "certificate not named": Token(names_certificate=False),
+    "another checkpoint": Token(text="another"),
+    "not granted": Token(status=2),
+    "expired": Token(time="20230101000000Z"),
+    "negative accuracy": Token(accuracy=der(0x30, der(2, b"\xff"))),
+    "another key": Token(signer=Holder(SIGNER.certificate, KEYS[0])),
+    "no purpose": Token(signer=certified("signer", 2, ISSUER)),
+    "a server": Token(signer=certified("signer", 2, ISSUER, FOR_SERVERS)),
+    "also a server": Token(signer=certified("signer", 2, ISSUER, BOTH_PURPOSES)),
+    "signer only encrypts": Token(signer=certified("signer", 2, ISSUER, FOR_TIMESTAMPS, ENCRYPTS)),
+    "another root": Token(issuer=certified("issuer", 1, certified("root", 2, None, IS_CA), IS_CA)),
+    "issuer unconstrained": Token(issuer=certified("issuer", 1, ROOT)),
+    "issuer no CA": Token(issuer=certified("issuer", 1, ROOT, x509.BasicConstraints(False, None))),
+    "issuer only encrypts": Token(issuer=certified("issuer", 1, ROOT, IS_CA, ENCRYPTS)),
+}
+
+
+@pytest.mark.parametrize("is_pss", [False, True])
+@pytest.mark.parametrize("fault", INVALID)
+def test_an_invalid_token_is_refused(fault: str, is_pss: bool) -> None:
+    with pytest.raises(InvalidTimestamp):
+        verified(replace(INVALID[fault], is_pss=is_pss).encoded())
+
+
+@pytest.mark.filterwarnings("ignore")  # The library warns of odd certificates.
+def test_no_changed_byte_changes_the_time_of_a_token_with_pss() -> None:
+    reply = Token(is_pss=True).encoded()
+    true_time = verified(reply)
+    for place in range(len(reply)):
+        with suppress(InvalidTimestamp):
+            assert verified(reply[:place] + bytes([reply[place] ^ 1]) + reply[place + 1 :]) == true_time
