@@ -60,8 +60,9 @@ class Passkey:
         flags: int = 0x05,
         kind: str = "webauthn.get",
         site: bytes | None = None,
+        origin: str = "https://console.example",
     ) -> Signature:
-        client = {"type": kind, "challenge": challenge_of(statement), "origin": "https://console.example"}
+        client = {"type": kind, "challenge": challenge_of(statement), "origin": origin}
         client_data = json.dumps(client).encode()
         data = (site or self.site) + bytes([flags]) + bytes(4)
         made = self._private.sign(data + hashlib.sha256(client_data).digest(), ECDSA(SHA256()))

@@ -20,7 +20,7 @@ from stele.format.limits import (
     SIGNATURES_PER_WRITE_MAX,
     VERIFIER_KEY_LENGTH_MAX,
 )
-from stele.format.signed_write import Signature, Signed
+from stele.format.signed_write import Signature, Signed, check_origin
 from stele.format.times import parse_time
 from stele.query.advice import Observed
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
@@ -368,6 +368,14 @@ class SignatureBody(Strict, kw_only=True, frozen=True):
     signature: _Base64
     authenticator_data: _Base64 = ""
     client_data: _Base64 = ""
+
+    def __post_init__(self) -> None:
+        """Raises ValueError, to which msgspec adds the field's path."""
+        try:
+            if self.client_data:  # Without it, replicas refuse the signature of a passkey.
+                check_origin(self.signature_of())
+        except InvalidSignedWrite as error:
+            raise ValueError(str(error)) from error
 
     def signature_of(self) -> Signature:
         return Signature(self.key, self.signature, self.authenticator_data, self.client_data)

@@ -57,6 +57,8 @@ _NONCE_LENGTH = 32
 _FLAGS_AT = HASH_SIZE_BYTES
 _USER_PRESENT, _USER_VERIFIED = 0x01, 0x04
 
+_origin = re.compile(r"https?://([a-z0-9._-]+)(?::[0-9]+)?").fullmatch
+
 _name_forbids = re.compile(
     "[\x00-\x20\x7f-\xa0\xad\u061c\u1680\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000"
     "\ud800-\udfff\ufeff\U000e0000-\U000e0fff]"
@@ -255,6 +257,27 @@ def _decoded(text: str) -> bytes:
     raise InvalidSignedWrite(
         f"{text[:48]!r} is not base64 with padding of at most {PASSKEY_DATA_SIZE_BYTES_MAX} characters"
     )
+
+
+def check_origin(signature: Signature) -> None:
+    """Raise InvalidSignedWrite if a passkey has signed on a page of another host than its RP id.
+
+    Browsers let every subdomain of the RP id use the passkey. Only the API checks this: signatures that were
+    committed without it must stay valid.
+    """
+    key = SignerKey.parse(signature.key)
+    if key.type != PASSKEY:
+        return
+    try:
+        origin = str(parse_object(_decoded(signature.client_data))[0].get("origin"))
+    except CanonicalError as error:
+        raise InvalidSignedWrite(f"client_data of {key.name}: {error}") from None
+    host = _origin(origin)
+    if host is None or not key.public_key.startswith(hashlib.sha256(host[1].encode()).digest()):
+        raise InvalidSignedWrite(
+            f"the passkey of {key.name} has signed on a page of {origin[:80]!r}; sign on the host that the "
+            "passkey was made for"
+        )
 
 
 def challenge_of(statement: bytes) -> str:

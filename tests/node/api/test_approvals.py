@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from stele.client import BlockingClient, Conflict
 from stele.format.note import SigningKey
 from stele.format.signing import sign_statement
+from tests.format.test_signed_write import Passkey
 from tests.node.guarded import Guarded
 from tests.node.served import Answer
 
@@ -81,6 +82,25 @@ def test_who_may_ask_look_and_approve(node: Guarded) -> None:
     assert node.send(reader, "GET", DOCUMENT).json["signers"] == [ADA.verifier_key()]
     block = node.send(node.admin, "GET", f"{BASE}/blocks/{made.json['seq']}").json
     assert block["info"]["by"] == "writer"
+
+
+def test_a_passkey_approves_only_on_its_own_host(node: Guarded) -> None:
+    """Browsers let a subdomain use the passkey, with the same hash of the RP id."""
+    passkey, table = Passkey(), f"{BASE}/tables/wires"
+    assert node.send(node.admin, "PUT", table).status == 201
+    rules = [{"operation": "put", "required": 1, "approvers": [passkey.key]}]
+    assert node.send(node.admin, "PUT", f"{table}/approval-rules", {"rules": rules}).status == 200
+    wanted = {"wanted": {"op": "put", "table": "wires", "key": "1", "data": {}}}
+    asked = node.send(node.admin, "POST", f"{BASE}/approvals", wanted).json
+
+    def sign(origin: str) -> Answer:
+        made = msgspec.to_builtins(passkey.sign(asked["statement"].encode(), origin=origin))
+        return node.send(node.admin, "POST", f"{BASE}/approvals/{asked['id']}/signatures", made)
+
+    for origin in ("https://blog.console.example", "https://console.example@evil.example", "", "https://["):
+        refused = sign(origin)
+        assert (refused.status, "of ada" in refused.json.get("detail", "")) == (422, True), origin
+    assert sign("https://console.example:7400").json["state"] == "committed"
 
 
 def test_an_approver_does_not_sign_under_another_name(node: Guarded) -> None:
