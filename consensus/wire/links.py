@@ -248,8 +248,8 @@ class Outbound(asyncio.Protocol):
         if proof and hmac.compare_digest(proof, answer.proof):
             return LeftBehind(claim)
         return IdentityRefused(
-            f"it does not prove that {claim}. If that is true, the log key was replaced since: stop this "
-            "node, and destroy its data"
+            f"it does not prove that {claim}. If that is true, the log key was replaced since, or only one "
+            "of the two nodes has it in hardware: stop this node, and destroy its data"
         )
 
     def _fail(self, error: Exception) -> None:
