@@ -99,7 +99,11 @@ def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
     # An imported journal may have set its time back by thousands of years, and again.
     kept_us = min(state.last_at + state.row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
     if transition.at < kept_us:
-        detail = f"ledger {state.name!r} has contents that are kept until {format_time(kept_us)}"
+        detail = (
+            f"ledger {state.name!r} is kept until {format_time(kept_us)}: its longest retention, of "
+            f"{state.row.keep_days} days, counts from its last block. Erase documents instead, once their "
+            "own retention has ended"
+        )
         return Refused("retained", detail)
     transition.check_time(transition.at)  # As for an erasure.
     return None

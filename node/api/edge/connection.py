@@ -155,7 +155,10 @@ class Connection(BoundedHeads):
 
     def waited_for_client_s(self, now_s: float) -> float:
         """The age of a request whose client has not sent all of it, read the answer, or ended TLS; else 0."""
-        is_waiting = not self._newest_body.is_eof() or self._force_close or self._unsent_size_bytes()
+        is_ending = not self.is_answering and not self.is_idle
+        is_waiting = (
+            is_ending or not self._newest_body.is_eof() or self._force_close or self._unsent_size_bytes()
+        )
         return now_s - self._newest_head_s if is_waiting and not self._is_aborted else 0.0
 
     @property

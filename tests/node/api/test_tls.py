@@ -437,3 +437,18 @@ def test_connections_end_with_a_node_that_stops(folder: Path, tmp_path: Path) ->
         wait_until(lambda: node.ask("GET", "/livez").status == 200, 60, "the node lives")
         node.stop()
         assert unfinished.recv(1) == b""
+
+
+@pytest.mark.parametrize("last", [b"GET /livez HTTP/1.0\r\n\r\n", b"\0"])
+def test_connections_that_do_not_end_tls_are_evicted(
+    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch, last: bytes
+) -> None:
+    node, context = cluster[0], trusting(folder)
+    monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.0)
+    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 16)
+    with ExitStack() as stack:
+        for _ in range(40):
+            plain = socket.create_connection(("127.0.0.1", node.port), timeout=30)
+            client = stack.enter_context(context.wrap_socket(plain, server_hostname="127.0.0.1"))
+            client.sendall(last)
+            assert client.recv(100).startswith(b"HTTP/1.")
