@@ -90,9 +90,9 @@ class LedgerReplaced(StorageError):
 class LedgerImporting(StorageError):
     """The ledger is being imported, and takes only what belongs to the import."""
 
-    def __init__(self, ledger: str) -> None:
+    def __init__(self, ledger: str, effect: str = "takes no other changes") -> None:
         super().__init__(
-            f"ledger {ledger!r} is being imported, and takes no other changes until that is finished. If the "
+            f"ledger {ledger!r} is being imported, and {effect} until that is finished. If the "
             "import was interrupted, repeat it with a `stele` as new as the nodes; to give it up, delete the "
             "ledger"
         )

@@ -16,7 +16,7 @@ from node.ledger.committer import Submitter
 from node.ledger.reads import Reader
 from stele.format.times import format_time
 from storage.commands import CloseTime
-from storage.errors import LedgerUnknown
+from storage.errors import LedgerImporting, LedgerUnknown
 from storage.limits import TIME_AHEAD_US
 from storage.outcomes import Outcome, Refused
 from storage.store import Store
@@ -66,9 +66,10 @@ class Past:
     async def reached(self, ledger: str, at: int) -> None:
         """Wait until no later block can get a time at or below `at` (microseconds).
 
-        Raises NotPast, TimeAhead, LedgerUnknown, NotLeader on a follower that cannot know, and what the
-        committer raises.
+        Raises NotPast, TimeAhead, LedgerImporting, LedgerUnknown, NotLeader on a follower that cannot know,
+        and what the committer raises.
         """
+        self._check_imported(ledger, at)
         if self._is_past(ledger, at):
             return
         if not self._reader.is_leader:
@@ -96,6 +97,18 @@ class Past:
         times are wrong.
         """
         return self._clock.now_us() + TIME_AHEAD_US // 2
+
+    def _check_imported(self, ledger: str, at: int) -> None:
+        """Refuse a time after the last block of an unfinished import.
+
+        Imported blocks keep their times, so closing the ledger does not make such a time final.
+        """
+        info = self._store.ledger(ledger)
+        if info is None or not info.importing or self._store.seq_at(ledger, at - 1) != info.size - 1:
+            return
+        if not self._reader.is_leader:
+            raise NotLeader(self._reader.leader_id)
+        raise LedgerImporting(ledger, "cannot be read as of a time after its last block")
 
     def _is_past(self, ledger: str, at: int) -> bool:
         return self._store.journal(ledger).is_past(at, self._latest())

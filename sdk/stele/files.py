@@ -7,6 +7,7 @@ import os
 import stat
 import sys
 from pathlib import Path
+from typing import BinaryIO
 
 from stele.format.api_token import key_id_of
 
@@ -19,6 +20,12 @@ _OWNER_AND_READABLE_BY_GROUP = stat.S_IRWXU | stat.S_IRGRP
 def write_private(path: Path, content: bytes, *, owner_of: Path | None = None) -> None:
     """Like `write_whole`, for a file that only its owner can read (mode 0600)."""
     write_whole(path, content, mode=0o600, owner_of=owner_of)
+
+
+def open_private(path: Path) -> BinaryIO:
+    """Open a new file with mode 0600 for writing, in place of any existing one."""
+    path.unlink(missing_ok=True)
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
 def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path | None = None) -> None:

@@ -126,6 +126,40 @@ def test_an_unfinished_import_is_shown_wherever_rules_are(
     check(importing=False)
 
 
+@pytest.mark.parametrize("keep_days", [0, 30])
+def test_erasure_and_expiry_are_said_to_wait_for_an_import(
+    stele: Stele, ledger: str, other: ServedNode, monkeypatch: pytest.MonkeyPatch, keep_days: int
+) -> None:
+    assert stele("document", "put", ledger, "t", "a", "{}").code == 0
+    days = ("--keep-days", keep_days, "--erase-after-days", 30)
+    assert stele("retention", "set", ledger, "t", *days, "--yes").code == 0
+    body = "\n".join(blocks(stele, ledger)).encode()
+    assert other.ask("POST", f"/v1/ledgers/{ledger}/import", body).status == 200
+    monkeypatch.setenv("STELE_ENDPOINTS", other.url)
+    explained = stele("retention", "explain", ledger, "t", "a")
+    for name in ("can_be_erased", "will_be_erased"):
+        assert re.search(f"{name} .* the import is finished", explained.out), explained.out
+    (alarm,) = [each for each in other.ask("GET", "/readyz").json["alarms"] if repr(ledger) in each]
+    assert all("erasure and expiry wait" in each for each in (explained.err, alarm))
+
+
+def test_a_time_after_the_last_imported_block_cannot_be_read(
+    stele: Stele, ledger: str, other: ServedNode
+) -> None:
+    for number in range(2):
+        assert stele("document", "put", ledger, "t", "a", json.dumps({"n": number})).code == 0
+    lines, path = blocks(stele, ledger), f"/v1/ledgers/{ledger}"
+    first, second = [json.loads(each)["header"] for each in lines if '{"n":' in each]
+    assert other.ask("POST", f"{path}/import", "\n".join(lines[: first["seq"] + 1]).encode()).status == 200
+    read = f"{path}/tables/t/documents/a?as_of="
+    assert other.ask("GET", read + first["at"]).json["data"] == {"n": 0}
+    assert other.ask("GET", read + second["at"]).slug == "ledger-importing"
+    query = {"statement": "SELECT * FROM history(t, ?, ?)", "parameters": [first["at"], second["at"]]}
+    assert other.ask("POST", f"{path}/query", query).slug == "ledger-importing"
+    assert other.ask("POST", f"{path}/import?finish=true", "\n".join(lines).encode()).status == 200
+    assert other.ask("GET", read + second["at"]).json["data"] == {"n": 1}
+
+
 def test_an_import_says_when_its_indexes_stall(
     stele: Stele, export: Path, other: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

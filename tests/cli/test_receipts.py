@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from stele.audit.journal_copy import Incoming
 from stele.verify.note import VerifierKey
 from tests.cli.conftest import Stele
 from tests.ports import free_port
@@ -133,6 +135,20 @@ def test_a_policy_that_is_not_fulfilled(stele: Stele, filled: str, policy: Path,
     broken = tmp_path / "broken.policy"
     broken.write_text("quorum nobody\n", encoding="utf-8")
     assert "line 1" in stele("verify", tmp_path / "r.json", "--policy", broken).err
+
+
+def test_an_audit_writes_private_files(stele: Stele, filled: str, policy: Path, tmp_path: Path) -> None:
+    copy = tmp_path / "copy"
+    copy.mkdir()
+    umask = os.umask(0o022)
+    try:
+        assert stele("audit", filled, "--copy", copy, "--policy", policy).code == 0
+        incoming = Incoming(copy / "incoming.ndjson")
+        incoming.add(b"{}")
+        incoming.close()
+    finally:
+        os.umask(umask)
+    assert {each.stat().st_mode & 0o777 for each in copy.iterdir() if each.stat().st_size} == {0o600}
 
 
 def test_an_audit_follows_and_resumes(stele: Stele, filled: str, policy: Path, tmp_path: Path) -> None:

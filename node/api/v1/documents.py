@@ -146,7 +146,7 @@ async def put_document(
     permission="read",
     headers=(IF_NONE_MATCH_ETAG,),
     answer_headers=_ETAG,
-    problems=("gone", "erased"),
+    problems=("gone", "erased", "ledger-importing"),
 )
 async def get_document(
     call: Call, query: DocumentQuery, views: Views, proofs: Proofs
@@ -222,7 +222,7 @@ def _generated_key(call: Call, stamps: Stamps) -> str:
     return stamps.transaction_id(stamps.now_us()).hex()
 
 
-@ROUTES("GET", "", "A page; pass `next` as `after`.", permission="read")
+@ROUTES("GET", "", "A page; pass `next` as `after`.", permission="read", problems=("ledger-importing",))
 async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAnswer[schemas.Documents]:
     """List the documents of a table in key order.
 

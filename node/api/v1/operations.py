@@ -135,7 +135,8 @@ def _unfinished_imports(store: Store) -> list[str]:
     """Alarms for imports from another cluster. Those from QLDB bring no rules."""
     return [
         f"the import of ledger {each.name!r} is unfinished, so no retention, hold or approval rule prevents "
-        "its deletion: if `stele import` is not running, repeat it"
+        "its deletion, and erasure and expiry wait for the end of the import: if `stele import` is not "
+        "running, repeat it"
         for each in store.ledgers()
         if each.importing and each.replayed is None
     ]

@@ -88,7 +88,8 @@ class RetentionAnswer(msgspec.Struct, frozen=True, kw_only=True):
 
     Without a retention rule, `keep_days` is null, and contents can be erased at any time. `holds`
     include those on dropped tables whose name this one has taken, which have another `table_id`, unless the
-    request names a `table_id`.
+    request names a `table_id`. While the ledger is `importing`, erasure and expiry wait for the end of the
+    import.
     """
 
     table_id: str

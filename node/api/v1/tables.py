@@ -83,7 +83,9 @@ async def put_table(
     return answer_struct(_changed(call, writer.store), status=200 if existed else 201)
 
 
-@ROUTES("GET", "", "Tables by name; pass `next` as `after`.", permission="verify")
+@ROUTES(
+    "GET", "", "Tables by name; pass `next` as `after`.", permission="verify", problems=("ledger-importing",)
+)
 async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnswer[schemas.Tables]:
     """List the tables on which the sender has a role, including dropped ones.
 
@@ -108,7 +110,7 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
     )
 
 
-@ROUTES("GET", "/{table}", "The table.", permission="verify")
+@ROUTES("GET", "/{table}", "The table.", permission="verify", problems=("ledger-importing",))
 async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[schemas.Table]:
     """Get a table and its indexes."""
     _, name = call.names

@@ -33,7 +33,7 @@ class Views:
 
         Raises NotLeader, ReadFailed, NotCaughtUp, LedgerUnknown, LedgerReplaced or BlockUnknown. After a
         strong read, a missing block does not exist; only a snapshot read may wait for one. With `as_of`, the
-        state at that time is final afterwards, or NotPast or TimeAhead is raised (node/ledger/past.py).
+        state at that time is final afterwards, or `Past.reached` raises an error.
         """
         wanted = query.wanted_ledger
         here = self.store.ledger(ledger)

@@ -3,7 +3,7 @@
 `journal.ndjson` has a line that names the ledger, then one block per line, as exported. Blocks are added only
 after they were checked against a signed checkpoint, which is then saved in `checkpoint.note`. `replay.state`
 is the saved state of the verification, which shortens the next one. Data that contradicts a checkpoint is
-kept in the same directory as evidence.
+kept in the same directory as evidence. New files have mode 0600, because blocks can have contents.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from stele.files import write_whole
+from stele.files import open_private, write_private
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 
@@ -50,12 +50,12 @@ class JournalCopy:
         self._note = directory / "checkpoint.note"
         self._replay = directory / "replay.state"
         try:
-            directory.mkdir(parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock = (directory / "lock").open("ab")
             fcntl.flock(self._lock.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             self._incoming.unlink(missing_ok=True)
             if not self._journal.exists():
-                write_whole(self._journal, msgspec.json.encode(head) + b"\n")
+                write_private(self._journal, msgspec.json.encode(head) + b"\n")
             self._begin_bytes = self._check_head(head)
             self._cut_torn_line()
         except OSError as error:
@@ -111,7 +111,7 @@ class JournalCopy:
         """Save the state of the verification (stele.verify.saved_chain)."""
         temporary = self._replay.with_name(self._replay.name + ".tmp")
         try:
-            with temporary.open("wb") as file:
+            with open_private(temporary) as file:
                 for frame in frames:
                     file.write(len(frame).to_bytes(4, "big") + frame)
                 file.flush()
@@ -142,7 +142,7 @@ class JournalCopy:
                     file.write(piece)
                 file.flush()
                 os.fsync(file.fileno())
-            write_whole(self._note, note.encode())
+            write_private(self._note, note.encode())
             self._incoming.unlink()
         except OSError as error:
             raise CopyDamaged(f"cannot write {self.directory}: {error.strerror or error}") from error
@@ -153,7 +153,7 @@ class JournalCopy:
         number = sum(1 for _ in self.directory.glob("evidence-*.note"))
         evidence = self.directory / f"evidence-{number}.ndjson"
         os.replace(self._incoming, evidence)
-        write_whole(evidence.with_suffix(".note"), note.encode())
+        write_private(evidence.with_suffix(".note"), note.encode())
         return evidence
 
     def _check_head(self, head: CopyHead) -> int:
@@ -186,7 +186,7 @@ class Incoming:
     """New blocks that are not yet part of the copy."""
 
     def __init__(self, path: Path) -> None:
-        self._file = path.open("wb")
+        self._file = open_private(path)
 
     def add(self, line: bytes) -> None:
         self._file.write(line + b"\n")

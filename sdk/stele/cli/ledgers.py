@@ -16,11 +16,12 @@ table_app = App(name="table", help="Create, list and drop tables.")
 
 
 def warn_if_importing(info: LedgerInfo) -> None:
-    """Warn that the rules of a ledger do not protect it yet."""
+    """Warn that the rules of a ledger do not apply yet."""
     if info.importing:
         complain(
             f"warning: the import of ledger {info.name!r} is unfinished, so no retention, hold or approval "
-            "rule prevents its deletion: repeat the import to finish it"
+            "rule prevents its deletion, and erasure and expiry wait for the end of the import: repeat the "
+            "import to finish it"
         )
 
 

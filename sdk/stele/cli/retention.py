@@ -140,7 +140,8 @@ def explain_retention(
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
         reached = client.ledger(ledger)
         rules = reached.retention(table)
-        warn_if_importing(reached.info())
+        info = reached.info()
+        warn_if_importing(info)
         present = reached.approval_rules(name, verify=False)
         # A table can only be dropped without approval rules.
         approvals = present.rules if present.table_id == rules.table_id else ()
@@ -178,10 +179,13 @@ def explain_retention(
         if approval is None
         else f"with the approval of {approval.required} of {len(approval.approvers)} approvers"
     )
+    wait = ", but not before the import is finished" if info.importing else ""
     if held:
         may = f"no: on hold {held[0].id} ({held[0].reason})"
     elif erasable is not None and erasable > datetime.now(UTC):
-        may = f"from {erasable:%Y-%m-%d %H:%M} UTC on, {by}"
+        may = f"from {erasable:%Y-%m-%d %H:%M} UTC on{wait}, {by}"
+    elif info.importing:
+        may = f"once the import is finished, {by}"
     else:
         may = f"now, {by}"
     session.printer().item(
@@ -191,7 +195,7 @@ def explain_retention(
             "can_be_erased": may,
             "will_be_erased": "never automatically"
             if expires is None
-            else f"{expires:%Y-%m-%d %H:%M} UTC, if it is not changed or held",
+            else f"{expires:%Y-%m-%d %H:%M} UTC{wait}, if it is not changed or held",
         }
     )
 

@@ -525,3 +525,13 @@ def test_a_new_leader_lists_no_ledgers_to_strangers(tmp_path: Path, monkeypatch:
         assert node.ask("GET", "/v1/ledgers").slug == "unauthenticated"
     finally:
         node.stop()
+
+
+@pytest.mark.parametrize("role", ["reader", "auditor", "writer", "eraser"])
+def test_query_statistics_show_names_of_fields_only_to_readers(node: Guarded, role: Role) -> None:
+    query = {"statement": "SELECT * FROM other WHERE owners['ada@example.com'] = 1"}
+    assert node.send(node.admin, "POST", "/v1/ledgers/cars/query", query).status == 200
+    token = node.token(f"statistics-{role}", role, ledger="cars")
+    answer = node.send(token, "GET", "/v1/ledgers/cars/query-statistics")
+    assert answer.json["observed"]
+    assert (b"ada@example.com" in answer.body) == (role == "reader")
