@@ -59,7 +59,7 @@ class SoftHsm:
 
     def import_key(self, token: str, label: str, path: Path) -> str:
         """Copy the key in a PEM file into a token; return its URI."""
-        where = ["--token", token, "--label", label, "--id", "01", "--pin", PIN]
+        where = ["--token", token, "--label", label, "--id", label.encode().hex(), "--pin", PIN]
         subprocess.run(["softhsm2-util", "--import", path, *where], check=True, capture_output=True)
         return self.uri(token, label)
 

@@ -19,10 +19,12 @@ from node.trust.keys.key_rotation import (
     rotate_log,
     rotate_replica,
 )
-from node.trust.keys.signing_keys import SigningKeyInvalid, load_log_keys
+from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key, load_log_keys
 from node.upkeep.recovery import recover
 from stele.client import BlockingClient
+from stele.files import write_private
 from stele.hardware import HardwareKey, token
+from stele.private_keys import encode_private_key
 from tests.hardware.softhsm import PIN, SoftHsm
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver
@@ -311,3 +313,94 @@ def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
         within(lambda: is_ready(node) and not alarms(node))
     finally:
         node.stop()
+
+
+def test_the_settings_move_the_same_keys_to_another_token(softhsm: SoftHsm, tmp_path: Path) -> None:
+    old, new = softhsm.token(), softhsm.token()
+    files = {"log_key_file": tmp_path / "log.pem", "cosigner_key_file": tmp_path / "own.pem"}
+    for path in files.values():
+        create_log_key(path)
+    before, after = (
+        {field: Path(softhsm.import_key(each, field, path)) for field, path in files.items()}
+        for each in (old, new)
+    )
+    node = ServedNode(tmp_path, {**before, "seal_interval_s": 0.05}).start()
+    try:
+        node.ledger("cars")
+        with softhsm.taken_out(new):
+            restart(node, **after)
+            within(lambda: is_ready(node) and "the token of the copy" in alarms(node))
+        with softhsm.taken_out(old):
+            restart(node)
+            within(lambda: is_ready(node) and not alarms(node))
+            assert put(node, "a") == 201
+            check_proved(node, "a")
+    finally:
+        node.stop()
+
+
+def test_a_uri_does_not_overwrite_a_private_key(softhsm: SoftHsm, tmp_path: Path) -> None:
+    node = ServedNode(tmp_path).start()
+    try:
+        path = node.config.cosigner_key_path
+        content = path.read_bytes()
+        restart(node, cosigner_key_file=Path(softhsm.import_key(softhsm.token(), "n0", path)))
+        within(lambda: "move that file away" in alarms(node))
+        assert path.read_bytes() == content
+        path.unlink()
+        restart(node)
+        within(lambda: is_ready(node) and not alarms(node))
+    finally:
+        node.stop()
+
+
+@pytest.mark.parametrize("waiting_is_lost", [True, False])
+def test_a_reset_takes_the_key_of_the_setting_and_not_a_waiting_one(
+    softhsm: SoftHsm, tmp_path: Path, *, waiting_is_lost: bool
+) -> None:
+    lost, healthy = softhsm.token(), softhsm.token()
+    old, new = softhsm.uri(lost, "log"), softhsm.uri(healthy, "new")
+    waiting = softhsm.uri(lost if waiting_is_lost else healthy, "waiting")
+    for each in (old, new, waiting):
+        HardwareKey.create(each)
+    node = ServedNode(tmp_path, {"log_key_file": Path(old)}).start()
+    add_log_key(node.config, waiting)
+    node.stop()
+    node.settings |= {"log_key_file": Path(new)}
+    node.__post_init__()
+    with softhsm.taken_out(lost):
+        assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
+        node.begin()
+        try:
+            within(lambda: is_ready(node))
+            remove_former(node.config)
+            assert log_keys(node) == ["new"]
+        finally:
+            node.stop()
+
+
+def test_a_reset_from_a_file_needs_exactly_one_new_key_that_signs(softhsm: SoftHsm, tmp_path: Path) -> None:
+    lost = softhsm.token()
+    keys = [HardwareKey.create(softhsm.uri(each, "log")) for each in (lost, softhsm.token())]
+    node = ServedNode(tmp_path).start()
+    node.ledger("cars")
+    add_log_key(node.config)  # Waits until the journal has the log's key.
+    node.stop()
+    write_private(node.config.log_key_path, b"".join(map(encode_private_key, keys)))
+    with pytest.raises(SigningKeyInvalid, match="has 2 keys"):
+        recover(node.config, "a dead token", lambda: None, reset_log_key=True)
+    with softhsm.taken_out(lost):
+        assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
+
+
+def test_a_uri_in_place_of_a_cosigner_key_file_must_be_set_back(
+    softhsm: SoftHsm, label: str, tmp_path: Path
+) -> None:
+    path = tmp_path / "own.pem"
+    node = ServedNode(tmp_path, {"cosigner_key_file": path}).start()
+    node.stop()
+    node.settings |= {"cosigner_key_file": Path(softhsm.uri(label, "n0"))}
+    node.__post_init__()
+    with pytest.raises(SigningKeyInvalid, match="if you changed cosigner_key_file, set it back"):
+        node.begin()
+    ServedNode(tmp_path, {"cosigner_key_file": path}).start().stop()

@@ -10,12 +10,12 @@ from consensus.raft.recovery import payloads_after
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.trust.keys.key_journal import KEYS_TABLE, RecordedKeys
-from node.trust.keys.named_keys import add_named_log_key, take_up_named_keys
+from node.trust.keys.named_keys import stage_named_log_key, take_up_named_keys
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.format.key_statement import reset_log_text
 from stele.format.note import SigningKey, sign_note
-from stele.hardware import HardwareKeyError
+from stele.hardware import HardwareKeyError, is_key_uri
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
 from storage.commands import Transact, decode_group
@@ -26,7 +26,7 @@ def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
     """Check that this node can sign for the log in the store of a stopped node.
 
     Returns None if log_key_file has the log's key; with `reset`, a key in hardware must also sign. Otherwise,
-    with `reset`, returns a signed statement that makes a new key in this file the log's. Raises
+    with `reset`, returns a signed statement that makes the new key that it names the log's. Raises
     SigningKeyInvalid, HardwareKeyError, ConsensusError and OSError.
     """
     history = _history(store)
@@ -41,18 +41,29 @@ def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
             "Bring the log-key.pem from the time of the data. If that key is lost, --reset-log-key continues "
             "with the key in the file, and clients need a new trust policy"
         )
-    if present is not None:
-        add_named_log_key(config)
-        held = LogKeys(config.log_key_path)
-    former = {key.public_key for key in (history.log, *history.former_logs)}
-    new = [key for key in held.held if key.public_key().public_bytes_raw() not in former]
+    if is_key_uri(config.log_key_file):
+        new: Ed25519PrivateKey = stage_named_log_key(config, history)
+    else:
+        new = _new_key_in_file(config, held, history)
+    signer = SigningKey(history.log.name, new)
+    return sign_note(reset_log_text(signer.verifier_key()), signer)
+
+
+def _new_key_in_file(config: Config, held: LogKeys, history: KeyHistory) -> Ed25519PrivateKey:
+    """The only key in the file that can sign and that the log has not used."""
+    used = {key.public_key for key in (history.log, *history.former_logs) if key is not None}
+    new = [key for key in held.held if key.public_key().public_bytes_raw() not in used and not _is_lost(key)]
     if not new:
         raise SigningKeyInvalid(
             f"log_key_file: {config.log_key_path} has only former keys of the log, which cannot return, or "
             "a lost one; create a new one with openssl genpkey -algorithm ed25519, or steled keys create"
         )
-    signer = SigningKey(history.log.name, new[0])
-    return sign_note(reset_log_text(signer.verifier_key()), signer)
+    if len(new) > 1:
+        raise SigningKeyInvalid(
+            f"log_key_file: {config.log_key_path} has {len(new)} keys that the log has not used; name a "
+            "file with only the key that the log should continue with"
+        )
+    return new[0]
 
 
 def _is_lost(key: Ed25519PrivateKey) -> bool:

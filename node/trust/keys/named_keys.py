@@ -1,7 +1,12 @@
-"""Updates key files from settings that name a key in hardware."""
+"""Updates key files from settings that name a key in hardware.
+
+The journal decides which key is in use, and the setting decides where its key is. The key file caches the
+URI and the public key, so that a node starts without the token.
+"""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,31 +21,42 @@ from stele.verify.key_history import KeyHistory
 def take_up_named_keys(config: Config, history: KeyHistory) -> None:
     """Write keys that settings name by a `pkcs11:` URI to key files.
 
-    A setting is used only if its file is missing, or lacks the current key. After a rotation, the
-    setting may still name a former key, which must not return. Raises SigningKeyInvalid and OSError.
+    The setting's URI replaces a cached URI of the same public key. Another key is added only if the file is
+    missing, or lacks the current key: after a rotation, the setting may still name a former key, which must
+    not return. Raises SigningKeyInvalid and OSError.
     """
     if is_key_uri(config.log_key_file):
         _take_up("log_key_file", str(config.log_key_file), config.log_key_path, history)
     if is_key_uri(config.cosigner_key_file):
-        _take_up("cosigner_key_file", str(config.cosigner_key_file), config.cosigner_key_path, None)
+        text, path = str(config.cosigner_key_file), config.cosigner_key_path
+        _take_up("cosigner_key_file", text, path, None)
+        if next_key_file(path).exists():
+            # `ReplicaKeys` reports an invalid file when it needs the next key.
+            with suppress(SigningKeyInvalid):
+                _take_up("cosigner_key_file", text, next_key_file(path), None)
         _stage_current_cosigner_key(config, history)
 
 
-def add_named_log_key(config: Config) -> None:
-    """Add the key that the URI in log_key_file names now to log-key.pem, unless the file has it.
+def stage_named_log_key(config: Config, history: KeyHistory) -> HardwareKey:
+    """Make the key that log_key_file names the next log key, and return it.
 
-    Raises SigningKeyInvalid and OSError.
+    It replaces the URIs of waiting keys, which would block the next rotation if their token is lost. Raises
+    SigningKeyInvalid and OSError.
     """
-    if not is_key_uri(config.log_key_file):
-        return
     try:
         keys, named = read_private_keys(config.log_key_path), HardwareKey.open(str(config.log_key_file))
     except (HardwareKeyError, PrivateKeyInvalid) as error:
         raise SigningKeyInvalid(
             f"log_key_file: {error}; if that key is lost, set the URI of a new one"
         ) from error
-    if named.public_key() not in [key.public_key() for key in keys]:
-        write_private(config.log_key_path, b"".join(map(encode_private_key, [*keys, named])))
+    if history.has_named(_public(named)):
+        raise SigningKeyInvalid(
+            f"log_key_file: {named.uri.shown} is or was a log key or cosigner key of this cluster; set the "
+            "URI of a new one (steled keys create)"
+        )
+    kept = [key for key in keys if not isinstance(key, HardwareKey) or history.has_named(_public(key))]
+    _write(config.log_key_path, [*kept, named])
+    return named
 
 
 def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[str]:
@@ -53,13 +69,15 @@ def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[s
     if not isinstance(in_use, HardwareKey):
         return [
             f"{field} names a key in hardware, but the key in use is in a file of the data directory; rotate "
-            "to the key in hardware (docs/hardware-keys.md)"
+            "to the key in hardware, or, if it is the same key, move that file away and restart the node "
+            "(docs/hardware-keys.md)"
         ]
     if KeyUri.parse(str(setting)).names(in_use.uri):
         return []
     return [
         f"{field} does not name the key in use, {in_use.uri.shown}; set it to the URI of that key and "
-        "restart the node, or the node cannot sign after the loss of its disk"
+        "restart the node, or the node cannot sign after the loss of its disk. If it names a copy of that "
+        "key, restart the node while the token of the copy is available"
     ]
 
 
@@ -69,14 +87,25 @@ def _take_up(field: str, text: str, path: Path, log: KeyHistory | None) -> None:
         uri = KeyUri.parse(text)
         before = read_private_keys(path) if path.exists() else []
         keys = [_with_place(key, uri) for key in before]
-        if not keys:
-            keys = [HardwareKey.open(uri)]
-        elif log is not None and _lacks_current(keys, log) and not any(_names(uri, key) for key in keys):
-            keys = [*(key for key in keys if not _is_former_uri(key, log)), HardwareKey.open(uri)]
+        lacks_key = not keys or (log is not None and _lacks_current(keys, log))
+        try:
+            named = HardwareKey.open(uri)
+        except HardwareKeyError:
+            if lacks_key and not any(_names(uri, key) for key in keys):
+                raise
+        else:
+            if any(_public(key) == _public(named) for key in keys):
+                keys = [named if _is_uri_of(key, named) else key for key in keys]
+            elif lacks_key:
+                keys = [*(key for key in keys if log is None or not _is_former_uri(key, log)), named]
     except (HardwareKeyError, PrivateKeyInvalid) as error:
         raise SigningKeyInvalid(f"{field}: {error}") from error
-    if keys != before:
-        write_private(path, b"".join(encode_private_key(key) for key in keys))
+    if list(map(encode_private_key, keys)) != list(map(encode_private_key, before)):
+        _write(path, keys)
+
+
+def _write(path: Path, keys: list[PrivateKey]) -> None:
+    write_private(path, b"".join(map(encode_private_key, keys)))
 
 
 def _stage_current_cosigner_key(config: Config, history: KeyHistory) -> None:
@@ -105,15 +134,24 @@ def _names(uri: KeyUri, key: PrivateKey) -> bool:
     return isinstance(key, HardwareKey) and uri.names(key.uri)
 
 
+def _public(key: PrivateKey) -> bytes:
+    return key.public_key().public_bytes_raw()
+
+
+def _is_uri_of(key: PrivateKey, named: HardwareKey) -> bool:
+    """False for a private key in the file: it may be the only backup of `named`."""
+    return isinstance(key, HardwareKey) and _public(key) == _public(named)
+
+
 def _lacks_current(keys: list[PrivateKey], history: KeyHistory) -> bool:
-    held = {key.public_key().public_bytes_raw() for key in keys}
+    held = {_public(key) for key in keys}
     return history.log is not None and history.log.public_key not in held
 
 
 def _is_former_uri(key: PrivateKey, history: KeyHistory) -> bool:
     """Whether an entry names a former log key in hardware; dropping it loses no secret."""
     former = {each.public_key for each in history.former_logs}
-    return isinstance(key, HardwareKey) and key.public_key().public_bytes_raw() in former
+    return isinstance(key, HardwareKey) and _public(key) in former
 
 
 def _with_place(key: PrivateKey, uri: KeyUri) -> PrivateKey:

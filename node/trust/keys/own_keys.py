@@ -162,7 +162,8 @@ class ReplicaKeys:
         what = "holds another key than" if self._path.exists() else "is missing; it should hold"
         raise SigningKeyInvalid(
             f"cosigner_key_file: {self._path} {what} the one that this node's data was signed with, "
-            f"{expected.splitlines()[0]}; bring that file back. Or, if the other "
+            f"{expected.splitlines()[0]}; if you changed cosigner_key_file, set it back: only steled keys "
+            "rotate-replica changes the key. If the file was lost, bring that file back. Or, if the other "
             "nodes have the data, retire the key and begin with an empty directory. A backup needs steled "
             "recover first"
         )

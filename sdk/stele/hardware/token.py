@@ -148,7 +148,12 @@ class Module:
 
     def _token(self, uri: KeyUri) -> Token:
         """Raises TokenUnavailable, KeyRefused and PKCS11Error."""
-        found = self._matching(uri)
+        from pkcs11 import PKCS11Error
+
+        try:
+            found = self._matching(uri)
+        except PKCS11Error:
+            found = []  # The slot of another, removed token may fail until the module is reinitialized.
         if not found:
             # The token may have been inserted after the module was initialized.
             self._begin_again()
