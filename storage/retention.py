@@ -135,3 +135,8 @@ def kept_until_us(retention: Retention | None, holds: Iterable[Hold], key: str, 
         return hold
     # A block's time may be a little ahead of the clock, so it is compared only if there is a retention.
     return at_us + retention.keep_days * DAY_US if retention is not None and retention.keep_days else 0
+
+
+def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
+    """The retention of a ledger after a correction has set its time from `last_at_us` to `at_us`."""
+    return keep_days + max(0, -(-(last_at_us - at_us) // DAY_US)) if keep_days else 0

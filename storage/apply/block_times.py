@@ -12,7 +12,7 @@ from storage.apply.transition import Transition
 from storage.commands import CloseTime, CorrectTime
 from storage.ledger_state import LedgerState
 from storage.outcomes import Committed, LedgerChanged, Refused
-from storage.retention import DAY_US
+from storage.retention import prolonged_days
 
 
 def close_time(state: LedgerState, transition: Transition, command: CloseTime) -> LedgerChanged:
@@ -64,7 +64,7 @@ def keep_longer(state: LedgerState, transition: Transition, at: int) -> None:
 
     A compromised leader may set it back to 1971; this must not permit an earlier deletion.
     """
-    if state.row.keep_days and state.last_at > at:
-        back_days = -(-(state.last_at - at) // DAY_US)
-        state.row = msgspec.structs.replace(state.row, keep_days=state.row.keep_days + back_days)
+    keep_days = prolonged_days(state.row.keep_days, state.last_at, at)
+    if keep_days != state.row.keep_days:
+        state.row = msgspec.structs.replace(state.row, keep_days=keep_days)
         transition.put(keys.ledger_row(state.name), rows.encode(state.row))

@@ -26,7 +26,7 @@ from storage.errors import NotAStore, StorageFailed, StoreInUse
 from storage.format_upgrade import STORE_FORMAT
 from storage.store import other_format
 
-__all__ = ["CheckLog", "Finding", "FsckReport", "Progress", "check", "is_store"]
+__all__ = ["CheckLog", "Finding", "FsckReport", "Progress", "check", "check_store", "is_store"]
 
 
 def is_store(path: Path) -> bool:
@@ -69,7 +69,7 @@ def check(
             if stored_format != STORE_FORMAT:
                 report.add("store format", other_format(stored_format))
                 return report
-            _check_store(engine, report, progress or no_progress, unchecked)
+            check_store(engine, report, progress or no_progress, unchecked)
             applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")
             fault = None if check_log is None else check_log(engine.raft_rows, applied_index)
             if fault is not None:
@@ -98,7 +98,8 @@ def _locked(path: Path) -> Iterator[None]:
         yield
 
 
-def _check_store(engine: Engine, report: FsckReport, progress: Progress, unchecked: Container[str]) -> None:
+def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecked: Container[str]) -> None:
+    """Check an open database, without the rows of the ledgers in `unchecked`. Raises StorageFailed."""
     numbers: set[int] = set()
     skipped: list[bytes] = []
     for key, value in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
@@ -108,6 +109,8 @@ def _check_store(engine: Engine, report: FsckReport, progress: Progress, uncheck
         except msgspec.MsgspecError as error:
             report.add(f"ledger {name!r}", f"its row is unreadable: {error}")
             continue
+        if row.number in numbers:
+            report.add(f"ledger {name!r}", f"another ledger has its number, {row.number}")
         numbers.add(row.number)
         if name in unchecked:
             skipped += [keys.of_ledger(bytes([kind]), row.number) for kind in keys.PER_LEDGER_KINDS]

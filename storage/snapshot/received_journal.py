@@ -7,6 +7,7 @@ last block.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from functools import cache
 
 from stele.format.block import Header
@@ -14,8 +15,9 @@ from stele.format.merkle import leaf_hash
 from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
 from storage.apply.recovery import load_map
-from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_journal import CheckedJournal, JournalCheck
+from storage.check.findings import FsckReport, Progress, no_progress
+from storage.check.fsck import check_store
+from storage.check.fsck_journal import CheckedJournal, JournalCheck, count_rows
 from storage.check.fsck_revisions import check_revisions
 from storage.engine import Engine
 from storage.errors import RulesViolated
@@ -33,25 +35,43 @@ from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
 
 
-def check_continued(disk: Engine, own: LedgerState, received: Engine, progress: Progress) -> None:
-    """Check a ledger in `received` against `own` in `disk`, and replace its state map.
+def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
+    """Check the rows that belong to none of these ledgers. Raises RulesViolated and StorageFailed.
 
-    Compares each block and revision that this node has, and recomputes those that it has missed. Raises
-    RulesViolated, InvariantBroken and StorageFailed.
+    A new ledger with the number of another one would take its rows, and delete them when it is deleted.
+    """
+    check_store(received, _Refusal(), no_progress, unchecked=ledgers)
+
+
+def check_continued(
+    disk: Engine,
+    own: LedgerState | None,
+    received: Engine,
+    found: LedgerState,
+    progress: Progress,
+    *,
+    checks_documents: bool,
+) -> None:
+    """Check the ledger `found` in `received` against `own` in `disk`, and replace its state map.
+
+    Compares each block and revision that this node has, and recomputes those that it has missed: all, if
+    `own` is None. `checks_documents`: also check the versions and current row of each document, which takes
+    several times longer than the comparison. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     report = _Refusal()
-    for kind, what in ((b"B", "block"), (b"T", "tile"), (b"Z", "seal")):
-        for key, row, other in paired_rows(disk, received, keys.of_ledger(kind, own.number)):
-            if other != row:
-                report.compare(f"ledger {own.name!r} {what} {key[5:].hex()}", other, row)
-    tree = new_tree(received, own.number)
-    tree.load(own.size, lambda seq: leaf_hash(stored_block(disk, own.number, seq).header))
-    known = CheckedJournal(tree, blocks_size_bytes=own.blocks_size_bytes)
-    _compare_revisions(disk, own, received, known, report)
-    journal = JournalCheck(received, report, own.name, own.row, _ContinuedState(disk, own, received, report))
-    journal.continue_after(known, own)
+    known = CheckedJournal(new_tree(received, found.number))
+    state = _ContinuedState(received, found, report)
+    journal = JournalCheck(received, report, found.name, found.row, state)
+    if own is not None:
+        _compare_blocks(disk, own, received, known, report)
+        _compare_revisions(disk, own, received, known, report)
+        state.continue_after(disk, own)
+        journal.continue_after(known, own)
     journal.check_to_end(progress)
-    check_revisions(received, report, progress, own.name, own.number, known)
+    if checks_documents:
+        check_revisions(received, report, progress, found.name, found.number, journal.result)
+    else:
+        count_rows(received, report, found.name, found.number, b"D", journal.result.revisions, "revisions")
 
 
 class _Refusal(FsckReport):
@@ -59,6 +79,19 @@ class _Refusal(FsckReport):
 
     def add(self, where: str, what: str) -> None:
         raise RulesViolated(f"the leader's snapshot does not follow from the journal: {where}: {what}")
+
+
+def _compare_blocks(
+    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
+) -> None:
+    """Compare this node's journal, and load its tree into `known`."""
+    for kind, what in ((b"B", "block"), (b"T", "tile"), (b"Z", "seal")):
+        prefix = keys.of_ledger(kind, own.number)
+        for key, row, other in paired_rows(disk, received, prefix):
+            if other != row:
+                report.compare(f"ledger {own.name!r} {what} {key[len(prefix) :].hex()}", other, row)
+    known.tree.load(own.size, lambda seq: leaf_hash(stored_block(disk, own.number, seq).header))
+    known.blocks_size_bytes = own.blocks_size_bytes
 
 
 def _compare_revisions(
@@ -93,21 +126,27 @@ class _ContinuedState:
     It replaces the map in `received`, and writes changed buckets there, which bounds its memory.
     """
 
-    def __init__(self, disk: Engine, own: LedgerState, received: Engine, report: FsckReport) -> None:
+    def __init__(self, received: Engine, found: LedgerState, report: FsckReport) -> None:
         self._received = received
         self._report = report
-        self._own = own
-        self._newest = own.sealed
+        self._found = found
+        self._newest: rows.Sealed | None = None
         batch = received.batch()
-        for prefix in (keys.of_ledger(b"S", own.number), keys.state_written(own.number)):
+        for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):
             batch.delete_range(prefix, keys.end_of(prefix))
+        received.write(batch)
+        self._write_back = WriteBack()
+        self._map = StateMap(received, found.number, self._write_back)
+
+    def continue_after(self, disk: Engine, own: LedgerState) -> None:
+        """Begin with the map and the unsealed revisions of `own`."""
+        self._newest = own.sealed
         written = disk.get(keys.state_written(own.number))
         if written is not None:
+            batch = self._received.batch()
             batch.put(keys.state_written(own.number), written)
-        received.write(batch)
-        copy_rows(disk, received, keys.of_ledger(b"S", own.number))
-        self._write_back = WriteBack()
-        self._map = StateMap(received, own.number, self._write_back)
+            self._received.write(batch)
+        copy_rows(disk, self._received, keys.of_ledger(b"S", own.number))
         state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)
         state.sealed = own.sealed
         load_map(disk, state)
@@ -117,19 +156,21 @@ class _ContinuedState:
                 self.put(leaf.table, leaf.key, leaf.version, seq, leaf_hash(encoded))
 
     def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
-        self._map.stage([pack_row(key_hash(self._own.row.id, table, key), version, seq, leaf_hash)])
+        self._map.stage([pack_row(key_hash(self._found.row.id, table, key), version, seq, leaf_hash)])
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
         self._map.seal(size)
         if header.state_root != self._map.root.hex():
             self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")
         self._newest = rows.Sealed(size, root, self._map.root)
-        stored = self._received.get(keys.seal(self._own.number, size))
+        stored = self._received.get(keys.seal(self._found.number, size))
         self._report.compare(f"{where} seal", stored, rows.encode(self._newest))
         self._write_back.write_excess(self._received)
 
     def check_end(self, end: rows.JournalEnd) -> None:
         if end.sealed != self._newest:
-            self._report.add(f"ledger {self._own.name!r} end of journal", "it does not name the newest seal")
+            self._report.add(
+                f"ledger {self._found.name!r} end of journal", "it does not name the newest seal"
+            )
         self._map.forget()
         self._write_back.write_all(self._received)

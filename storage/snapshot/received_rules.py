@@ -40,8 +40,8 @@ from storage.ledger_state import (
     table_changed,
     table_id,
 )
-from storage.retention import DAY_US, Retention, holds_on, kept_until_us
-from storage.snapshot.received_journal import check_continued
+from storage.retention import DAY_US, Retention, holds_on, kept_until_us, prolonged_days
+from storage.snapshot.received_journal import check_continued, check_shared_rows
 from storage.snapshot.received_rows import paired_rows
 from storage.snapshot.received_tables import TableChange, approval_rules, changes_of, check_tables
 from storage.store import Store
@@ -62,6 +62,7 @@ def check_rules_kept(
             f"the leader's snapshot requires version {required} of the protocol, and the log has required "
             f"version {store.required_version}, with which commands are checked more strictly"
         )
+    check_shared_rows(received, ledgers)
     # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
     known = {name: own for name, own in store.machine.ledgers.items() if not own.is_copy}
     for name, own in known.items():
@@ -77,18 +78,92 @@ def _check_ledger(
     """Check what has happened to a ledger since `own`, this node's ledger with its name."""
     if own is not None and own.row.id != found.row.id:
         own = None
-    if own is None and (found.row.copy_id is not None or found.row.importing):
-        return  # Its blocks are from another cluster, with other times and other checks.
-    # A ledger that this node lacks was created after the last entry that it has applied.
-    records_releases = own is not None or store.required_version >= STRICT_VERSION
-    had_rules = check_tables(received, own, found, records_releases=records_releases)
-    if not (had_rules or found.row.keep_days or (own is not None and _has_rules(own))):
-        return
     if own is not None:
+        _check_same_ledger(own, found)
+    has_rules = _ever_had_rules(received, found) or (own is not None and _has_rules(own))
+    # Blocks from another cluster have other times, and have passed other checks.
+    is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
+    if not is_foreign:
+        # A ledger that this node lacks was created after the last entry that it has applied.
+        records_releases = own is not None or store.required_version >= STRICT_VERSION
+        check_tables(received, own, found, records_releases=records_releases)
+    if has_rules and own is not None:
         _Comparison(store, received, own, found).check()
-        check_continued(store.engine, own, received, progress)
-    for seq in _new_erasures(received, own, found):
-        _check_erasure(store, received, found, seq)
+    # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
+    if store.machine.ledgers:
+        check_continued(store.engine, own, received, found, progress, checks_documents=has_rules)
+    if has_rules:
+        _check_ledger_retention(store, received, own, found)
+    if has_rules and not is_foreign:
+        for seq in _new_erasures(received, own, found):
+            _check_erasure(store, received, found, seq)
+
+
+def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:
+    if (
+        found.number != own.number
+        or found.size < own.size
+        or found.tree.root(own.size) != own.tree.root(own.size)
+    ):
+        raise _lacking("the blocks that this node has", own)
+    if found.row.importing and not own.row.importing:
+        raise _lacking("the end of the import", own)
+    if found.is_copy:
+        raise _lacking("the origin of the import", own)
+
+
+def _lacking(what: str, ledger: LedgerState) -> RulesViolated:
+    return RulesViolated(f"the leader's snapshot lacks {what}, of ledger {ledger.name!r}")
+
+
+def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[CatalogueEntry]:
+    """All changes of tables, also those that no current row leads to."""
+    prefix = keys.revisions_of_table(found.number, CATALOGUE_NUMBER)
+    for _, row in received.scan(prefix, keys.end_of(prefix)):
+        yield _decode_entry(rows.decode_revision(row).payload)
+
+
+def _ever_had_rules(received: Engine, found: LedgerState) -> bool:
+    return any(
+        entry.holds or approval_rules(entry) or _keep_days(entry)
+        for entry in _catalogue_entries(received, found)
+    )
+
+
+def _keep_days(entry: CatalogueEntry) -> int:
+    return 0 if entry.retention is None else entry.retention.keep_days
+
+
+def _check_ledger_retention(
+    store: Store, received: Engine, own: LedgerState | None, found: LedgerState
+) -> None:
+    """Check `LedgerRow.keep_days`, which prevents the ledger's deletion, against the journal."""
+    keep_days, last_at, since_seq = (0, 0, 0) if own is None else (own.row.keep_days, own.last_at, own.size)
+    is_corrected = any(seq >= since_seq for seq, _ in found.corrections)
+    # Before that version, a correction may not have prolonged the retention.
+    if is_corrected and store.required_version >= STRICT_VERSION:
+        for seq, block in stored_blocks(received, found.number, since_seq, found.size):
+            header = parse_header(block.header)
+            if header.kind == "correction":
+                keep_days = prolonged_days(keep_days, last_at, header.at_us)
+            for leaf in map(decode_leaf, block.leaves):
+                if table_number(leaf.table) == CATALOGUE_NUMBER:
+                    entry = _decode_entry(_change(received, found, leaf.key, seq).payload)
+                    keep_days = max(keep_days, _keep_days(entry))
+            last_at = header.at_us
+    for entry in _catalogue_entries(received, found):
+        keep_days = max(keep_days, _keep_days(entry))
+    if found.row.keep_days < keep_days:
+        raise _lacking(f"the retention of {keep_days} days", found)
+
+
+def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
+    """The change of a table in block `seq`, which has no other revision."""
+    stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
+    row = received.get(stem + keys.revision_suffix(seq, 0))
+    if row is None:
+        raise _lacking(f"a change of table {name!r}", found)
+    return rows.decode_revision(row)
 
 
 def _check_deletable(store: Store, own: LedgerState) -> None:
@@ -109,19 +184,10 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
 
 
 def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:
-    """The erasure blocks that this node has not applied.
-
-    Imported blocks are left out, because their times are those of another cluster.
-    """
-    if own is not None and not own.row.importing:
-        for seq, block in stored_blocks(received, found.number, own.size, found.size):
-            if parse_header(block.header).kind == "erasure":
-                yield seq
-    elif found.row.copy_id is None and not found.row.importing:
-        # Reading all blocks would take long, and this node cannot tell forged ones of an unknown ledger.
-        prefix = keys.of_ledger(b"E", found.number)
-        for key, _ in received.scan(prefix, keys.end_of(prefix)):
-            yield rows.U64.unpack(key[len(prefix) :])[0]
+    """The erasure blocks that this node has not applied."""
+    for seq, block in stored_blocks(received, found.number, 0 if own is None else own.size, found.size):
+        if parse_header(block.header).kind == "erasure":
+            yield seq
 
 
 def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int) -> None:
@@ -210,16 +276,6 @@ class _Comparison:
 
     def check(self) -> None:
         own, found = self._own, self._found
-        if (
-            found.number != own.number
-            or found.size < own.size
-            or found.tree.root(own.size) != own.tree.root(own.size)
-        ):
-            raise self._refused("the blocks that this node has")
-        if found.row.importing and not own.row.importing:
-            raise self._refused("the end of the import")
-        if found.row.keep_days < own.row.keep_days:
-            raise self._refused(f"the retention of {own.row.keep_days} days")
         self._check_writes(found)
         for number in self._tables():
             name = decode_leaf(stored_block(self._disk, own.number, number).leaves[0]).key
@@ -230,7 +286,7 @@ class _Comparison:
                 self._check_contents(table_id(name, number), number, retention, left, rules)
 
     def _refused(self, what: str) -> RulesViolated:
-        return RulesViolated(f"the leader's snapshot lacks {what}, of ledger {self._own.name!r}")
+        return _lacking(what, self._own)
 
     def _check_writes(self, found: LedgerState) -> None:
         """Check that the revisions made since have the approvals that their tables required."""
@@ -250,7 +306,7 @@ class _Comparison:
                     what = f"version {leaf.version} of document {leaf.key!r} in {leaf.table!r}"
                     raise self._refused(f"approvals of {what}")
                 if leaf.table == table_id(CATALOGUE_TABLE, CATALOGUE_NUMBER):
-                    revision = self._change(leaf.key, seq)
+                    revision = _change(self._received, found, leaf.key, seq)
                     number = table_changed(revision, seq)
                     if number is not None:
                         approvals[table_id(leaf.key, number)] = _decode_entry(revision.payload).approvals
@@ -273,14 +329,6 @@ class _Comparison:
             return signers_of(statement, leaf.signed)
         except InvalidSignedWrite:
             return ()
-
-    def _change(self, name: str, seq: int) -> rows.RevisionRow:
-        """The change of a table in block `seq`, which has no other revision."""
-        stem = keys.revisions_of_table(self._own.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
-        row = self._received.get(stem + keys.revision_suffix(seq, 0))
-        if row is None:
-            raise self._refused(f"a change of table {name!r}")
-        return rows.decode_revision(row)
 
     def _changes(self, name: str) -> Iterator[TableChange]:
         return changes_of(self._received, self._own.number, name, self._own.size)

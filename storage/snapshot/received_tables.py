@@ -58,13 +58,12 @@ def approval_rules(table: TableState | CatalogueEntry) -> tuple[ApprovalRule, ..
 
 def check_tables(
     received: Engine, own: LedgerState | None, found: LedgerState, *, records_releases: bool
-) -> bool:
+) -> None:
     """Check the changes that lead from the tables of `own` to those of `found`. Raises RulesViolated.
 
     `own` is None if this node lacks the ledger. `records_releases`: releases of holds must have their
-    signatures, which versions before 5 did not record. Returns whether a change has a hold or approval rules.
+    signatures, which versions before 5 did not record.
     """
-    had_rules = False
     known = {} if own is None else own.tables
     for name in sorted({*known, *found.tables} - {CATALOGUE_TABLE}):
         present = _present(known[name]) if name in known else None
@@ -78,13 +77,11 @@ def check_tables(
                     f"ledger {found.name!r}: {error}"
                 ) from error
             present = change
-            had_rules = had_rules or bool(change.entry.holds or approval_rules(change.entry))
         table = found.tables.get(name)
         if table is None or present is None or _rules(_present(table)) != _rules(present):
             raise RulesViolated(
                 f"the leader's snapshot lacks the rules of table {name!r}, of ledger {found.name!r}"
             )
-    return had_rules
 
 
 def _present(table: TableState) -> TableChange:

@@ -6,13 +6,15 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from storage import keys, limits, rows
 from storage.check import fsck
-from storage.commands import Erase, SetRetention
+from storage.command_versions import STRICT_VERSION
+from storage.commands import CorrectTime, CreateLedger, Erase, RequireVersion, SetRetention
 from storage.errors import InvariantBroken, RulesViolated
 from storage.ledger_state import LedgerState
 from storage.retention import DAY_US
@@ -137,9 +139,26 @@ def write_under_another_table_name(leader: Driver) -> None:
     put(leader, "cars", "a", 9)
 
 
+def reuse_the_number_for_the_next_ledger(leader: Driver) -> None:
+    """Deleting that ledger would delete this one's rows."""
+    set_row(leader, keys.NEXT_LEDGER, rows.U64.pack(state_of(leader).number))
+
+
+def give_the_ledger_a_second_name(leader: Driver) -> None:
+    row = msgspec.structs.replace(state_of(leader).row, importing=True)
+    set_row(leader, keys.ledger_row("twin"), rows.encode(row))
+
+
+def prepare_rows_of_the_next_ledger(leader: Driver) -> None:
+    set_row(leader, keys.revisions_of_table(state_of(leader).number + 1, 0) + b"cars", b"")
+
+
 @pytest.mark.parametrize(
     "forge",
     [
+        reuse_the_number_for_the_next_ledger,
+        give_the_ledger_a_second_name,
+        prepare_rows_of_the_next_ledger,
         hide_a_revision_from_the_seal,
         seal_a_revision_of_no_block,
         repeat_a_version,
@@ -180,9 +199,55 @@ def test_a_retention_is_not_shortened_in_the_row_of_a_missed_change(tmp_path: Pa
         install(leader, follower)
 
 
+def shorten_the_ledgers_retention(leader: Driver) -> None:
+    row = msgspec.structs.replace(state_of(leader).row, keep_days=0)
+    set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
+
+
+def hide_the_retention(leader: Driver) -> None:
+    shorten_the_ledgers_retention(leader)
+    key, row = newest_row(leader, "$tables", "cars")
+    set_row(leader, key, row.replace(b'"keep_days":30', b'"keep_days":0'))
+
+
+def hide_the_table(leader: Driver) -> None:
+    set_row(leader, state_of(leader).tables["$tables"].current_prefix + b"cars", None)
+
+
+def undo_the_prolongation(leader: Driver) -> None:
+    """The ledger could then be deleted 30 days after the earlier time."""
+    leader.now -= 40 * DAY_US
+    committed(leader.one(CorrectTime(LEDGER, leader.random_bytes(16), "tester", "wrong clock")))
+    row = msgspec.structs.replace(state_of(leader).row, keep_days=30)
+    set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
+
+
+@pytest.mark.parametrize("has_ledger", [True, False])
+@pytest.mark.parametrize(
+    "forge", [shorten_the_ledgers_retention, hide_the_retention, hide_the_table, undo_the_prolongation]
+)
+def test_a_retention_that_arrives_by_a_snapshot_is_in_force(
+    tmp_path: Path, forge: Forge, has_ledger: bool
+) -> None:
+    """The follower's cosignature tells the client that it has the rule."""
+    follower = Driver(tmp_path / "follower")
+    follower.one(RequireVersion(STRICT_VERSION))
+    follower.one(CreateLedger("other", bytes(16), bytes(16), follower.tick(), "tester", True))
+    if has_ledger:
+        follower.create("cars")
+    leader = leader_of(follower, tmp_path)
+    if not has_ledger:
+        leader.create("cars")
+    keep(leader)
+    forge(leader)
+    with pytest.raises(RulesViolated):
+        install(leader, follower)
+
+
 STEPS = st.lists(
     st.tuples(
-        st.sampled_from(["put", "many", "delete", "erase", "seal", "restart", "replace"]), st.integers(0, 3)
+        st.sampled_from(["put", "many", "delete", "erase", "seal", "restart", "replace", "correct"]),
+        st.integers(0, 3),
     ),
     max_size=12,
 )
@@ -201,6 +266,9 @@ def take(driver: Driver, step: str, n: int) -> None:
         driver.one(Erase(LEDGER, "cars", f"k{n}", None, "asked for", *stamps(driver)[:3]))
     elif step == "seal":
         driver.one(driver.seal())
+    elif step == "correct":
+        driver.now -= n * DAY_US
+        driver.one(CorrectTime(LEDGER, driver.random_bytes(16), "tester", "wrong clock"))
     elif step == "restart":
         driver.reopen()
     else:
@@ -209,21 +277,23 @@ def take(driver: Driver, step: str, n: int) -> None:
 
 
 @settings(max_examples=30, deadline=None)
-@given(before=STEPS, missed=STEPS)
+@given(before=STEPS, missed=STEPS, has_ledger=st.booleans())
 def test_an_honest_database_is_installed_and_sound(
-    before: list[tuple[str, int]], missed: list[tuple[str, int]]
+    before: list[tuple[str, int]], missed: list[tuple[str, int]], has_ledger: bool
 ) -> None:
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setattr(limits, "STATE_BUCKETS_KEPT_MAX", 4)
         patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
         follower = Driver(Path(folder, "follower"))
-        follower.create("cars")
-        keep(follower)
+        follower.one(RequireVersion(STRICT_VERSION))
+        follower.one(CreateLedger("other", bytes(16), bytes(16), follower.tick(), "tester", True))
         leader = leader_of(follower, Path(folder))
+        leader.create("cars")
+        keep(leader)
         for step in before:
             take(leader, *step)
         # Each node writes its buckets back at its own pace.
-        for entry in leader.entries:
+        for entry in leader.entries if has_ledger else ():
             follower.store.machine.apply(follower.store.machine.applied_index + 1, entry)
         for step in missed:
             take(leader, *step)
