@@ -2,7 +2,8 @@
 
 A node with a full disk stops, and the disks of all replicas fill up at about the same time. So the leader
 refuses commands that add data when its own disk has less free space than its reserve, or so many others that
-no majority is left. Seals, compactions, erasures and deletions use the reserve.
+no majority is left. Changes of rules and erasures use a part of the reserve; seals, compactions and deletions
+of ledgers use all of it.
 """
 
 from __future__ import annotations
@@ -21,18 +22,33 @@ from stele.format.names import OWN_LEDGERS
 from storage.commands import (
     BuildIndex,
     Command,
+    CorrectTime,
     CreateIndex,
     CreateTable,
+    DropIndex,
+    DropTable,
+    Erase,
     Import,
+    PlaceHold,
+    ReleaseHold,
     Replay,
     RequestApproval,
+    SetApprovals,
+    SetRetention,
     Transact,
+    UndropTable,
 )
 from storage.directory import free_size_bytes
 
 _log = structlog.get_logger("node.disk_space")
 
 _ADDING = CreateTable | CreateIndex | BuildIndex | Transact | Import | Replay
+# Each change of a table writes all of its holds and rules again, up to 1 MiB.
+_CHANGING_RULES = SetRetention | PlaceHold | SetApprovals | DropTable | UndropTable | CorrectTime
+_FREEING = Erase | ReleaseHold | DropIndex
+
+_CHANGING_RULES_SIZE_BYTES = 256 << 20
+"""Free space that changes of rules leave, at most half of the reserve. Erasures leave half of this."""
 
 DISK_CHECK_INTERVAL_S = 1.0
 
@@ -73,9 +89,12 @@ class DiskSpace:
         return free_size_bytes(self._data_dir)
 
     def admit(self, command: Command) -> None:
-        """Raise DiskReserveReached for a command that adds data, while there is no room for it."""
-        if self._refusal is not None and adds_data(command):
-            raise DiskReserveReached(self._refusal)
+        """Raise DiskReserveReached for a command that may not use the space that is left."""
+        if self._refusal is None:
+            return
+        refusal = self._why_refused(command)
+        if refusal is not None:
+            raise DiskReserveReached(refusal)
 
     def alarm(self) -> str | None:
         """An alarm if this node's disk is low."""
@@ -135,16 +154,16 @@ class DiskSpace:
         elif self._refusal is None and before is not None:
             _log.info("disk space is sufficient; accepting writes again")
 
-    def _short(self) -> dict[str, DiskLow]:
-        """The members with less free space than their reserve."""
+    def _short(self, command: Command | None = None) -> dict[str, DiskLow]:
+        """The members with less free space than their reserve, or than `command` must leave of it."""
         return {
             member_id: low
             for member_id, low in self._low().items()
-            if low.free_size_bytes < low.reserve_size_bytes
+            if low.free_size_bytes < _left_size_bytes(command, low.reserve_size_bytes)
         }
 
-    def _why_refused(self) -> str | None:
-        short = self._short()
+    def _why_refused(self, command: Command | None = None) -> str | None:
+        short = self._short(command)
         voters = [member for member in self._replica.status().members if member.voter]
         present = {member.id for member in voters if member.connected or member.id == self._node_id}
         quorum = len(voters) // 2 + 1
@@ -158,15 +177,20 @@ class DiskSpace:
         )
 
 
-def adds_data(command: Command) -> bool:
-    """Whether a command may add much data.
+def _left_size_bytes(command: Command | None, reserve_size_bytes: int) -> int:
+    """The free space that a command must leave; None stands for a write.
 
-    Others are small, free space, or are needed to free it: CreateLedger, for example, precedes SetLedger. The
-    cluster's own ledgers always take writes, so that keys and tokens can be revoked.
+    Others are small, or delete a ledger: CreateLedger, for example, precedes SetLedger. The cluster's own
+    ledgers always take writes, so that keys and tokens can be revoked.
     """
     if isinstance(command, RequestApproval):
-        return adds_data(command.wanted)
-    return isinstance(command, _ADDING) and command.ledger not in OWN_LEDGERS
+        return _left_size_bytes(command.wanted, reserve_size_bytes)
+    if command is None or (isinstance(command, _ADDING) and command.ledger not in OWN_LEDGERS):
+        return reserve_size_bytes
+    if not isinstance(command, _CHANGING_RULES | _FREEING) or command.ledger in OWN_LEDGERS:
+        return 0
+    size_bytes = min(reserve_size_bytes // 2, _CHANGING_RULES_SIZE_BYTES)
+    return size_bytes // 2 if isinstance(command, _FREEING) else size_bytes
 
 
 def _described(member_id: str, low: DiskLow) -> str:

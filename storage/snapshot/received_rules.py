@@ -43,7 +43,13 @@ from storage.ledger_state import (
 from storage.retention import DAY_US, Retention, holds_on, kept_until_us, prolonged_days
 from storage.snapshot.received_journal import check_continued, check_shared_rows
 from storage.snapshot.received_rows import paired_rows
-from storage.snapshot.received_tables import TableChange, approval_rules, changes_of, check_tables
+from storage.snapshot.received_tables import (
+    TableChange,
+    approval_rules,
+    changes_of,
+    check_table_numbers,
+    check_tables,
+)
 from storage.store import Store
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
@@ -80,6 +86,7 @@ def _check_ledger(
         own = None
     if own is not None:
         _check_same_ledger(own, found)
+    check_table_numbers(received, found)
     has_rules = _ever_had_rules(received, found) or (own is not None and _has_rules(own))
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)

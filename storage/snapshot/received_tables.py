@@ -34,6 +34,7 @@ class TableChange(NamedTuple):
     at_us: int
     number: int
     entry: CatalogueEntry
+    leaf_index: int = 0
 
 
 def changes_of(received: Engine, ledger_number: int, name: str, since_seq: int) -> Iterator[TableChange]:
@@ -43,12 +44,27 @@ def changes_of(received: Engine, ledger_number: int, name: str, since_seq: int) 
     end = stem + keys.revision_suffix(since_seq, 0) + b"\0"
     while (row := received.last(stem, end)) is not None:
         end = row[0]
-        seq, _ = keys.place_of(end[len(stem) :])
+        seq, leaf_index = keys.place_of(end[len(stem) :])
         revision = rows.decode_revision(row[1])
         number = table_changed(revision, seq)
-        yield TableChange(
-            seq, revision.at, seq if number is None else number, _decode_entry(revision.payload)
-        )
+        entry = _decode_entry(revision.payload)
+        yield TableChange(seq, revision.at, seq if number is None else number, entry, leaf_index)
+
+
+def check_table_numbers(received: Engine, found: LedgerState) -> None:
+    """Check that each change creates a table, or is about the table that had the name. Raises RulesViolated.
+
+    Rules are found by a table's name, and rows by its number: a second name would escape the rules.
+    """
+    for name in found.tables:
+        number = None
+        for change in changes_of(received, found.number, name, 0):
+            if name == CATALOGUE_TABLE or change.leaf_index or change.number not in (number, change.seq):
+                raise RulesViolated(
+                    f"the leader's snapshot lacks a valid change of table {name!r} in block {change.seq}, of "
+                    f"ledger {found.name!r}: it has the number of another table"
+                )
+            number = change.number
 
 
 def approval_rules(table: TableState | CatalogueEntry) -> tuple[ApprovalRule, ...]:
@@ -108,8 +124,6 @@ def _check_change(
     """Raises RuleInvalid and FormatError."""
     before, after, table = present.entry, change.entry, table_id(name, change.number)
     is_replaced = change.number != present.number
-    if is_replaced and change.number != change.seq:
-        raise RuleInvalid("it restores a table whose name was reused")
     is_dropped = is_replaced or (before.state, after.state) == ("active", "dropped")
     if is_dropped and (approval_rules(before) or holds_on(before.holds)):
         raise RuleInvalid("it drops a table with approval rules or holds")

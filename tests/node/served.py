@@ -164,7 +164,7 @@ class ServedNode:
     def stop(self) -> None:
         self.run(self.node.stop())
         self.halt()
-        assert self.fatal == []
+        assert self.fatal == [], self.fatal
 
     def halt(self) -> None:
         self.run(_end_tasks())

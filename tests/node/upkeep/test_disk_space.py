@@ -16,6 +16,8 @@ from storage.commands import (
     DropLedger,
     Erase,
     Load,
+    PlaceHold,
+    ReleaseHold,
     RequestApproval,
     Seal,
     SetLedger,
@@ -144,3 +146,18 @@ def test_there_is_an_alarm_before_writes_are_refused(monkeypatch: pytest.MonkeyP
     assert "1023 MiB are free" in (alarms[0] or "")
     assert alarms[1:] == [None, None]
     assert [len(machine.disk.warnings()) for machine in cluster.machines] == [1, 1, 1]
+
+
+def test_nothing_that_clients_can_repeat_fills_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    hold = PlaceHold("books", "cars", None, None, "case", (), 0, b"", 0, "ann", b"")
+    release = ReleaseHold("books", "cars", 1, (), b"", 0, "ann", b"")
+    commands = WRITE, hold, release, ERASURE, DropLedger("books")
+    admitted = []
+    for free_mib in (400, 200, 100):
+        cluster = Cluster(monkeypatch, free_mib, free_mib, free_mib)
+        admitted.append([cluster.takes(each) for each in commands])
+    assert admitted == [
+        [False, True, True, True, True],
+        [False, False, True, True, True],
+        [False, False, False, False, True],
+    ]

@@ -12,11 +12,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from storage import keys, limits, rows
+from storage.apply import catalogue
 from storage.check import fsck
 from storage.command_versions import STRICT_VERSION
 from storage.commands import CorrectTime, CreateLedger, Erase, RequireVersion, SetRetention
 from storage.errors import InvariantBroken, RulesViolated
-from storage.ledger_state import LedgerState
+from storage.ledger_state import CatalogueEntry, LedgerState
 from storage.retention import DAY_US
 from storage.store import Store
 from tests.storage.apply.signing import signed_operation, write
@@ -153,9 +154,18 @@ def prepare_rows_of_the_next_ledger(leader: Driver) -> None:
     set_row(leader, keys.revisions_of_table(state_of(leader).number + 1, 0) + b"cars", b"")
 
 
+def give_the_table_a_second_name(leader: Driver) -> None:
+    """An erasure under that name would find no rules."""
+    entry = CatalogueEntry("vans", (), "active", state_of(leader).tables["cars"].number)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(catalogue, "CatalogueEntry", lambda *_, **__: entry)
+        committed(leader.one(leader.create_table("vans")))
+
+
 @pytest.mark.parametrize(
     "forge",
     [
+        give_the_table_a_second_name,
         reuse_the_number_for_the_next_ledger,
         give_the_ledger_a_second_name,
         prepare_rows_of_the_next_ledger,
