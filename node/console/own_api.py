@@ -24,6 +24,7 @@ from node.api.edge.problems import TYPE_PREFIX, Problem
 from node.api.edge.route import Call
 from node.config import Config
 from node.upkeep.open_files import connections_max
+from stele.client.route import is_downgrade
 
 COOKIE = "stele-token"
 
@@ -91,6 +92,8 @@ class OwnApi:
 
     async def ask_member(self, call: Call, url: str, target: str) -> tuple[int, bytes] | None:
         """GET a resource of another member: status and body, or None after a timeout."""
+        if is_downgrade([self._config.own_http_url], url):
+            return None
         try:
             async with asyncio.timeout(limits.CONSOLE_MEMBER_TIMEOUT_S):
                 return await self._send(call, url, "GET", target)

@@ -15,6 +15,8 @@ from node.api.v1.cluster_schemas import MemberChanged, NewMember
 from node.config import Config, ConfigInvalid, address, check_http_url, is_loopback, parse_address
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
+from stele.client import Invalid
+from stele.client.route import is_downgrade, parse_endpoint
 
 _CHANGES = ("change-in-progress", "leader-not-ready")
 _KNOWN = ("member-unknown", "member-removed")
@@ -129,6 +131,13 @@ def _member_of(asked: NewMember, config: Config) -> Member:
     except ConfigInvalid as error:
         field, _, text = str(error).partition(": ")
         raise Problem("invalid-field", text, field=field) from error
+    try:
+        parse_endpoint(url)
+    except Invalid as error:
+        raise Problem("invalid-field", str(error), field="http") from error
+    if is_downgrade([config.own_http_url], url):
+        detail = f"{url!r} lacks TLS, and clients and nodes would send credentials there; give an https URL"
+        raise Problem("invalid-field", detail, field="http")
     if not 1 <= port <= 65_535:
         raise Problem("invalid-field", f"{port} is not a valid port", field="raft")
     if config.replicates_in_plain and not is_loopback(host):

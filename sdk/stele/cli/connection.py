@@ -18,6 +18,7 @@ from stele.cli.sources import read_exact
 from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.memory import state_path
+from stele.client.route import is_downgrade
 from stele.files import NotPrivate, read_private
 from stele.pem import openssl_file
 from stele.text import NotText, restored
@@ -97,11 +98,15 @@ class Connection:
 
     def open_one(self, endpoint: str, **options: Any) -> Client:
         """An asynchronous client that uses one endpoint only. `options` are arguments of Client."""
-        return Client(endpoint, only_these=True, **self._how() | options)
+        return Client(endpoint, only_these=True, **self._how_at(endpoint) | options)
 
     def open_one_blocking(self, endpoint: str, **options: Any) -> BlockingClient:
         """As `open_one`, for calls that wait."""
-        return BlockingClient(endpoint, only_these=True, **self._how() | options)
+        return BlockingClient(endpoint, only_these=True, **self._how_at(endpoint) | options)
+
+    def _how_at(self, endpoint: str) -> dict[str, Any]:
+        """As `_how`, for an address that the cluster has named. The token never leaves TLS."""
+        return self._how() | ({"token": None} if is_downgrade(self.endpoints.split(","), endpoint) else {})
 
     def _how(self) -> dict[str, Any]:
         """The arguments of a client that do not depend on the command."""

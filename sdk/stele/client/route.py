@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
 
 from stele.client.errors import Invalid
@@ -25,6 +25,11 @@ def parse_endpoint(text: str) -> str:
     if not valid or parts.path not in {"", "/"} or parts.query or parts.fragment or parts.username:
         raise Invalid(f"{text!r} is not an endpoint; give http://host:port")
     return f"{parts.scheme}://{parts.netloc}"
+
+
+def is_downgrade(endpoints: Iterable[str], url: str) -> bool:
+    """Whether `url` lacks the TLS that all these endpoints have, and would expose the client's token."""
+    return not url.startswith("https://") and all(each.strip().startswith("https://") for each in endpoints)
 
 
 def without_password(url: str) -> str:
@@ -118,6 +123,8 @@ class Route:
         self._refresh_wanted = False
         learned: dict[str, str] = {}
         for member in status.members[:ENDPOINTS_MAX]:
+            if is_downgrade(self.endpoints, member.http):
+                continue
             try:
                 learned[member.id] = parse_endpoint(member.http)
             except Invalid:

@@ -208,6 +208,11 @@ def test_a_page_served_by_a_follower_may_write_through_it(cluster: list[ServedNo
     assert follower.ask("PUT", path, {}, {"Origin": "https://evil.example"}).slug == "cross-origin"
 
 
+def until_cosigned(node: ServedNode, ledger: str) -> None:
+    """Wait until all have cosigned the ledger: a node's store must not be patched while it does that."""
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint?cosignatures=3").status == 200
+
+
 def test_a_node_that_is_behind_does_not_say_that_something_is_unknown(
     cluster: list[ServedNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,6 +223,7 @@ def test_a_node_that_is_behind_does_not_say_that_something_is_unknown(
     assert leader.ask("PUT", "/v1/ledgers/newest/tables/cars/documents/k", {"n": 1}).json["seq"] == 2
     size = int(leader.ask("GET", "/v1/ledgers/newest/checkpoint").body.split(b"\n")[1])
     store = follower.node.services.store
+    until_cosigned(follower, "newest")
     behind = copy.copy(store.machine)
     behind.ledgers = {name: state for name, state in behind.ledgers.items() if name != "newest"}
     document = "/v1/ledgers/newest/tables/cars/documents/k"
@@ -248,10 +254,7 @@ def test_a_tile_that_a_node_lacks_comes_from_the_leader(
     leader, follower = leader_and_follower(cluster)
     path = "/v1/ledgers/books/tlog/tile/entries/000.p/2"
     assert leader.ask("GET", "/v1/ledgers/books/checkpoint").status == 200
-    deadline = time.monotonic() + STARTED_WITHIN_S
-    while follower.node.services.store.sealed("books") is None:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until_cosigned(follower, "books")
     expected = leader.ask("GET", path).body
     shown = follower.ask("GET", path)
     assert (shown.body, shown.headers["X-Stele-Node"]) == (expected, follower.config.node_id)

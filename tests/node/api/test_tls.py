@@ -452,3 +452,11 @@ def test_connections_that_do_not_end_tls_are_evicted(
             client = stack.enter_context(context.wrap_socket(plain, server_hostname="127.0.0.1"))
             client.sendall(last)
             assert client.recv(100).startswith(b"HTTP/1.")
+
+
+@pytest.mark.parametrize("http", ["http://127.0.0.1:9", "a..b:9"])
+def test_a_member_needs_an_address_with_tls(cluster: list[Guarded], http: str) -> None:
+    node = cluster[0]
+    member = {"id": "n9", "zone": "z", "raft": "127.0.0.1:9", "http": http}
+    refused = node.send(node.admin, "POST", "/v1/cluster/members", member)
+    assert (refused.status, refused.json["field"]) == (422, "http")
