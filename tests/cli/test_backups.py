@@ -11,15 +11,16 @@ import shutil
 import subprocess
 import sys
 import time
+import uuid
 import warnings
 from collections.abc import AsyncIterator, Iterator
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
 import msgspec
-import obstore
 import pytest
-from obstore.store import ObjectStore
+from obstore.store import MemoryStore
 
 from stele.backup.create import Copying
 from stele.backup.repository import Backup, BackupFile, Repository, RepositoryFailed
@@ -66,6 +67,75 @@ def test_pruning_removes_the_temporary_file_of_a_killed_backup(stele: Stele, bac
     os.utime(staged, (0, 0))
     assert stele("backup", "prune", backups, "--keep", 1).code == 0
     assert not staged.exists()
+
+
+DATABASE = "0a1b2c3d-0000-4000-8000-0123456789ab"
+FOREIGN = (
+    "files/invoices/a.pdf",
+    "files/invoices/a#1",
+    "files/logs/20260101.log-1",
+    f"files/{DATABASE}/report-2026",
+    f"files/{DATABASE}/copy/000001.sst-1",
+    "backups/notes.json#1",
+)
+
+
+def old_file(path: Path) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(b"old")
+    os.utime(path, (0, 0))
+    return path
+
+
+@pytest.mark.parametrize("scheme", ["", "file://"])
+def test_pruning_deletes_only_own_files_and_follows_no_link(
+    stele: Stele, backups: Path, tmp_path: Path, scheme: str
+) -> None:
+    kept = [old_file(backups / each) for each in FOREIGN]
+    kept += [old_file(tmp_path / "other" / each) for each in ("b", "000001.sst-1", "000001.sst-1#1")]
+    (backups / "files" / str(uuid.uuid4())).symlink_to(tmp_path / "other")
+    own = [f"files/{DATABASE}/CURRENT-1", "backups/20260101T000000.000Z.json#1"]
+    left = [old_file(backups / each) for each in own]
+    repository = Repository(str(backups))
+    forged = {"database": "logs", "files": [BackupFile("20260101.log", 3, 1, "")], "applied_index": 0}
+    repository.complete(msgspec.structs.replace(repository.get(None), **forged))
+    pruned = stele("backup", "prune", f"{scheme}{backups}", "--keep", 1)
+    assert (pruned.code, pruned.err) == (0, "")
+    assert [each for each in kept + left if each.exists()] == kept
+
+
+def test_pruning_an_object_store_deletes_only_own_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = MemoryStore()
+    for path in (*FOREIGN, f"files/{DATABASE}/000001.sst-1"):
+        store.put(path, b"old")
+    monkeypatch.setattr("stele.backup.repository.open_store", lambda url: store)
+    monkeypatch.setattr("stele.backup.repository.ORPHANED_AFTER", timedelta(days=-1))
+    assert Repository("s3://bucket").remove_orphans() == 0
+    assert {each["path"] for each in store.list().collect()} == set(FOREIGN)
+
+
+@pytest.mark.parametrize("folder", ["backups", "files", "files/*"])
+def test_nothing_is_written_or_deleted_through_a_link(
+    stele: Stele, backups: Path, tmp_path: Path, folder: str
+) -> None:
+    (link,) = backups.glob(folder)
+    outside = link.rename(tmp_path / "outside")
+    link.symlink_to(outside)
+    before = {each: each.stat().st_ino for each in outside.rglob("*")}
+    for command in (("create", backups, "--whole"), ("prune", backups, "--keep", 1)):
+        refused = stele("backup", *command)
+        assert (refused.code, "symbolic link" in refused.err) == (1, True), refused.err
+    assert {each: each.stat().st_ino for each in outside.rglob("*")} == before
+    assert stele("backup", "restore", backups, tmp_path / "data").code == 0
+
+
+def test_a_restore_follows_no_link_in_its_target(stele: Stele, backups: Path, tmp_path: Path) -> None:
+    outside = old_file(tmp_path / "other" / "b")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / "restoring").symlink_to(outside.parent)
+    refused = stele("backup", "restore", backups, tmp_path / "data")
+    assert (refused.code, "symbolic link" in refused.err) == (1, True)
+    assert list(outside.parent.iterdir()) == [outside]
 
 
 def test_only_what_is_new_is_copied(stele: Stele, backups: Path) -> None:
@@ -289,7 +359,7 @@ def test_the_backup_that_was_made_last_is_the_newest(stele: Stele, backups: Path
 
 def test_pruning_removes_what_a_backup_that_broke_off_has_left(stele: Stele, backups: Path) -> None:
     before = files_of(backups)
-    folder = backups / "files" / "another-database"
+    folder = backups / "files" / str(uuid.uuid4())
     folder.mkdir()
     for name, age_s in (("000001.sst-1", 2 * 86_400), ("000002.sst-1", 0)):
         (folder / name).write_bytes(b"left")
@@ -451,15 +521,15 @@ def test_a_backup_that_is_made_while_another_is_pruned_is_not_left_incomplete(
 ) -> None:
     repository = Repository(str(backups))
     oldest, newest = repository.backups()
-    delete = obstore.delete
+    delete = Repository._delete
 
-    def complete_first(store: ObjectStore, paths: str | list[str]) -> None:
+    def complete_first(self: Repository, paths: list[str]) -> None:
         if any(each.startswith("files/") for each in paths):
             monkeypatch.undo()
             Repository(str(backups)).complete(oldest)
-        delete(store, paths)
+        delete(self, paths)
 
-    monkeypatch.setattr("obstore.delete", complete_first)
+    monkeypatch.setattr(Repository, "_delete", complete_first)
     with pytest.raises(RepositoryFailed, match="make it again"):
         repository.remove([oldest])
     assert [each.id for each in repository.backups()] == [newest.id]

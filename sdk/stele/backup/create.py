@@ -8,14 +8,20 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
-import msgspec
 from obstore.exceptions import BaseError
 
-from stele.backup.repository import Backup, BackupFile, BackupInvalid, FileName, Repository, file_path, id_at
+from stele.backup.repository import (
+    Backup,
+    BackupFile,
+    BackupInvalid,
+    Repository,
+    file_path,
+    id_at,
+    is_database_file,
+)
 from stele.client import Client, ServerFailed, SteleError
 from stele.client.database_copy import DatabaseCopy, DatabaseFile
 from stele.client.retry import CONNECTION_ERRORS, RetryLater, final_error, wait_s
-from stele.object_store import open_writer
 
 _FAILURES_MAX = 5
 """Consecutive disconnects without a newly copied file before a backup fails."""
@@ -67,10 +73,10 @@ class Copying:
 
     async def _take(self, copy: DatabaseCopy) -> Backup:
         head = copy.head
-        try:  # The names become paths, and are read again by a restore.
-            msgspec.convert([head.database, *(each.name for each in head.files)], list[FileName])
-        except msgspec.ValidationError as error:
-            raise ServerFailed(f"{head.node} sends an invalid name of a file: {error}") from error
+        for each in head.files:
+            path = file_path(head.database, each.name, each.modified_us)
+            if not is_database_file(path):  # It could leave the place, and would never be pruned.
+                raise ServerFailed(f"{head.node} sends an invalid name of a file: {path!r}")
         if head.database != self._database:
             self._database, self._known = head.database, {}
         total = self.copied_size_bytes + sum(each.size_bytes for each in head.files if each.sent)
@@ -94,7 +100,10 @@ class Copying:
         path, hashed = file_path(self._database, file.name, file.modified_us), hashlib.sha256()
         # Not open_writer_async: after a failure, its threads can abort the process while it exits.
         with ExitStack() as opened:
-            target = opened.enter_context(open_writer(self._repository.store, path))
+            try:
+                target = opened.enter_context(self._repository.writer(path))
+            except (BaseError, OSError) as error:
+                raise self._repository.failure(error, path) from error
             async for piece in copy.read(file):
                 hashed.update(piece)
                 await self._store(path, target.write, piece)

@@ -6,11 +6,11 @@ import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
 from itertools import combinations
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, BinaryIO, NamedTuple
 
 import msgspec
 import obstore
@@ -18,7 +18,11 @@ from msgspec import Meta
 from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import LocalStore, ObjectStore
 
-from stele.object_store import explain, open_store, read_pieces
+from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
+from stele.object_store import explain, open_store, open_writer, read_pieces
+
+if TYPE_CHECKING:
+    from obstore import WritableFile
 
 FORMAT = "stele-backup-1"
 _BACKUPS = "backups"
@@ -28,6 +32,13 @@ ORPHANED_AFTER = timedelta(days=1)
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
 _has_scheme = re.compile("(s3|gs|az|https?):").match
 _is_table = re.compile(f"{_BACKUPS}/({_ID})[.]json").fullmatch
+
+_UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_NAME = "[0-9]{6,20}[.](sst|log|blob)|(MANIFEST|OPTIONS)-[0-9]{6,20}|CURRENT|IDENTITY|rocksdict-config[.]json"
+_FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+"
+is_database_file = re.compile(_FILE).fullmatch
+"""Matches the paths of the files that backups store. No other file may be written or deleted."""
+_is_temporary = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}[.]json)#[0-9]+").fullmatch
 
 FileName = Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}([.][a-z]{1,8})?$")]
 """Names of RocksDB files. Excludes paths out of the directory."""
@@ -212,6 +223,30 @@ class Repository:
             )
         except (BaseError, OSError, ValueError) as error:
             raise self.failure(error) from error
+        # A file:// URL is a directory, too.
+        self._root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
+
+    def _list(self, folder: str) -> list[StoredFile]:
+        """The files below a folder, except links. Raises BaseError and OSError."""
+        if self._root:
+            return list(list_files(self._root, folder))
+        return [
+            StoredFile(each["path"], each["size"], each["last_modified"].timestamp())
+            for page in obstore.list(self.store, folder)
+            for each in page
+        ]
+
+    def _delete(self, paths: list[str]) -> None:
+        """Delete files without following links. Raises BaseError and OSError."""
+        if self._root:
+            for path in paths:
+                delete_file(self._root, path)
+        elif paths:
+            obstore.delete(self.store, paths)
+
+    def writer(self, path: str) -> AbstractContextManager[BinaryIO | WritableFile]:
+        """A file that replaces `path` when it is closed. Raises BaseError and OSError."""
+        return replace_file(self._root, path) if self._root else open_writer(self.store, path)
 
     def failure(self, error: Exception, path: str = "") -> RepositoryFailed:
         """The error to raise for one of the store."""
@@ -253,8 +288,7 @@ class Repository:
         """Delete the manifests that cannot be decoded. Their files are then orphans."""
         self.backups()
         try:
-            if self.unreadable:
-                obstore.delete(self.store, [f"{_BACKUPS}/{each}.json" for each in self.unreadable])
+            self._delete([f"{_BACKUPS}/{each}.json" for each in self.unreadable])
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
 
@@ -286,7 +320,7 @@ class Repository:
         """The backup's files that exist with the right size. Their content is not read."""
         place = f"{_FILES}/{backup.database}"
         try:
-            sizes = {each["path"]: each["size"] for page in obstore.list(self.store, place) for each in page}
+            sizes = {each.path: each.size_bytes for each in self._list(place)}
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
         return [each for each in backup.files if sizes.get(backup.path_of(each)) == each.size_bytes]
@@ -310,6 +344,9 @@ class Repository:
             if self._is_local:
                 os.sync()  # After a power failure, no manifest may name files that were not written.
             table = msgspec.json.format(msgspec.json.encode(backup), indent=1)
+            if self._root:
+                with suppress(FileNotFoundError), open_folder(self._root, _BACKUPS):
+                    pass  # This refuses a link, which obstore would follow.
             try:
                 obstore.put(self.store, path, table, mode="create")
             except AlreadyExistsError:
@@ -321,7 +358,7 @@ class Repository:
             try:
                 self._check_kept(backup)  # Again: a renamed directory is created anew for the manifest.
             except RepositoryFailed:
-                obstore.delete(self.store, path)
+                self._delete([path])
                 raise
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
@@ -371,13 +408,12 @@ class Repository:
         files = {backup.path_of(file) for backup in removed for file in backup.files} - kept
         try:
             # Manifests first, so that every listed backup is complete.
-            for paths in ([f"{_BACKUPS}/{each.id}.json" for each in removed], sorted(files)):
-                if paths:
-                    obstore.delete(self.store, paths)
+            self._delete([f"{_BACKUPS}/{each.id}.json" for each in removed])
+            self._delete(sorted(filter(is_database_file, files)))  # A forged manifest may name others.
             # Its last check of the files may have been just before.
             for backup in self.backups():
                 if any(backup.path_of(each) in files for each in backup.files):
-                    obstore.delete(self.store, f"{_BACKUPS}/{backup.id}.json")
+                    self._delete([f"{_BACKUPS}/{backup.id}.json"])
                     raise RepositoryFailed(
                         f"the backup {backup.id} was made at the same time, and needed files that were "
                         "deleted: make it again"
@@ -386,32 +422,20 @@ class Repository:
             raise self.failure(error) from error
 
     def remove_orphans(self) -> int:
-        """Delete files that no backup names, as attempts that broke off leave them. Those of the last day may
-        belong to one that is being made, and stay. Returns their number."""
+        """Delete the files that interrupted backups have left.
+
+        Those of the last day may belong to a running backup, and stay. Returns their number.
+        """
         named = {backup.path_of(file) for backup in self._all_backups() for file in backup.files}
-        before = datetime.now(UTC) - ORPHANED_AFTER
+        before_s = (datetime.now(UTC) - ORPHANED_AFTER).timestamp()
         try:
             found = [
                 each
-                for page in obstore.list(self.store, _FILES)
-                for each in page
-                if each["path"] not in named
+                for each in self._list(_FILES) + self._list(_BACKUPS)
+                if each.path not in named and (is_database_file(each.path) or _is_temporary(each.path))
             ]
-            old = [each["path"] for each in found if each["last_modified"] < before]
-            if old:
-                obstore.delete(self.store, old)
-            return len(found) - len(old) + self._remove_staged(before)
+            old = [each.path for each in found if each.modified_s < before_s]
+            self._delete(old)
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-
-    def _remove_staged(self, before: datetime) -> int:
-        """Delete old files of killed writers, which obstore does not list. Returns how many stay."""
-        staged = list(Path(self.place, _FILES).glob("*/*#[0-9]*")) if self._is_local else []
-        kept = 0
-        for file in staged:
-            with suppress(FileNotFoundError):  # Its writer has finished.
-                if file.stat().st_mtime < before.timestamp():
-                    file.unlink()
-                else:
-                    kept += 1
-        return kept
+        return len(found) - len(old)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
+from stele.backup.directory import new_file, open_folder
 from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository
 from stele.files import owned_by_other
 
@@ -77,9 +77,16 @@ def _restore(
             f"{directory / _STORE} is a database already: restore into another directory, or move it away"
         )
     part = directory / _PART
-    part.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with _locked(part):
-        _write(repository, backup, part, progress)
+    directory.mkdir(parents=True, exist_ok=True)
+    with open_folder(directory, _PART, create=True) as folder:
+        _lock(folder, part)
+        _empty(folder)  # A killed restore may have left files.
+        try:
+            _write(repository, backup, folder, progress)
+        except BaseException:
+            _empty(folder)
+            part.rmdir()
+            raise
         part.rename(directory / _STORE)
     for each in (directory / _STORE, directory):
         descriptor = os.open(each, os.O_RDONLY)
@@ -89,34 +96,24 @@ def _restore(
             os.close(descriptor)
 
 
-@contextmanager
-def _locked(part: Path) -> Iterator[None]:
-    """Keep other restores out, which may be of another backup. Raises NotEmpty."""
-    descriptor = os.open(part, os.O_RDONLY)
+def _lock(folder: int, part: Path) -> None:
+    """Keep other restores out until `folder` is closed. Raises NotEmpty."""
     try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise NotEmpty(f"another restore is writing to {part}: wait for its end, or stop it") from error
-        yield
-    finally:
-        os.close(descriptor)
+        fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        raise NotEmpty(f"another restore is writing to {part}: wait for its end, or stop it") from error
 
 
-def _write(repository: Repository, backup: Backup, part: Path, progress: Callable[[int], None]) -> None:
-    """Write all files, in place of those that a killed restore has left. Delete them after a failure."""
-    for left in part.iterdir():
-        left.unlink()
-    try:
-        for file in backup.files:
-            with (part / file.name).open("wb") as target:
-                for piece in repository.read(backup, file):
-                    target.write(piece)
-                    progress(len(piece))
-                target.flush()
-                os.fsync(target.fileno())
-    except BaseException:
-        for left in part.iterdir():
-            left.unlink()
-        part.rmdir()
-        raise
+def _empty(folder: int) -> None:
+    for name in os.listdir(folder):
+        os.unlink(name, dir_fd=folder)
+
+
+def _write(repository: Repository, backup: Backup, folder: int, progress: Callable[[int], None]) -> None:
+    for file in backup.files:
+        with new_file(folder, file.name) as target:
+            for piece in repository.read(backup, file):
+                target.write(piece)
+                progress(len(piece))
+            target.flush()
+            os.fsync(target.fileno())
