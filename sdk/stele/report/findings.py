@@ -89,8 +89,8 @@ class TableChanges(msgspec.Struct, frozen=True):
 class JournalReport(msgspec.Struct, kw_only=True):
     """The result for one journal: its verification, and events in the period.
 
-    `fault` is the first error, and `suspect` describes the block where it is. The report then covers only the
-    first `checked` of `size` blocks.
+    `fault` is the first error, and `suspect` describes the block where it shows. The report then covers only
+    the first `checked` of `size` blocks. They fit together, but may be altered, too.
     """
 
     ledger: str
