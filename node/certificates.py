@@ -163,8 +163,12 @@ def create(
     `hosts` maps node ids to the hosts where clients reach their HTTP API. Returns the nodes that got a
     certificate. Raises CertificatesFailed, also when the folder belongs to another cluster.
     """
-    if _AUTHORITY in node_ids:
-        raise CertificatesFailed(f"no node can be named {_AUTHORITY!r}: the authority's files are")
+    for each in node_ids:
+        # The folder also has log-key.pem, and NODE-key.pem for each node.
+        if each in (_AUTHORITY, "log") or each.endswith("-key"):
+            raise CertificatesFailed(
+                f"no node can be named {each!r}: its files would have the names of others"
+            )
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         files = credential_files(folder, _AUTHORITY)

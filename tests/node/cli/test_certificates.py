@@ -124,7 +124,7 @@ def test_the_folder_of_another_cluster_and_a_reserved_name_are_refused(
     create(tmp_path, "n0")
     assert create(tmp_path, "n1", cluster="other") == 1
     assert "not the authority of cluster 'other'" in capsys.readouterr().err
-    assert create(tmp_path, "ca") == 1
+    assert [create(tmp_path, name) for name in ("ca", "log", "ca-key", "n0-key")] == [1] * 4
     assert create(tmp_path / "n0.pem", "n0") == 1
 
 
