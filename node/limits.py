@@ -490,7 +490,7 @@ QUERY_PAGE_SIZE_BYTES = 512 << 10
 # --- web console ------------------------------------------------------------------------------
 
 CONSOLE_CONNECTIONS_SHARE = 8
-"""The console waits for at most one answer of the API for this many connections that a node allows."""
+"""Bounds the console's pending requests to the API: the limit of connections, divided by this."""
 
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
 """How long a page waits for this node's API; a query takes half of it at most."""
