@@ -4,8 +4,8 @@
     checkpoint/   a copy of it that followers fetch (hard links)
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
-    completing/   the complete copy, being adapted to this node
-    next/         the adapted copy, which replaces store/ when the store is opened
+    completing/   a copy of store/ that gets the received rows; on a node without data, the received copy
+    next/         the completed copy, which replaces store/ when the store is opened
     former/       a database that was replaced, being deleted
     restoring/    the part of a backup that `stele backup restore` has written
     damaged-…/    a database that was set aside (`set_aside`), with the time; never deleted automatically

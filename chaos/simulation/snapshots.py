@@ -161,7 +161,8 @@ class SimulatedSink:
         for family, received in ((state, received_state), (raft, received_raft)):
             for key, value in received:
                 family.change(PUT, key, value)
-        replace_log(_Received(raft), own.raft_rows, snapshot)
+        log = _Received(raft)
+        replace_log(log, log, own.raft_rows, snapshot)
         return state, raft
 
 

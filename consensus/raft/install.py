@@ -14,8 +14,8 @@ from consensus.raft.snapshot import Snapshot
 _EVERYTHING = (b"", b"\xff")
 
 
-def replace_log(received: LogStore, own: LogStore, snapshot: Snapshot) -> None:
-    """Reduce `received` to a log of one entry, the snapshot's last; atomic and synced.
+def replace_log(received: LogStore, target: LogStore, own: LogStore, snapshot: Snapshot) -> None:
+    """Reduce `target` to a log of one entry, the last of `received`; atomic and synced.
 
     Term, vote and incarnation come from `own`, the current log store, which must not change any more. Raises
     LogCorrupt when the snapshot lacks its last entry, and InvariantBroken when `own` has no term: a node
@@ -26,8 +26,8 @@ def replace_log(received: LogStore, own: LogStore, snapshot: Snapshot) -> None:
         raise InvariantBroken("a snapshot came to a node that has never seen a term")
     entry = _last_entry(received, snapshot)
     bounds = bounds_row(snapshot.index, snapshot.index, snapshot.term)
-    received.write([entry, bounds, *_membership_of(snapshot), *kept], [_EVERYTHING])
-    received.sync()
+    target.write([entry, bounds, *_membership_of(snapshot), *kept], [_EVERYTHING])
+    target.sync()
 
 
 def _membership_of(snapshot: Snapshot) -> list[tuple[bytes, bytes]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -15,6 +16,7 @@ from storage.directory import Step, nothing
 from storage.engine import Engine, RaftRows
 from storage.errors import SnapshotInvalid
 from storage.snapshot.made import SnapshotCancelled
+from storage.snapshot.received_changes import write_changes
 from storage.snapshot.received_check import carry_own_rows, check_received
 from storage.snapshot.sequence import FileTable, SequenceReader
 from storage.store import Store
@@ -188,28 +190,37 @@ class ReceivedSnapshot:
     def complete(
         self,
         store: Store,
-        own: Callable[[RaftRows], None],
+        own: Callable[[RaftRows, RaftRows], None],
         step: Step = nothing,
         progress: Progress = no_progress,
     ) -> None:
         """Makes the checked snapshot the database that the next start opens.
 
-        `own` replaces its Raft rows by this node's. `store` is this node's current store. It must not
-        contradict the snapshot, which takes over its keys, signed checkpoints and cosignatures, and must not
-        be written to any more. Raises StorageError and OSError, and what `own` raises.
+        `own` gets the snapshot's Raft rows, and those of the new database, which it replaces by this node's.
+        `store` is this node's current store. It must not contradict the snapshot, which takes over its keys,
+        signed checkpoints and cosignatures, and must not be written to any more. Raises StorageError and
+        OSError, and what `own` raises.
         """
         step("take")
         self._close()
-        completing = self._data_dir / directory.COMPLETING
+        files, completing = self._path / _FILES, self._data_dir / directory.COMPLETING
         directory.remove(completing)
-        (self._path / _FILES).rename(completing)
-        self.discard()
-        engine = Engine(completing)
-        try:
-            carry_own_rows(store, engine, progress)
+        has_data = bool(store.machine.ledgers)
+        if has_data:
+            store.engine.checkpoint(completing)
+        else:
+            files.rename(completing)
+        with closing(Engine(completing)) as engine:
+            try:
+                if has_data:
+                    with closing(Engine(files, read_only=True)) as sent:
+                        write_changes(store.engine, sent, engine, self._data_dir, progress)
+                        own(sent.raft_rows, engine.raft_rows)
+                else:
+                    own(engine.raft_rows, engine.raft_rows)
+            finally:
+                self.discard()
             step("own")
-            own(engine.raft_rows)
+            carry_own_rows(store, engine, progress)
             engine.flush()
-        finally:
-            engine.close()
         directory.complete(self._data_dir, step)

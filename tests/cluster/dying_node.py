@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.cli.main import main
+from storage.check.findings import Progress as CheckProgress
 from storage.engine import RaftRows
 from storage.format_upgrade import Progress
 from storage.snapshot.received import ReceivedSnapshot
@@ -22,8 +23,10 @@ def _step(name: str) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
 
 
-def _dying_complete(self: ReceivedSnapshot, store: Store, own: Callable[[RaftRows], None]) -> None:
-    _complete(self, store, own, _step)
+def _dying_complete(
+    self: ReceivedSnapshot, store: Store, own: Callable[[RaftRows, RaftRows], None], progress: CheckProgress
+) -> None:
+    _complete(self, store, own, _step, progress)
 
 
 def _dying_open(path: Path, *, progress: Progress) -> Store:

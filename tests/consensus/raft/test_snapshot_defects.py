@@ -249,7 +249,7 @@ def test_the_log_that_came_becomes_the_nodes_own(tmp_path: Path) -> None:
     bench.state.log.set_hard_state(5, "n2")
     bench.state.log.sync()
     received = snapshot_store(tmp_path / "received")
-    replace_log(received, bench.store, Snapshot(bytes(32), 1, 12, 3, b""))
+    replace_log(received, received, bench.store, Snapshot(bytes(32), 1, 12, 3, b""))
     log = DurableLog(received)
     assert (log.first_index, log.last_index, log.term_at(12)) == (12, 12, 3)
     assert (log.current_term, log.voted_for) == (5, "n2")
@@ -264,7 +264,9 @@ def test_the_membership_comes_with_the_snapshot(tmp_path: Path) -> None:
     members = (Member("n0", "z", "host", 1, "http", True, b"0" * 16),)
     entry = MembershipEntry(7, Membership(members))
     received = snapshot_store(tmp_path / "received")
-    replace_log(received, bench.store, Snapshot(bytes(32), 1, 12, 3, membership_history.encode(entry)))
+    replace_log(
+        received, received, bench.store, Snapshot(bytes(32), 1, 12, 3, membership_history.encode(entry))
+    )
     found = DurableLog(received).memberships.at(12)
     assert found is not None
     assert (found.index, found.membership) == (7, entry.membership)
@@ -275,5 +277,5 @@ def test_a_snapshot_without_its_last_entry_is_not_installed(tmp_path: Path, inde
     bench, _ = follower(tmp_path / "own", last=6, commit_index=2)
     received = snapshot_store(tmp_path / "received")
     with pytest.raises(LogCorrupt):
-        replace_log(received, bench.store, Snapshot(bytes(32), 1, index, term, b""))
+        replace_log(received, received, bench.store, Snapshot(bytes(32), 1, index, term, b""))
     assert DurableLog(received).last_index == 20

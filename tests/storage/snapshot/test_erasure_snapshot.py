@@ -12,6 +12,7 @@ import pytest
 
 from storage import keys, limits
 from storage.check import fsck
+from storage.commands import DropLedger, SetLedger
 from storage.errors import FilesRemain
 from storage.snapshot.made import StoreSnapshot, StoreSnapshots
 from storage.store import Store
@@ -78,7 +79,6 @@ def test_a_snapshot_from_before_the_erasure_brings_the_content_and_the_log_takes
 def test_a_snapshot_of_a_sender_that_is_not_done_makes_the_receiver_begin_anew(
     leader: Driver, tmp_path: Path
 ) -> None:
-    """Also when the receiver was done: what it gets holds again what it had cleared."""
     text = unique_text(leader)
     write(leader, text)
     committed(leader.one(erase(leader)))
@@ -92,7 +92,7 @@ def test_a_snapshot_of_a_sender_that_is_not_done_makes_the_receiver_begin_anew(
 
     snapshots, snapshot = made(leader)
     store = install(snapshots, snapshot, path)
-    assert files_with(path, text.encode())
+    assert files_with(path, text.encode()) == []  # It has taken the sender's rows, and none of its files.
     (pending,) = store.clearing.pending()
     store.clearing.rewriting([pending])()
     assert files_with(path, text.encode()) == []
@@ -115,6 +115,35 @@ def test_a_receiver_that_was_not_done_is_not_done_by_a_snapshot_of_one_that_was(
     store = install(*made(leader), path)
     assert len(store.clearing.pending()) == 1
     store.close()
+
+
+@pytest.mark.parametrize("missed", ["erasure", "index and erasure", "ledger"])
+def test_a_receiver_clears_its_own_files_of_what_the_sender_has_cleared_already(
+    leader: Driver, tmp_path: Path, missed: str
+) -> None:
+    text = unique_text(leader)
+    leader.one(leader.create_index("cars", "by_text", "text"))
+    write(leader, text)
+    path = tmp_path / "follower"
+    follower = Driver(path)
+    for entry in leader.entries:
+        follower.store.machine.apply(follower.store.machine.applied_index + 1, entry)
+    follower.store.close()
+    assert files_with(path, text.encode())
+    if missed == "ledger":
+        leader.apply(SetLedger(LEDGER, deletion_protection=False), DropLedger(LEDGER))
+    else:
+        if missed == "index and erasure":
+            committed(leader.one(leader.drop_index("cars", "by_text")))
+        committed(leader.one(erase(leader)))
+    complete(leader)
+    store = install(*made(leader), path)
+    pending = store.clearing.pending()
+    store.clearing.rewriting(pending)()
+    store.clearing.complete(pending, 4712)
+    assert files_with(path, text.encode()) == []
+    store.close()
+    assert fsck.check(path).findings == []
 
 
 def test_done_on_both_is_done_and_keeps_the_receivers_own_time(leader: Driver, tmp_path: Path) -> None:

@@ -387,3 +387,14 @@ def test_tables_that_are_dropped_restored_and_replaced_are_installed(
     assert isinstance(drop_table(leader), Committed)
     committed(leader.one(CreateTable(LEDGER, "cars", *stamps(leader))))
     install(leader, follower if is_known else Driver(tmp_path / "empty"))
+
+
+def test_a_snapshot_does_not_make_signatures_for_another_copy_valid(follower: Driver, tmp_path: Path) -> None:
+    hold(follower)
+    leader = leader_of(follower, tmp_path)
+    row = msgspec.structs.replace(leader.store.machine.ledgers[LEDGER].row, copy_id="ab" * 16)
+    batch = leader.store.engine.batch()
+    batch.put(keys.ledger_row(LEDGER), rows.encode(row))
+    leader.store.engine.write(batch)
+    with pytest.raises(RulesViolated, match="copy_id"):
+        install(leader, follower)

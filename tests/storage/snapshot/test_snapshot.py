@@ -85,7 +85,7 @@ def send(
     return received
 
 
-def own(rows: RaftRows) -> None:
+def own(_sent: RaftRows, rows: RaftRows) -> None:
     rows.write([(b"b", b"this node's log")], [(b"", b"\xff")])
 
 
@@ -293,7 +293,7 @@ def step(name):
     if name == sys.argv[2]:
         os.kill(os.getpid(), signal.SIGKILL)
 
-def own(rows):
+def own(sent, rows):
     rows.write([(b"b", b"this node's log")], [(b"", b"\\xff")])
 
 path = Path(sys.argv[1])
