@@ -87,6 +87,7 @@ from node.upkeep.forgetting import Forgetting
 from node.upkeep.leadership import Leadership
 from node.upkeep.membership import MembershipWatch, ZoneCheck
 from node.upkeep.open_files import prepare_open_files
+from node.upkeep.quotas import Quotas
 from node.upkeep.recovery import open_store, recovery_proof
 from node.upkeep.resources import ResourceWatch, few_open_files
 from node.upkeep.scrubbing import Scrubbing
@@ -328,10 +329,14 @@ class Node:
 
         approvers, deletions = Approvers(config.approvers_file, store), Deletions(store, replica.status)
 
+        # A new leader has not applied all proposals of the previous one yet.
+        quotas = Quotas(store, lambda key: replica.is_new_leader or committer.is_pending(key))
+
         def admit(command: Command) -> None:
             upgrading.admit(command)
             approvers.admit(command)
             deletions.admit(command)
+            quotas.admit(command)
             disk_space.admit(command)
 
         committer = self._make_committer(replica, clocks, admit, metrics)

@@ -98,6 +98,9 @@ READ_TIMEOUT_S = 5.0
 AS_OF_AHEAD_S_MAX = 1.0
 """How far `as_of` may be ahead of the leader's clock. The request waits until that time."""
 
+QUOTA_MARGIN_SIZE_BYTES_MIN = 64 << 20
+"""Changes of tables and DELETE statements may exceed a ledger's quota by the quota, or by this if larger."""
+
 REQUESTS_IN_FLIGHT_MAX = 4_096
 BODIES_IN_FLIGHT_BYTES_MAX = 128 << 20
 """Request bodies in memory at once, over all connections."""

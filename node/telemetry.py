@@ -288,8 +288,14 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
             [((ledger.name,), float(store.usage(ledger.name).content_size_bytes)) for ledger in ledgers],
         ),
         Measurement(
+            "stele_ledger_blocks_bytes",
+            "Blocks of a ledger's journal, without contents.",
+            ("ledger",),
+            [((ledger.name,), float(store.usage(ledger.name).blocks_size_bytes)) for ledger in ledgers],
+        ),
+        Measurement(
             "stele_ledger_quota_bytes",
-            "Most bytes of those contents, for ledgers with a quota.",
+            "Most bytes of contents and blocks, for ledgers with a quota.",
             ("ledger",),
             [((each.name,), float(each.quota_size_bytes)) for each in ledgers if each.quota_size_bytes],
         ),

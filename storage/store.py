@@ -214,6 +214,11 @@ class Store:
             raise BlockUnknown(seq, state.size)
         return View(self.engine, state, seq)
 
+    def size_bytes(self, ledger: str) -> int:
+        """The size of a ledger's contents and blocks. Raises LedgerUnknown."""
+        state = self._state(ledger)
+        return state.content_size_bytes + state.blocks_size_bytes
+
     def usage(self, ledger: str) -> LedgerUsage:
         """Raises LedgerUnknown."""
         state = self._state(ledger)
@@ -428,6 +433,12 @@ class Store:
         if refused is not None or answer.seq is None:
             return refused
         return first_outcome(self.journal(ledger).block(answer.seq))
+
+    def has_lines(self, ledger: str, idempotency_key: str, first: int, end: int) -> bool:
+        """Whether a bulk stream has committed all lines from `first` to `end` (exclusive)."""
+        runs = self.machine.line_runs(self._state(ledger), keys.request_hash(idempotency_key), first, end)
+        counts = (min(run.first_line + run.line_count, end) - max(run.first_line, first) for run in runs)
+        return sum(counts) == end - first
 
     def erasure(self, ledger: str, seq: int) -> ErasureInfo | None:
         """The erasure in block `seq`, None if it has none. Raises `LedgerUnknown`, `BlockUnknown`."""

@@ -142,7 +142,7 @@ class OwnClock:
 class _Pending:
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("deadline_s", "encoded", "future", "streamed", "tx")
+    __slots__ = ("deadline_s", "encoded", "future", "key", "streamed", "tx")
 
     def __init__(
         self,
@@ -152,7 +152,9 @@ class _Pending:
         deadline_s: float,
         *,
         streamed: bool,
+        key: str | None,
     ) -> None:
+        self.key = key
         self.encoded = encoded
         self.tx = tx
         self.future = future
@@ -223,6 +225,11 @@ class Committer:
     def entries_in_flight(self) -> int:
         return len(self._in_flight)
 
+    def is_pending(self, idempotency_key: str) -> bool:
+        """Whether a transaction with this key is queued or proposed."""
+        groups = (*self._queues, self._blocked, *self._in_flight.values())
+        return any(item.key == idempotency_key for group in groups for item in group)
+
     def submit(self, command: Command) -> asyncio.Future[Outcome]:
         """Queue a command; the future gives its Outcome.
 
@@ -244,7 +251,8 @@ class Committer:
             )
         if self._pending_size_bytes + len(encoded) > self._pending_size_bytes_max:
             raise Overloaded(f"{self._pending_size_bytes} bytes wait for their commit")
-        return self._enqueue(encoded, getattr(command, "tx", None), queue)
+        key = command.idempotency_key if isinstance(command, Transact) else None
+        return self._enqueue(encoded, getattr(command, "tx", None), queue, key)
 
     def submit_ahead(self, command: Command) -> asyncio.Future[Outcome]:
         """As `submit`, but ahead of all other commands, and even when the queue is full.
@@ -385,10 +393,12 @@ class Committer:
     def _are_many(self, commands: int) -> bool:
         return self.pending_commands >= commands or self._pending_size_bytes >= GROUP_AHEAD_SIZE_BYTES_MIN
 
-    def _enqueue(self, encoded: bytes, tx: bytes | None, queue: deque[_Pending]) -> asyncio.Future[Any]:
+    def _enqueue(
+        self, encoded: bytes, tx: bytes | None, queue: deque[_Pending], key: str | None = None
+    ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self._loop.create_future()
         deadline_s = self._loop.time() + self._timeout_s
-        item = _Pending(encoded, tx, future, deadline_s, streamed=queue is self._streamed)
+        item = _Pending(encoded, tx, future, deadline_s, streamed=queue is self._streamed, key=key)
         queue.append(item)
         self._pending_size_bytes += len(encoded)
         if item.streamed:

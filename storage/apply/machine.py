@@ -150,6 +150,10 @@ class LedgerMachine:
         """
         return rules_of(state, Transition(self.disk, self._current_rows, 0), table_id, number)
 
+    def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
+        """As `Transition.line_runs`. Call between entries."""
+        return Transition(self.disk, self._current_rows, 0).line_runs(state, key_hash, first, end)
+
     def open_requests(self, state: LedgerState) -> list[bytes]:
         """The ids of approval requests that can still be carried out, the oldest first.
 

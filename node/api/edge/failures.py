@@ -28,6 +28,7 @@ from node.trust.checkpoints import LogKeyMissing
 from node.upkeep.clocks import ClockUntrusted
 from node.upkeep.disk_space import DiskReserveReached
 from node.upkeep.membership import ChangeInProgress
+from node.upkeep.quotas import QuotaExceeded
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.times import format_time
 from storage.errors import (
@@ -56,6 +57,7 @@ _SLUGS: dict[type[Exception], str] = {
     TimeAhead: "ledger-time-ahead",
     ClockUntrusted: "clock-off",
     DiskReserveReached: "disk-space-short",
+    QuotaExceeded: "quota-exceeded",
     UpgradeIncomplete: "upgrade-incomplete",
     ApproversRefused: "rule-refused",
     MembersBehind: "member-not-caught-up",

@@ -78,6 +78,7 @@ _CHANGING = ("bad-precondition", "invalid-header")
 _WRITING = (
     "clock-off",
     "disk-space-short",
+    "quota-exceeded",
     "upgrade-incomplete",
     "outcome-unknown",
     "shutting-down",

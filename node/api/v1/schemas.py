@@ -72,7 +72,7 @@ class Strict(msgspec.Struct, kw_only=True, frozen=True, forbid_unknown_fields=Tr
 
 QuotaSize = Annotated[
     Count,
-    Meta(description="The largest total size of the ledger's contents in bytes; 0: no limit."),
+    Meta(description="The largest total size of the ledger's contents and blocks in bytes; 0: no limit."),
 ]
 
 

@@ -43,7 +43,7 @@ def create_ledger(
     deletion_protection
         Whether it refuses to be deleted. On by default for a new ledger.
     quota_size_bytes
-        Maximum bytes of contents in all its revisions together; 0 for no limit.
+        Maximum bytes of its contents and blocks together; 0 for no limit.
     """
     with session.open() as client:
         created = client.create_ledger(

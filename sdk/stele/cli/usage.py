@@ -21,8 +21,8 @@ def usage(
 ) -> None:
     """Show the storage used by each ledger, or by each table of one.
 
-    It counts the contents of all revisions, as JSON without spaces. A node's disk needs about twice as much
-    (docs/operating.md).
+    It counts the contents of all revisions, as JSON without spaces. A quota limits the sum of contents and
+    blocks. A node's disk needs about twice as much (docs/operating.md).
 
     Parameters
     ----------

@@ -102,7 +102,7 @@ class Client(AccessControl):
     ) -> LedgerInfo:
         """Create a ledger, or change the given settings of an existing one.
 
-        `quota_size_bytes` limits the contents of all revisions together; 0 removes the limit.
+        `quota_size_bytes` limits its contents and blocks together; 0 removes the limit.
         """
         path = self.ledger(name).path
         settings = {"deletion_protection": deletion_protection, "quota_size_bytes": quota_size_bytes}

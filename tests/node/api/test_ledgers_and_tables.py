@@ -34,19 +34,19 @@ def test_a_protected_ledger_is_not_deleted(node: ServedNode) -> None:
 
 
 def test_usage_is_counted_and_a_quota_refuses_more(node: ServedNode) -> None:
-    node.ask("PUT", "/v1/ledgers/small", {"quota_size_bytes": 200})
+    node.ask("PUT", "/v1/ledgers/small", {"quota_size_bytes": 2000})
     node.ask("PUT", "/v1/ledgers/small/tables/cars")
     documents = "/v1/ledgers/small/tables/cars/documents"
     assert node.ask("PUT", f"{documents}/a", {"n": 1}).status == 201
-    refused = node.ask("PUT", f"{documents}/b", {"text": "x" * 200})
+    refused = node.ask("PUT", f"{documents}/b", {"text": "x" * 2000})
     assert (refused.status, refused.slug) == (409, "quota-exceeded")
     usage = msgspec.json.decode(node.ask("GET", "/v1/ledgers/small/usage").body, type=schemas.Usage)
     (cars,) = [each for each in usage.tables if each.table == "cars"]
     assert (cars.documents, cars.revisions, cars.content_size_bytes) == (1, 1, len('{"n":1}'))
-    assert usage.quota_size_bytes == 200
+    assert usage.quota_size_bytes == 2000
     assert usage.content_size_bytes == sum(each.content_size_bytes for each in usage.tables)
     assert node.ask("PUT", "/v1/ledgers/small", {"quota_size_bytes": 0}).json["quota_size_bytes"] == 0
-    assert node.ask("PUT", f"{documents}/b", {"text": "x" * 200}).status == 201
+    assert node.ask("PUT", f"{documents}/b", {"text": "x" * 2000}).status == 201
 
 
 def test_a_ledger_made_again_is_another_one(node: ServedNode) -> None:

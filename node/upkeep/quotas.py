@@ -1,0 +1,87 @@
+"""Refuses commands that would take a ledger's contents and blocks over its quota.
+
+`apply` counts only the contents of documents, and its results must not change. Blocks hold keys and the text
+of statements, and each change of a table stores all its rules again, so the leader counts these before it
+proposes a command. Commands that are already queued are not counted, and may exceed the quota once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from node import limits
+from node.ledger.committer import CommitError, Overloaded
+from storage.commands import (
+    Command,
+    CreateIndex,
+    CreateTable,
+    ReleaseHold,
+    RequestApproval,
+    SetApprovals,
+    SetRetention,
+    Transact,
+    UndropTable,
+)
+from storage.store import Store
+
+# Erasures, holds and drops are always admitted: writes, releases and creations bound their number.
+_CHANGING_TABLES = CreateTable | UndropTable | CreateIndex | SetRetention | SetApprovals | ReleaseHold
+
+
+class QuotaExceeded(CommitError):
+    """The ledger has no room for the command. Nothing was written."""
+
+
+class Quotas:
+    """Checks commands against the quotas of their ledgers.
+
+    `is_undecided(key)` says whether a command with this idempotency key may still be applied.
+    """
+
+    def __init__(self, store: Store, is_undecided: Callable[[str], bool]) -> None:
+        self._store = store
+        self._is_undecided = is_undecided
+
+    def admit(self, command: Command) -> None:
+        """Raise QuotaExceeded, or Overloaded while the command may repeat one that is not applied yet."""
+        wanted = command.wanted if isinstance(command, RequestApproval) else command
+        if not isinstance(wanted, Transact | _CHANGING_TABLES):
+            return
+        info = self._store.ledger(wanted.ledger)
+        if info is None or not info.quota_size_bytes or wanted.ledger_id not in (b"", info.id):
+            return
+        refusal = _why_refused(wanted, self._store.size_bytes(info.name), info.quota_size_bytes)
+        if refusal is None:
+            return
+        # A repeated write must get its first answer: a refusal would claim that nothing was written.
+        if isinstance(command, Transact) and command.idempotency_key is not None:
+            if self._is_repeated(command, command.idempotency_key):
+                return
+            if self._is_undecided(command.idempotency_key):
+                raise Overloaded("an earlier write with this idempotency key may still commit; repeat this")
+        raise QuotaExceeded(refusal)
+
+    def _is_repeated(self, command: Transact, key: str) -> bool:
+        if command.stream is None:
+            return self._store.repeated(command.ledger, key, command.request_digest) is not None
+        first = command.stream.first_line
+        return self._store.has_lines(command.ledger, key, first, first + len(command.operations))
+
+
+def _why_refused(command: Transact | _CHANGING_TABLES, size_bytes: int, quota_size_bytes: int) -> str | None:
+    held = f"ledger {command.ledger!r} holds {size_bytes} bytes of contents and blocks"
+    way_out = "raise the quota, or erase contents"
+    if isinstance(command, Transact):
+        if any(each.op == "put" for each in command.operations):
+            added = len(command.information) + sum(len(each.payload) for each in command.operations)
+            if size_bytes + added <= quota_size_bytes:
+                return None
+            return f"{held}, {added} more would exceed its quota of {quota_size_bytes}: {way_out}"
+        if not command.information:
+            return None  # Each document can be deleted only once.
+        way_out = f"delete by key instead of with a statement, {way_out}"
+    # A full ledger still needs these commands to make room, for example to release a hold before an erasure.
+    margin_size_bytes = max(quota_size_bytes, limits.QUOTA_MARGIN_SIZE_BYTES_MIN)
+    if size_bytes <= quota_size_bytes + margin_size_bytes:
+        return None
+    return f"{held}, over {margin_size_bytes} more than its quota of {quota_size_bytes}: {way_out}"
