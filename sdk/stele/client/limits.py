@@ -66,6 +66,12 @@ CLUSTER_REFRESH_S_MIN = 1.0
 ENDPOINTS_MAX = 32
 CONNECTIONS_MAX = 256
 
+WINDOW_REQUESTS_MAX = 224
+"""Requests in progress. The other connections are for streams and probes."""
+
+WINDOW_REQUESTS_MIN = 32
+"""One principal's share of the connections of a node with the lowest limit of open files."""
+
 ANSWER_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """One answer that is not a stream. The largest are pages of documents."""
 

@@ -95,7 +95,7 @@ def attempts(
     """
 
     def again(error: BaseException) -> bool:
-        slug = _slug_of(error)
+        slug = slug_of(error)
         is_safe = repeat or slug == "rate-limited"  # The node has refused it before any work.
         return is_safe and passes(error) and slug not in unrepeated and not is_over()
 
@@ -109,7 +109,8 @@ def attempts(
     )
 
 
-def _slug_of(error: BaseException) -> str | None:
+def slug_of(error: BaseException) -> str | None:
+    """The type of the problem with which a node answered, if it did."""
     cause = error.error if isinstance(error, RetryLater) else error
     return cause.problem.slug if isinstance(cause, SteleError) and cause.problem is not None else None
 

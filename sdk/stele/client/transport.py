@@ -10,7 +10,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from types import TracebackType
 from urllib.parse import quote
@@ -27,6 +27,7 @@ from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S
 from stele.client.models import ClusterStatus
 from stele.client.route import Route
 from stele.client.silence import SilenceWatch
+from stele.client.window import Window
 
 LEDGER_ID = "Stele-Ledger-Id"
 """The header with the id of the ledger that answered: names of deleted ledgers can be reused."""
@@ -105,6 +106,7 @@ class _Call:
         self._request = request
         self._last: BaseException | None = None
         self.uncertain = False
+        self.has_begun = False
 
     def __enter__(self) -> None:
         return None
@@ -131,6 +133,11 @@ class _Call:
         cause = error
         if isinstance(error, TimeoutError) and isinstance(self._last, Exception):
             cause = self._last
+        elif isinstance(error, TimeoutError) and not self.has_begun:
+            cause = Unavailable(
+                "the request was not sent, because it waited for this client's other requests until its "
+                "deadline: start fewer at once, or raise timeout_s"
+            )
         final = retry.final_error(cause)
         doubtful = self._request.writes and self.uncertain and isinstance(final, Unavailable)
         if doubtful and not isinstance(final, OutcomeUnknown):
@@ -166,6 +173,7 @@ class Transport:
         self.timeout_s = timeout_s
         self._connections = Connections(headers, tls)
         self._watch: SilenceWatch | None = None
+        self._window = Window()
 
     async def close(self) -> None:
         watch, self._watch = self._watch, None
@@ -186,7 +194,13 @@ class Transport:
         session = self._connections.session()
         if self._watch is None or self._watch.session is not session:
             self._watch = SilenceWatch(session, self.route)
+            self._window = Window()  # Requests of a former event loop or process never leave theirs.
         return self._watch
+
+    def _turn(self, call: _Call) -> AbstractAsyncContextManager[None]:
+        """Context manager: wait until an attempt may be sent. A write that may have happened goes first."""
+        self._watched()
+        return self._window.turn(first=call.uncertain)
 
     async def call(self, request: Request) -> Answer:
         """Send a request, retrying until it is answered or the deadline has passed.
@@ -202,9 +216,13 @@ class Transport:
                     unrepeated=request.unrepeated,
                     is_over=lambda: request.once and call.uncertain,
                 ):
-                    await self.refresh()
-                    with attempt, call:
-                        return await self._once(request)
+                    with attempt:
+                        # The wait is no part of the attempt: nothing is sent, so nothing becomes uncertain.
+                        async with self._turn(call):
+                            call.has_begun = True
+                            await self.refresh()
+                            with call:
+                                return await self._once(request)
         except (SteleError, retry.RetryLater, *retry.CONNECTION_ERRORS) as error:
             raise call.explain(error) from error
         raise ServerFailed("no attempt was made")  # tenacity yields at least one
