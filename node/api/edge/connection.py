@@ -42,10 +42,13 @@ class ConnectionsServer(Protocol):
 
 
 class Request(web.BaseRequest):
-    """A request whose answer has `Connection: close` while the node drains."""
+    """A request whose answer has `Connection: close` while the node drains, or if it asks to upgrade."""
 
     @property
     def keep_alive(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
+        # aiohttp's parser loses input behind a declined upgrade, and would resume within another request.
+        if self._message.upgrade:
+            return False
         return super().keep_alive and cast(Connection, self.protocol).is_kept
 
 

@@ -83,3 +83,17 @@ def test_input_behind_waiting_requests_is_not_kept(
         finally:
             tracemalloc.stop()
     assert peak_size_bytes < 8 << 20
+
+
+@pytest.mark.parametrize("protocol", [b"h2c", b"websocket"])
+@pytest.mark.parametrize(
+    "rest", [b"Content-Length: 2\r\n\r\n{}", b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n"]
+)
+def test_a_declined_upgrade_is_answered_and_ends_the_connection(
+    node: ServedNode, ledger: str, protocol: bytes, rest: bytes
+) -> None:
+    put = b"PUT /v1/ledgers/%b/tables/cars/documents/a HTTP/1.1\r\nHost: x\r\n" % ledger.encode()
+    received = answers(node, put + b"Connection: Upgrade\r\nUpgrade: %b\r\n" % protocol + rest + CLOSE)
+    assert received.startswith(b"HTTP/1.1 201")
+    assert b"Connection: close" in received
+    assert received.count(b"HTTP/1.1 ") == 1
