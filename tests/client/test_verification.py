@@ -198,6 +198,8 @@ async def test_a_split_view_is_refused(extra: int) -> None:
         with pytest.raises(SplitView) as refused:
             await client.ledger("cars").get("default", "k1")
     assert (refused.value.remembered, refused.value.seen) == (seen.checkpoint(), fork.checkpoint())
+    forget = f"`stele checkpoint forget cars --verifier-key {seen.key.verifier_key()}`"
+    assert all(each in str(refused.value) for each in ("may be an attack", "steled recover", forget))
 
 
 async def test_answers_that_overtake_each_other_are_no_rollback() -> None:

@@ -277,13 +277,21 @@ class Guard:
     def _open(self, remembered: Remembered) -> Checkpoint:
         return open_checkpoint(remembered.note, self.log, self.origin)
 
+    def _split_advice(self) -> str:
+        """A recovery that lost blocks looks like a rewritten journal once the ledger has grown again."""
+        return (
+            "This may be an attack that rewrote the journal: keep both checkpoints as evidence. "
+            "A recovery that lost acknowledged blocks has the same effect: ask the operators whether they "
+            "ran `steled recover`. " + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key)
+        )
+
     async def _covered(self, remembered: Remembered, note: str, seen: Checkpoint) -> bool:
         """Whether the remembered checkpoint is at least as new. Raises SplitView for another journal."""
         known = self._open(remembered)
         if known.size == seen.size:
             if known.root != seen.root:
                 raise SplitView(
-                    "two checkpoints of the same size have different roots",
+                    f"two checkpoints of the same size have different roots. {self._split_advice()}",
                     remembered=remembered.note,
                     seen=note,
                 )
@@ -299,7 +307,7 @@ class Guard:
         except (VerificationError, ValueError, NotFound) as error:
             # For the caller of a read, NotFound would mean that the document is absent.
             raise SplitView(
-                f"no proof that one checkpoint extends the other: {error}",
+                f"no proof that one checkpoint extends the other: {error}. {self._split_advice()}",
                 remembered=remembered.note,
                 seen=note,
             ) from error
