@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
 
 from node import limits
+from node.api.edge.gate import Gate
+from node.api.edge.route import Call
 from node.config import Peer
-from tests.node.served import ServedNode
+from tests.node.served import ServedNode, until
 from tests.ports import free_port
 
 TABLE = "/console/ledgers/shop/tables/cars"
@@ -125,3 +129,31 @@ def test_browsers_get_pages_for_unknown_paths(node: ServedNode) -> None:
 def test_a_slash_at_the_end_of_a_path_is_removed(node: ServedNode, path: str) -> None:
     answer = node.ask("GET", f"{path}/?last=3", None, {"Accept": "text/html"})
     assert (answer.status, answer.headers["Location"]) == (303, f"{path}?last=3")
+
+
+def test_pages_beyond_the_bound_are_refused_until_others_end(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 2 * limits.CONSOLE_CONNECTIONS_SHARE)
+    admit, released = Gate.admit, asyncio.Event()
+    waiting: list[Call] = []
+
+    async def admit_later(gate: Gate, call: Call) -> None:
+        if call.raw_path.startswith("/v1/") and call.request_id == "slow":
+            waiting.append(call)
+            await released.wait()
+        await admit(gate, call)
+
+    monkeypatch.setattr(Gate, "admit", admit_later)
+    with ThreadPoolExecutor() as pool:
+        slow = [pool.submit(node.ask, "GET", TABLE, None, {"X-Request-Id": "slow"}) for _ in range(2)]
+        try:
+            until(lambda: len(waiting) == 2, "the pages do not ask the API")
+            refused = node.ask("GET", TABLE)
+            assert node.ask("GET", "/v1/ledgers/shop").status == 200
+        finally:
+            node.loop.call_soon_threadsafe(released.set)
+    assert refused.status == 503
+    assert b"too many pages of the console" in refused.body
+    assert [each.result().status for each in slow] == [200, 200]
+    assert node.ask("GET", TABLE).status == 200
