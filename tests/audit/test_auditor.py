@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -11,7 +12,7 @@ from aiohttp import web
 
 from stele.audit.auditor import Auditor, AuditReport
 from stele.audit.journal_copy import CopyHead, JournalCopy
-from stele.client import Client, Rollback, TrustPolicy, VerificationFailed
+from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
 from stele.format.note import SigningKey
 from tests.client.log import Log
 from tests.client.served import Handler, serving
@@ -92,12 +93,14 @@ async def test_a_lost_log_key_that_was_reset_leaves_the_copy_valid(tmp_path: Pat
         assert (report.size, report.new_blocks, report.checkpoints) == (new.size, blocks, 1)
 
 
-async def test_a_content_hidden_by_an_erasure_to_come_counts_as_withheld(tmp_path: Path) -> None:
+async def test_a_content_hidden_by_an_erasure_to_come_is_refused(tmp_path: Path) -> None:
     log = filled(2)
     (hidden,) = log.journal.blocks[3]["revisions"]
     del hidden["salt"], hidden["data"]
     hidden["erased"] = log.size + 1000
-    assert (await audited(served(log), tmp_path)).withheld == 1
+    for _ in range(2):  # The first run must not add the block to the copy.
+        with pytest.raises(VerificationFailed, match=r"names block 1007, and then denies it.*evidence"):
+            await audited(served(log), tmp_path)
 
 
 async def test_a_server_behind_the_copy_is_a_rollback(tmp_path: Path) -> None:
@@ -115,3 +118,22 @@ async def test_a_state_saved_by_another_version_is_replayed(tmp_path: Path) -> N
     (tmp_path / "replay.state").write_bytes(len(head).to_bytes(4, "big") + head + saved[end:])
     report = await audited(served(log), tmp_path)
     assert (report.size, report.new_blocks) == (log.size, 0)
+
+
+async def test_blocks_wait_while_missing_contents_cannot_be_checked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log, follow = filled(2), Auditor.follow_once
+
+    async def interrupted(auditor: Auditor) -> AuditReport:
+        with monkeypatch.context() as patch:
+            patch.setattr(Ledger, "check_withheld", AsyncMock(side_effect=Unavailable("no leader")))
+            with pytest.raises(Unavailable):
+                await follow(auditor)
+        auditor.keep()
+        return await follow(auditor)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Auditor, "follow_once", interrupted)
+        assert (await audited(served(log), tmp_path)).size == log.size
+    assert (await audited(served(log), tmp_path)).new_blocks == 0

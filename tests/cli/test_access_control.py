@@ -100,11 +100,14 @@ def test_an_auditor_proves_what_it_may_not_read(
     assert made.code == 0, made.err
     verified = stele("verify", "cars", "--policy", policy)
     assert verified.code == 0, verified.err
-    assert verified.json["result"] == "verified"
-    assert verified.json["withheld"] > 0
+    withheld = verified.json["withheld"]
+    assert verified.json["result"] == f"verified, except for the contents of {withheld} revisions"
     audited = stele("audit", "cars", "--copy", tmp_path / "copy", "--policy", policy)
     assert audited.code == 0, audited.err
-    assert (audited.json["result"], audited.json["withheld"]) == ("holds", verified.json["withheld"])
+    assert audited.json["result"] == f"holds, except for the contents of {withheld} revisions"
+    reported = stele("report", "create", "cars", "--begin", "2026-01-01", "--file", tmp_path / "report")
+    assert (reported.code, "except for the contents" in reported.err) == (0, True)
+    assert "<strong>Verified in part" in (tmp_path / "report.html").read_text()
     exported = stele("export", "cars")
     assert (exported.code, "may not read them" in exported.err) == (0, True)
 

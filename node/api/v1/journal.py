@@ -93,8 +93,8 @@ class StateQuery(LedgerQuery, kw_only=True, frozen=True):
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
 
 
-def _revision_body(leaf: bytes, row: RevisionRow, call: Call, end: int | None) -> bytes:
-    if row.erased_by is not None and end is not None and row.erased_by >= end:
+def _revision_body(leaf: bytes, row: RevisionRow, call: Call, later: range) -> bytes:
+    if row.erased_by is not None and row.erased_by in later:
         return b'{"leaf":%b}' % leaf
     if row.erased_by is not None:
         return b'{"leaf":%b,"erased":%d}' % (leaf, row.erased_by)
@@ -116,13 +116,13 @@ def _shows_contents(call: Call, leaf: bytes) -> bool:
     return table == CATALOGUE_TABLE or may("read", ledger, table)
 
 
-def block_body(journal: Journal, block: StoredBlock, call: Call, end: int | None = None) -> bytes:
+def block_body(journal: Journal, block: StoredBlock, call: Call, later: range = range(0)) -> bytes:
     """A block as JSON, built from its stored bytes.
 
-    Contents that the sender may not read are omitted. So are those erased by block `end` or a later one: an
-    export that a checkpoint of `end` blocks proves cannot name their erasure.
+    Contents that the sender may not read are omitted. So are those erased by the blocks `later`: an export
+    that a checkpoint proves cannot name an erasure after its end.
     """
-    revisions = [_revision_body(leaf, row, call, end) for leaf, row in journal.revisions(block)]
+    revisions = [_revision_body(leaf, row, call, later) for leaf, row in journal.revisions(block)]
     return b'{"header":%b,"info":%b,"revisions":[%b]}' % (
         block.header,
         block.information,
@@ -336,14 +336,16 @@ async def export_journal(
     }
     response = await begin_stream(call, config.node_id)
     await response.write(encode(head) + b"\n")
-    proved_end = end if end == head["size"] else None
     following = query.start
     while following < end:
         await gate.check(call)
         async with views.reads.turn():
             # Raises LedgerUnknown if the ledger was deleted. The answer then breaks off, so that it does not
             # look complete.
-            lines = _lines(journal, range(following, end), call, proved_end)
+            # An erasure beyond the journal's end is damage, and is shown so that verifiers refuse it. Only an
+            # unfinished import may still bring that block.
+            later = range(end, NUMBER_MAX if info.importing else journal.size)
+            lines = _lines(journal, range(following, end), call, later if end == head["size"] else range(0))
         following += len(lines)
         await response.write(b"".join(lines))
     await response.write_eof()
@@ -383,12 +385,12 @@ async def _checkpoint_at_end(
         return None, None
 
 
-def _lines(journal: Journal, span: range, call: Call, end: int | None) -> list[bytes]:
-    """Encode the next blocks of `span`, up to the size of a chunk. `end` as for `block_body`."""
+def _lines(journal: Journal, span: range, call: Call, later: range) -> list[bytes]:
+    """Encode the next blocks of `span`, up to the size of a chunk. `later` as for `block_body`."""
     lines: list[bytes] = []
     size_bytes = 0
     for seq in span:
-        line = block_body(journal, journal.block(seq), call, end) + b"\n"
+        line = block_body(journal, journal.block(seq), call, later) + b"\n"
         lines.append(line)
         size_bytes += len(line)
         if size_bytes >= EXPORT_CHUNK_SIZE_BYTES or len(lines) >= EXPORT_CHUNK_BLOCKS_MAX:

@@ -19,6 +19,7 @@ from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, Unsigned, VerificationError
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
+from stele.verify.withheld import WithheldPlaces
 
 Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
@@ -29,7 +30,8 @@ class AuditReport:
     """The contents of the copy, and what it was checked against.
 
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
-    content, and no block so far has erased it: this principal may not read it, or the server hides it.
+    content in the copy, and name no erasure: this principal may not read it, or it was erased while it was
+    copied.
     `unsigned_releases` as in `stele.verify.export.ExportReport`.
     """
 
@@ -107,6 +109,8 @@ class Auditor:
                 progress(self._chain.next_seq)
         if known is not None and self._chain.next_seq < known.size:
             raise Incomplete("blocks of the copy", expected=f">= {known.size}", found=self._chain.next_seq)
+        # They were checked before they were copied, under the roles of that time.
+        self._chain.withheld_places = WithheldPlaces()
 
     def _take_up(self, frames: Iterator[bytes]) -> None:
         self._chain, at = restored(frames, self._ledger_id, self._ledger.name)
@@ -130,9 +134,9 @@ class Auditor:
     def keep(self) -> None:
         """Save the replay beside the copy.
 
-        Does nothing without a new checkpoint since the last time.
+        Does nothing without a new checkpoint since the last time, or while blocks wait outside the copy.
         """
-        if self._mark is not None and self._chain.next_seq == self._mark.size + 1:
+        if self._incoming is None and self._mark is not None and self._chain.next_seq == self._mark.size + 1:
             self._copy.keep_replay(saved(self._chain, self._mark))
             self._mark = None
 
@@ -145,16 +149,17 @@ class Auditor:
         newest = await self._ledger.checkpoint()  # Verified under the policy, and extends the last one.
         self._log = (await self._ledger.guard()).log  # The log's key may have been replaced.
         before = self._chain.next_seq
-        if newest.size > before:
+        if newest.size > before or (newest.size == before and self._incoming is not None):
             await self._extend(newest, progress)
         else:
             self._check_unchanged(newest)
+            await self._check_missing()  # Copies of earlier versions may name erasures that do not exist.
         return AuditReport(
             ledger=self._ledger.name,
             size=self._chain.next_seq,
             root=self._chain.tree.root(),
             revisions=self._chain.revisions,
-            withheld=self._chain.withheld + self._chain.erasures.awaited,
+            withheld=self._chain.withheld,
             unsigned_releases=self._chain.approvals.unsigned_releases,
             keys=0 if self._chain.history is None else self._chain.history.keys,
             seals=self._chain.seals,
@@ -186,6 +191,10 @@ class Auditor:
         try:
             async with aclosing(kept):
                 await self._read(signed, self._incoming, progress)
+            try:
+                await self._check_missing()
+            except VerificationFailed as error:
+                raise Incomplete(str(error)) from error  # So that the blocks are kept as evidence.
         except VerificationError as error:
             note = signed.note or newest.note
             where = self._copy.refuse(self._incoming, note)
@@ -197,8 +206,17 @@ class Auditor:
         self._copy.accept(self._incoming, newest.note)
         self._incoming = None
 
+    async def _check_missing(self) -> None:
+        """Prove the erasures after the last block of contents that are missing. Raises VerificationFailed."""
+        await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
+        await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
+        self._chain.withheld_places = WithheldPlaces()
+
     async def _read(self, signed: _Signed, incoming: Incoming, progress: Progress | None) -> None:
         end = signed.newest.size
+        if self._chain.next_seq == end:  # The connection broke after the last block.
+            _compare(signed.newest, self._chain.tree.root())
+            return
         async with aclosing(self._export(end)) as lines:
             await anext(lines)  # Skip the head: everything in it is checked below.
             async for line in lines:

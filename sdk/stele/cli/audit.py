@@ -12,6 +12,7 @@ from stele.audit.journal_copy import CopyDamaged, CopyHead, JournalCopy
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
+from stele.cli.verification import except_withheld
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
@@ -108,7 +109,7 @@ async def _follow(auditor: Auditor, output: Output, *, once: bool) -> None:
 
 def _item(report: AuditReport) -> dict[str, Any]:
     return {
-        "result": "holds",
+        "result": except_withheld("holds", report.withheld),
         "ledger": report.ledger,
         "size": report.size,
         "root": report.root.hex(),

@@ -22,7 +22,7 @@ from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
-from stele.cli.verification import present_checkpoint
+from stele.cli.verification import except_withheld, present_checkpoint
 from stele.client import (
     BlockingClient,
     ClusterStatus,
@@ -42,9 +42,10 @@ from stele.report.page import page
 from stele.report.timestamps import Coverage
 from stele.text import restored
 from stele.verify.corrections import Corrections
-from stele.verify.errors import Mismatch
+from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
+from stele.verify.withheld import WithheldPlaces
 
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
@@ -123,6 +124,8 @@ def create_report(
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
     if report.is_verified:
+        if report.journal.withheld:
+            complain(f"{except_withheld('verified', report.journal.withheld)}: see the report")
         return Exit.OK
     complain("VERIFICATION FAILED: see the report for details")
     return Exit.VERIFICATION_FAILED
@@ -153,13 +156,14 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
         report = msgspec.json.decode(text, type=Report)
     except msgspec.DecodeError as error:
         raise InputError(f"{path} is not a report: {error}") from error
+    verified = except_withheld("verified", report.journal.withheld)
     session.printer().item(
         {
             "result": "signed",
             "signed_by": ", ".join(opened.verified_names),
             "ledger": report.journal.ledger,
             "period": f"{report.period.begin} to {report.period.end}",
-            "verdict": "verified" if report.is_verified else "NOT VERIFIED",
+            "verdict": verified if report.is_verified else "NOT VERIFIED",
             "recoveries": report.recoveries.count,
             **({"importing": True} if report.importing else {}),
             "html": _check_page(Path(path).with_suffix(".html"), report.page_sha256),
@@ -293,6 +297,12 @@ def _journal(
                 yield line
                 bar.update(number, completed=number)
 
+        def check_withheld(places: WithheldPlaces, size: int) -> int:
+            try:
+                return ledger.check_withheld(places, size)
+            except VerificationFailed as error:
+                raise Incomplete(str(error)) from error
+
         def examined(corrections: Corrections) -> JournalReport:
             stamps = None if coverage is None else coverage(log)
             return examine(
@@ -304,6 +314,7 @@ def _journal(
                 recoveries_since=recoveries_since,
                 corrections=corrections,
                 made_at=made_at,
+                check_withheld=check_withheld,
             )
 
         found = examined(())

@@ -107,7 +107,22 @@ def verify(
         complain(f"warning: blocks are dated up to {report.last_at}, so retentions may have ended early")
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
+    if _unseen(report):
+        complain(
+            f"warning: the contents of {_unseen(report)} revisions are missing without a proved erasure, so "
+            "nothing shows that they still exist. To check them, verify the ledger in its cluster with the "
+            "role reader, after any import of it is finished"
+        )
     session.printer().item(_report_item(report))
+
+
+def except_withheld(result: str, withheld: int) -> str:
+    """Qualify a result, so that neither people nor scripts take it for that of a whole journal."""
+    return f"{result}, except for the contents of {withheld} revisions" if withheld else result
+
+
+def _unseen(report: ExportReport) -> int:
+    return report.withheld + report.erasures_beyond
 
 
 def _check_ledger(found: str, wanted: str | None, policy: TrustPolicy | None) -> None:
@@ -163,7 +178,9 @@ def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) 
         report = verify_export(watched(), key)
     if (report.size, report.root) != (checkpoint.size, checkpoint.root):
         raise Incomplete("size of the export", expected=checkpoint.size, found=report.size)
-    return replace(report, signed_by=journal.trusted_signers(checkpoint.note))
+    late = journal.check_withheld(report.withheld_places, report.size)
+    signed_by = journal.trusted_signers(checkpoint.note)
+    return replace(report, withheld=report.withheld - late, erased=report.erased + late, signed_by=signed_by)
 
 
 def verify_export_file(
@@ -212,13 +229,14 @@ def _check_head(line: bytes, name: str) -> None:
 
 def _report_item(report: ExportReport) -> dict[str, Any]:
     signed = report.checkpoint is not None
+    result = except_withheld("verified" if signed else "consistent in itself", _unseen(report))
     return {
-        "result": "verified" if signed else "consistent in itself; no signature checked",
+        "result": result if signed else f"{result}; no signature checked",
         "ledger": report.name,
         "ledger_id": report.ledger,
         "blocks": report.blocks,
         "revisions": report.revisions,
-        "withheld": report.withheld,
+        "withheld": _unseen(report),
         "unsigned_releases": report.unsigned_releases,
         "keys": report.keys,
         "seals": report.seals,

@@ -147,6 +147,8 @@ class BlockingLedger(Bridged):
     inclusion = blocking(Ledger.inclusion)
     consistency = blocking(Ledger.consistency)
     export = blocking_iterator(Ledger.export)
+    check_withheld = blocking(Ledger.check_withheld)
+    prove_erasures = blocking(Ledger.prove_erasures)
     import_blocks = blocking(Ledger.import_blocks)
     import_qldb = blocking(Ledger.import_qldb)
     changes = blocking_iterator(Ledger.changes, live=True)

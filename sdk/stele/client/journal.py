@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
+from itertools import groupby
 from typing import Any, Literal
 
 import msgspec
@@ -23,6 +24,7 @@ from stele.client.models import (
     Timestamp,
     TimestampList,
     TransactionStatus,
+    Whoami,
 )
 from stele.client.receipts import Receipts
 from stele.client.transport import LEDGER_ID, Request, path_segment
@@ -36,6 +38,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash
 from stele.verify.note import open_note, split_note
 from stele.verify.shape import Information
+from stele.verify.withheld import WithheldPlaces
 
 
 class Journal(Receipts):
@@ -51,10 +54,43 @@ class Journal(Receipts):
             return await self._get(f"/blocks/{seq}", dict[str, Any])
         block = await self._proved_block(seq)
         leaves = [(each["erased"], each["leaf"]) for each in block["revisions"] if "erased" in each]
-        await self._prove_erasures(
+        await self.prove_erasures(
             [(erased, leaf["table"], leaf["key"], [leaf["version"]]) for erased, leaf in leaves]
         )
         return block
+
+    async def check_withheld(self, places: WithheldPlaces, size: int) -> int:
+        """Demand an erasure for each content that the first `size` blocks lack and this principal may read.
+
+        Returns how many of them later blocks are proved to have erased. The others are unproved: the server
+        says that they may not be read, or that the ledger's import is unfinished. Raises VerificationFailed.
+        """
+        if not places.tables or (await self.info()).importing:
+            return 0
+        who = (await self._transport.call(Request("GET", "/v1/access/whoami"))).decode(Whoami)
+        proved = 0
+        for table in places.tables:
+            if not _may_read(who, self.name, table):
+                continue
+            for seq, group in groupby(places.of(table), key=lambda place: place[0]):
+                # Unlike an export, a single block names erasures of any later time.
+                revisions = (await self._named_block(seq))["revisions"]
+                claims = [self._late_erasure(revisions[index], seq, size) for _, index in group]
+                await self.prove_erasures(claims)
+                proved += len(claims)
+        return proved
+
+    @staticmethod
+    def _late_erasure(revision: dict[str, Any], seq: int, size: int) -> tuple[int, str, str, list[int]]:
+        leaf = revision["leaf"]
+        # An earlier erasure must be named in the export, where it is checked against retention and holds.
+        if revision.get("erased", -1) < size:
+            raise VerificationFailed(
+                f"block {seq}: content of version {leaf['version']} of {leaf['key']!r} in {leaf['table']} "
+                "is missing, although this principal may read it and no later block has erased it. Unless "
+                "its roles have just changed, the server hides or has lost it: run steled fsck on the nodes"
+            )
+        return revision["erased"], leaf["table"], leaf["key"], [leaf["version"]]
 
     async def _named_block(self, seq: int) -> dict[str, Any]:
         """A proved block that the server has named itself, and therefore cannot deny."""
@@ -63,7 +99,7 @@ class Journal(Receipts):
         except NotFound as error:
             raise VerificationFailed(f"the server names block {seq}, and then denies it: {error}") from error
 
-    async def _prove_erasures(self, claims: Iterable[tuple[int, str, str, list[int]]]) -> None:
+    async def prove_erasures(self, claims: Iterable[tuple[int, str, str, list[int]]]) -> None:
         """Check that blocks have erased the revisions that are shown as erased by them.
 
         A claim is the block, the table's id, the key and its versions. Raises VerificationFailed.
@@ -110,7 +146,7 @@ class Journal(Receipts):
             left = None if left is None else left - len(page.blocks)
             start = following_page(start, page.next)
         if chain is not None:
-            await self._prove_erasures(chain.erasures.awaited_claims())
+            await self.prove_erasures(chain.erasures.awaited_claims())
 
     async def _chain(self, first_seq: int) -> Chain:
         guard = await self.guard()
@@ -323,7 +359,7 @@ class Journal(Receipts):
                 yield line
         if chain.next_seq > from_seq:
             await self._prove_last(chain)
-            await self._prove_erasures(chain.erasures.awaited_claims())
+            await self.prove_erasures(chain.erasures.awaited_claims())
 
     async def _check_end(self, head: ExportHead) -> None:
         """Raise VerificationFailed unless the export ends with a checkpoint that fulfils the policy."""
@@ -338,6 +374,17 @@ class Journal(Receipts):
                 seen=note,
             )
         await guard.admit(note, checkpoint, floor)
+
+
+def _may_read(who: Whoami, ledger: str, table: str) -> bool:
+    """Whether the principal's roles include the contents of a table (node/access/roles.py)."""
+    if not who.access_control or ledger == "$system":
+        return True
+    roles = ("admin",) if ledger == "$access" else ("admin", "reader")
+    return any(
+        each.role in roles and each.ledger in (None, ledger) and each.table in (None, table)
+        for each in who.grants
+    )
 
 
 def _append(chain: Chain, block: bytes) -> None:

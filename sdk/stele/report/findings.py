@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
@@ -19,6 +19,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
+from stele.verify.withheld import WithheldPlaces
 
 LISTED_MAX = 10_000
 """Events of one kind that a report lists. It states how many more there are."""
@@ -199,12 +200,14 @@ def examine(
     recoveries_since: str = "",
     corrections: Corrections = (),
     made_at: str = "",
+    check_withheld: Callable[[WithheldPlaces, int], int] = lambda _places, _size: 0,
 ) -> JournalReport:
     """Verify an export under the log's key, and collect events of the period.
 
     `lines` must be in order. `coverage` finds the timestamps of the blocks. Recoveries before
     `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
-    the period of blocks before them. `made_at` is the time of the report.
+    the period of blocks before them. `made_at` is the time of the report. `check_withheld` is as
+    `Ledger.check_withheld`, but raises VerificationError.
 
     Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
     timestamps.
@@ -275,6 +278,11 @@ def examine(
         if ledger == "$system" and (result.withheld or result.erased):
             found.verdict, found.checked = "NOT VERIFIED", 0
             found.fault = "the server withholds contents of this ledger, which everybody may read"
+        else:
+            try:
+                found.withheld -= check_withheld(result.withheld_places, result.size)
+            except VerificationError as error:
+                found.verdict, found.fault = "NOT VERIFIED", str(error)
     if coverage is not None:
         found.timestamps = coverage.finish()
         if coverage.fault and not found.fault:

@@ -20,6 +20,7 @@ from stele.verify.history import History
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.state_map import StateReplay, StateRow
+from stele.verify.withheld import WithheldPlaces
 
 _HASH_SIZE_BYTES = 32
 _SALT_SIZE_BYTES = 32
@@ -57,6 +58,8 @@ class Chain:
         self.next_seq = first_seq
         self.revisions = 0
         self.withheld = 0
+        self.withheld_places = WithheldPlaces()
+        """Filled only with `history`, and not part of a saved state."""
         self.tree = TreeBuilder()
         self.first_at = ""
         self.last_at = ""
@@ -177,6 +180,8 @@ class Chain:
                 self.erasures.claim(revision, block.header, index)
             elif revision.salt is UNSET and revision.data is UNSET:
                 self.withheld += 1
+                if self.history is not None:
+                    self.withheld_places.add(revision.leaf.table, seq, index)
                 opens = 0
             else:
                 payload = _payload(revision, seq, index)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -20,6 +20,7 @@ from stele.verify.merkle import TreeBuilder
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
+from stele.verify.withheld import WithheldPlaces
 
 _LEDGER_ID_SIZE_BYTES = 16
 _start_decoder = msgspec.json.Decoder(shape.ExportStart)
@@ -34,7 +35,8 @@ class ExportReport:
     keys that signed it.
     `erased` revisions are shown without content. Of those, `erasures_beyond` name an erasure block after the
     last exported one, which is allowed only in an export that ends early. `withheld` revisions have no
-    content because the exporter was not allowed to read it, or because it was erased after the last block.
+    content and no erasure: the exporter was not allowed to read it, it was erased after the last block, or it
+    was destroyed. The export does not show which; `Ledger.check_withheld` takes `withheld_places` to ask.
     `unsigned_releases` counts released holds whose signatures earlier versions did not record.
     `keys` counts documents ever written, None without the history check. `state_root` is that of the newest
     of its `seals`; `state_checked` says whether all were recomputed. Times are those of the blocks.
@@ -61,6 +63,7 @@ class ExportReport:
     checkpoint: Checkpoint | None
     signed_by: tuple[str, ...]
     corrections: Corrections = ()
+    withheld_places: WithheldPlaces = field(default_factory=WithheldPlaces, compare=False, repr=False)
 
 
 def verify_export(
@@ -92,7 +95,8 @@ class ExportVerifier:
     it is checked against its signed checkpoint. With None only its inner consistency is checked, which shows
     damage but not forgery. `ledger_id` (32 hex digits) is the ledger expected, if known.
 
-    Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`).
+    Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
+    per withheld revision.
     """
 
     def __init__(
@@ -148,8 +152,12 @@ class ExportVerifier:
         if self.blocks_done < self.blocks:
             raise Incomplete("blocks of the export", expected=self.blocks, found=self.blocks_done)
         if start.to == start.size and chain.erasures.awaited:
+            seq, table, key, versions = chain.erasures.awaited_claims()[0]
             raise Incomplete(
-                "the export lacks erasures that its revisions name", found=chain.erasures.awaited
+                f"the export lacks erasures that its revisions name: version {versions[0]} of {key!r} in "
+                f"{table} is shown as erased by block {seq}, but the last block is {start.size - 1}",
+                expected=0,
+                found=chain.erasures.awaited,
             )
         root = chain.tree.root() if start.from_ == 0 else None
         if signed is not None and root != signed.root:
@@ -233,4 +241,5 @@ def _report(
         checkpoint=checkpoint,
         signed_by=signed_by,
         corrections=chain.corrections,
+        withheld_places=chain.withheld_places,
     )

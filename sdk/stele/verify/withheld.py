@@ -1,0 +1,28 @@
+"""Places of revisions that are shown with neither content nor erasure."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+
+
+class WithheldPlaces:
+    """The block and index of withheld revisions, by table name.
+
+    They are packed, because all revisions are withheld from an auditor.
+    """
+
+    def __init__(self) -> None:
+        self._tables: dict[str, array[int]] = {}
+
+    def add(self, table_id: str, seq: int, index: int) -> None:
+        self._tables.setdefault(table_id.partition("@")[0], array("Q")).extend((seq, index))
+
+    @property
+    def tables(self) -> list[str]:
+        return list(self._tables)
+
+    def of(self, table: str) -> Iterator[tuple[int, int]]:
+        """(block, index) of a table's withheld revisions, in order."""
+        numbers = iter(self._tables[table])
+        return zip(numbers, numbers, strict=True)

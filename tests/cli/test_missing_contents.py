@@ -1,0 +1,80 @@
+"""Contents that are missing: destroyed on a node's disk, hidden, or erased during a verification."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.api.v1 import journal as journal_api
+from stele.client import BlockingLedger
+from storage.rows import RevisionRow
+from tests.cli.conftest import Stele
+from tests.node.served import ServedNode
+
+
+@pytest.fixture
+def node(alone: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedNode]:
+    served = ServedNode(tmp_path).start()
+    served.ledger("shop")
+    monkeypatch.setenv("STELE_ENDPOINTS", served.url)
+    monkeypatch.chdir(tmp_path)
+    assert alone("document", "put", "shop", "cars", "k", '{"secret":1}').code == 0
+    yield served
+    served.stop()
+
+
+@pytest.mark.usefixtures("node")
+@pytest.mark.parametrize("fault", ["marked on disk", "hidden", "marked only when asked"])
+def test_a_content_without_an_erasure_fails(
+    alone: Stele, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    honest = journal_api._revision_body
+
+    def shown(leaf: bytes, row: RevisionRow, call: Any, later: Any) -> bytes:
+        if b"secret" not in row.payload:
+            return honest(leaf, row, call, later)
+        if fault == "hidden" or (fault == "marked only when asked" and "/export" in call.raw_path):
+            return b'{"leaf":%b}' % leaf
+        return honest(leaf, row._replace(salt=b"", payload=b"", erased_by=1000), call, later)
+
+    monkeypatch.setattr(journal_api, "_revision_body", shown)
+    for command in ("verify shop", "audit shop --copy copy", "report create shop --begin 2026-01-01"):
+        failed = alone(*command.split())
+        assert failed.code == 6, (command, failed.out, failed.err)
+    assert "<strong>NOT VERIFIED</strong>" in Path("shop.html").read_text()
+    if fault == "marked on disk":
+        assert alone("export", "shop", "-o", "shop.ndjson").code == 0
+        failed = alone("verify", "--file", "shop.ndjson")
+        assert (failed.code, "erased by block 1000" in failed.err) == (6, True)
+
+
+@pytest.mark.usefixtures("node")
+@pytest.mark.parametrize("command", ["verify shop -o json", "report create shop --begin 2026-01-01"])
+def test_an_erasure_during_a_verification_is_proved(
+    alone: Stele, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    export = BlockingLedger.export
+
+    def overtaken(journal: BlockingLedger, *span: Any) -> Iterator[bytes]:
+        if journal.name == "shop":
+            journal.erase("cars", "k", "all", reason="meanwhile")
+        return export(journal, *span)
+
+    monkeypatch.setattr(BlockingLedger, "export", overtaken)
+    done = alone(*command.split())
+    assert (done.code, "except" in done.out + done.err) == (0, False), done.err
+
+
+def test_a_file_that_lacks_contents_is_no_plain_success(alone: Stele, node: ServedNode) -> None:
+    described = node.ask("GET", "/v1/ledgers/shop").json
+    size = alone("verify", "shop", "-o", "json").json["size"]
+    assert (
+        alone("erasure", "create", "shop", "cars", "k", "--all", "--reason", "later", "--no-wait").code == 0
+    )
+    assert alone("export", "shop", "--to", size, "-o", "early.ndjson").code == 0
+    done = alone("verify", "--file", "early.ndjson", "--key", described["verifier_key"], "-o", "json")
+    assert (done.code, done.json["result"]) == (0, "verified, except for the contents of 1 revisions")
+    assert "without a proved erasure" in done.err
