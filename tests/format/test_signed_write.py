@@ -61,12 +61,21 @@ class Passkey:
         kind: str = "webauthn.get",
         site: bytes | None = None,
         origin: str = "https://console.example",
+        *,
+        cross_origin: object = False,
+        counter: bytes = bytes(4),
     ) -> Signature:
-        client = {"type": kind, "challenge": challenge_of(statement), "origin": origin}
+        challenge = challenge_of(statement)
+        client = {"type": kind, "challenge": challenge, "origin": origin, "crossOrigin": cross_origin}
         client_data = json.dumps(client).encode()
-        data = (site or self.site) + bytes([flags]) + bytes(4)
+        data = (site or self.site) + bytes([flags]) + counter
         made = self._private.sign(data + hashlib.sha256(client_data).digest(), ECDSA(SHA256()))
         return Signature(self.key, *(b64encode(each).decode() for each in (made, data, client_data)))
+
+
+def test_committed_signatures_stay_valid_that_the_api_refuses() -> None:
+    ada = Passkey()
+    assert signers_of(STATEMENT, Signed((ada.sign(cross_origin=True, counter=b""),)))
 
 
 def test_a_passkey_signs_the_hash_of_a_statement() -> None:

@@ -20,7 +20,7 @@ from stele.format.limits import (
     SIGNATURES_PER_WRITE_MAX,
     VERIFIER_KEY_LENGTH_MAX,
 )
-from stele.format.signed_write import Signature, Signed, check_origin
+from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
 from stele.query.advice import Observed
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
@@ -373,7 +373,7 @@ class SignatureBody(Strict, kw_only=True, frozen=True):
         """Raises ValueError, to which msgspec adds the field's path."""
         try:
             if self.client_data:  # Without it, replicas refuse the signature of a passkey.
-                check_origin(self.signature_of())
+                check_new_assertion(self.signature_of())
         except InvalidSignedWrite as error:
             raise ValueError(str(error)) from error
 

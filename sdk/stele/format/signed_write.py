@@ -55,6 +55,8 @@ _POINT_SIZE_BYTES = 65
 _KEY_ID_SIZE_BYTES = 4
 _NONCE_LENGTH = 32
 _FLAGS_AT = HASH_SIZE_BYTES
+_AUTHENTICATOR_DATA_SIZE_BYTES_MIN = 37
+"""The hash of the RP id, the flags and the signature counter."""
 _USER_PRESENT, _USER_VERIFIED = 0x01, 0x04
 
 _origin = re.compile(r"https?://([a-z0-9._-]+)(?::[0-9]+)?").fullmatch
@@ -259,19 +261,31 @@ def _decoded(text: str) -> bytes:
     )
 
 
-def check_origin(signature: Signature) -> None:
-    """Raise InvalidSignedWrite if a passkey has signed on a page of another host than its RP id.
+def check_new_assertion(signature: Signature) -> None:
+    """Raise InvalidSignedWrite unless a passkey has signed whole data, on a page of its RP id.
 
-    Browsers let every subdomain of the RP id use the passkey. Only the API checks this: signatures that were
-    committed without it must stay valid.
+    Browsers let every subdomain of the RP id use the passkey, and frames within other sites. Only the API
+    checks this: signatures that were committed without it must stay valid.
     """
     key = SignerKey.parse(signature.key)
     if key.type != PASSKEY:
         return
     try:
-        origin = str(parse_object(_decoded(signature.client_data))[0].get("origin"))
+        client, _ = parse_object(_decoded(signature.client_data))
     except CanonicalError as error:
         raise InvalidSignedWrite(f"client_data of {key.name}: {error}") from None
+    size_bytes = len(_decoded(signature.authenticator_data))
+    if size_bytes < _AUTHENTICATOR_DATA_SIZE_BYTES_MIN:
+        raise InvalidSignedWrite(
+            f"authenticator_data of {key.name} has {size_bytes} bytes, and needs at least "
+            f"{_AUTHENTICATOR_DATA_SIZE_BYTES_MIN}; send it as the browser returns it"
+        )
+    if client.get("crossOrigin", False) is not False:
+        raise InvalidSignedWrite(
+            f"the passkey of {key.name} has signed in a frame within another site (crossOrigin); open the "
+            "page in a tab of its own, and sign again"
+        )
+    origin = str(client.get("origin"))
     host = _origin(origin)
     if host is None or not key.public_key.startswith(hashlib.sha256(host[1].encode()).digest()):
         raise InvalidSignedWrite(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -93,13 +94,15 @@ def test_a_passkey_approves_only_on_its_own_host(node: Guarded) -> None:
     wanted = {"wanted": {"op": "put", "table": "wires", "key": "1", "data": {}}}
     asked = node.send(node.admin, "POST", f"{BASE}/approvals", wanted).json
 
-    def sign(origin: str) -> Answer:
-        made = msgspec.to_builtins(passkey.sign(asked["statement"].encode(), origin=origin))
+    def sign(origin: str = "https://console.example", **how: Any) -> Answer:
+        made = msgspec.to_builtins(passkey.sign(asked["statement"].encode(), origin=origin, **how))
         return node.send(node.admin, "POST", f"{BASE}/approvals/{asked['id']}/signatures", made)
 
     for origin in ("https://blog.console.example", "https://console.example@evil.example", "", "https://["):
         refused = sign(origin)
         assert (refused.status, "of ada" in refused.json.get("detail", "")) == (422, True), origin
+    for refused, why in ((sign(cross_origin=True), "crossOrigin"), (sign(counter=bytes(3)), "36 bytes")):
+        assert (refused.status, why in refused.json.get("detail", "")) == (422, True), why
     assert sign("https://console.example:7400").json["state"] == "committed"
 
 
