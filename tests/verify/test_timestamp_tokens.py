@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat import asn1
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from stele.client.models import Timestamp
@@ -70,9 +70,18 @@ def attribute(name: str, value: bytes) -> bytes:
 
 TST_INFO = oid("1.2.840.113549.1.9.16.1.4")
 HASH = der(0x30, oid("2.16.840.1.101.3.4.2.1"), der(5))
-PSS_PARAMETERS = der(
-    0x30, der(0xA0, HASH), der(0xA1, der(0x30, oid("1.2.840.113549.1.1.8"), HASH)), der(0xA2, der(2, b" "))
-)
+OTHER_HASH = der(0x30, oid("2.16.840.1.101.3.4.2.2"), der(5))
+
+
+def pss_parameters(
+    digest: bytes = HASH, mask: str = "8", mask_digest: bytes = HASH, salt: int | None = 32, more: bytes = b""
+) -> bytes:
+    masking = der(0x30, oid(f"1.2.840.113549.1.1.{mask}"), mask_digest)
+    salting = b"" if salt is None else der(0xA2, asn1.encode_der(salt))
+    return der(0x30, der(0xA0, digest), der(0xA1, masking), salting, more)
+
+
+PSS_PARAMETERS = pss_parameters()
 
 
 @dataclass(frozen=True)
@@ -87,6 +96,8 @@ class Token:
     content_type: bytes = TST_INFO
     has_attributes: bool = True
     names_certificate: bool = True
+    parameters: bytes = PSS_PARAMETERS
+    salt_size_bytes: int = 32
 
     def encoded(self) -> bytes:
         certificate, key = self.signer
@@ -100,7 +111,8 @@ class Token:
             attribute("16.2.47", named) if self.names_certificate else b"",
         ]
         signed = der(0x31, *attributes) if self.has_attributes else content
-        pss, pkcs1 = oid("1.2.840.113549.1.1.10") + PSS_PARAMETERS, oid("1.2.840.113549.1.1.1") + der(5)
+        pss, pkcs1 = oid("1.2.840.113549.1.1.10") + self.parameters, oid("1.2.840.113549.1.1.1") + der(5)
+        salted = padding.PSS(padding.MGF1(SHA256()), self.salt_size_bytes)
         signer = der(
             0x30,
             one,
@@ -108,7 +120,7 @@ class Token:
             HASH,
             der(0xA0, *attributes) if self.has_attributes else b"",
             der(0x30, pss if self.is_pss else pkcs1),
-            der(4, key.sign(signed, PSS if self.is_pss else padding.PKCS1v15(), SHA256())),
+            der(4, key.sign(signed, salted if self.is_pss else padding.PKCS1v15(), SHA256())),
         )
         chain = sorted(each.certificate.public_bytes(Encoding.DER) for each in (self.signer, self.issuer))
         wrapped = der(0x30, TST_INFO, der(0xA0, der(4, content)))
@@ -182,3 +194,40 @@ def test_no_changed_byte_changes_the_time_of_a_token_with_pss() -> None:
     for place in range(len(reply)):
         with suppress(InvalidTimestamp):
             assert verified(reply[:place] + bytes([reply[place] ^ 1]) + reply[place + 1 :]) == true_time
+
+
+WRONG_PARAMETERS = {
+    "absent": b"",
+    "SHA-1 by default": der(0x30),
+    "hash": pss_parameters(digest=OTHER_HASH),
+    "mask": pss_parameters(mask="9"),
+    "hash of the mask": pss_parameters(mask_digest=OTHER_HASH),
+    "salt": pss_parameters(salt=31),
+    "default salt": pss_parameters(salt=None),
+    "negative salt": pss_parameters(salt=-2),
+    "huge salt": pss_parameters(salt=(1 << 32) - 2),
+    "trailer": pss_parameters(more=der(0xA3, der(2, b"\2"))),
+}
+
+
+@pytest.mark.parametrize("fault", WRONG_PARAMETERS)
+def test_parameters_of_pss_must_be_those_used(fault: str) -> None:
+    with pytest.raises(InvalidTimestamp):
+        verified(Token(is_pss=True, parameters=WRONG_PARAMETERS[fault]).encoded())
+
+
+def test_the_salt_has_20_bytes_by_default() -> None:
+    assert verified(Token(is_pss=True, parameters=pss_parameters(salt=None), salt_size_bytes=20).encoded())
+
+
+def test_the_signer_may_have_a_key_for_pss_only() -> None:
+    """The library does not build such certificates."""
+    algorithm = der(0x30, oid("1.2.840.113549.1.1.10"), PSS_PARAMETERS)
+    public = SIGNER.key.public_key()
+    plain = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    restricted = der(0x30, algorithm, der(3, b"\0", public.public_bytes(Encoding.DER, PublicFormat.PKCS1)))
+    signed = der(0x30, SIGNER.certificate.tbs_certificate_bytes[4:].replace(plain, restricted))
+    encoded = der(0x30, signed, algorithm, der(3, b"\0", ISSUER.key.sign(signed, PSS, SHA256())))
+    signer = Holder(x509.load_der_x509_certificate(encoded), SIGNER.key)
+    assert signer.certificate.public_key_algorithm_oid.dotted_string == "1.2.840.113549.1.1.10"
+    assert verified(Token(is_pss=True, signer=signer).encoded())

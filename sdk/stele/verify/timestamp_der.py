@@ -45,6 +45,22 @@ class Attribute:
 
 
 @asn1.sequence
+class MaskAlgorithm:
+    type: ObjectIdentifier
+    hash: list[asn1.TLV]
+
+
+@asn1.sequence
+class PssParameters:
+    """RSASSA-PSS-params (RFC 4055, section 3.1). Absent algorithms mean SHA-1."""
+
+    hash: Annotated[list[asn1.TLV] | None, asn1.Explicit(0)]
+    mask: Annotated[MaskAlgorithm | None, asn1.Explicit(1)]
+    salt_size_bytes: Annotated[int | None, asn1.Explicit(2)]
+    trailer: Annotated[int | None, asn1.Explicit(3)]
+
+
+@asn1.sequence
 class SignerInfo:
     version: int
     signer: asn1.TLV

@@ -15,7 +15,10 @@ from cryptography.hazmat.primitives.hashes import HashAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from cryptography.x509.verification import Criticality, ExtensionPolicy, Policy, PolicyBuilder, Store
 
-from stele.verify.timestamp_der import Attributes, SignerInfo
+from stele.verify.timestamp_der import Attributes, PssParameters, SignerInfo
+
+_MGF1: Final = x509.ObjectIdentifier("1.2.840.113549.1.1.8")
+_SALT_SIZE_BYTES_DEFAULT = 20
 
 
 def _check_issuer_usage(_policy: Policy, _certificate: x509.Certificate, usage: x509.KeyUsage | None) -> None:
@@ -60,6 +63,21 @@ def check_chain(
     verifier.verify(signer, list(others))
 
 
+def _declared_salt_size(info: SignerInfo) -> int:
+    """The salt's length in the signer's parameters, which must name its one hash. Raises ValueError."""
+    if len(info.signature_algorithm) != 2:
+        raise ValueError("it lacks the parameters of RSASSA-PSS")
+    declared = info.signature_algorithm[1].parse(PssParameters)
+    if declared.hash is None or declared.mask is None or declared.mask.type != _MGF1:
+        raise ValueError("its parameters of RSASSA-PSS must name a SHA-2 hash and MGF1")
+    hashes = (info.digest_algorithm, declared.hash, declared.mask.hash)
+    if len({each[0].parse(x509.ObjectIdentifier) for each in hashes}) != 1:
+        raise ValueError("its parameters of RSASSA-PSS name another hash than that of its content")
+    if declared.trailer not in (None, 1):
+        raise ValueError("its parameters of RSASSA-PSS name an unknown trailer")
+    return _SALT_SIZE_BYTES_DEFAULT if declared.salt_size_bytes is None else declared.salt_size_bytes
+
+
 def check_signature(info: SignerInfo, signer: x509.Certificate, digest: HashAlgorithm) -> None:
     """Check the signature of the signed attributes. Raises ValueError."""
     key = signer.public_key()
@@ -68,7 +86,10 @@ def check_signature(info: SignerInfo, signer: x509.Certificate, digest: HashAlgo
     wrapped = asn1.encode_der(Attributes(members=info.signed_attributes or []))
     # They are signed with the tag of a SET OF (RFC 5652, section 5.4).
     signed = b"\x31" + bytes(asn1.decode_der(asn1.TLV, wrapped).data)[1:]
+    padding = PSS(MGF1(digest), _declared_salt_size(info))
     try:
-        key.verify(info.signature, signed, PSS(MGF1(digest), PSS.AUTO), digest)
+        key.verify(info.signature, signed, padding, digest)
     except InvalidSignature:
-        raise ValueError("its signature is wrong") from None
+        raise ValueError(
+            "its signature is wrong, or was not made with the parameters that it names"
+        ) from None
