@@ -130,6 +130,7 @@ class Services:
     sealing: Sealing
     forwarder: Forwarder
     registry: Registry
+    approvers: Approvers
     aws_credentials: AwsCredentials
     gate: Gate
     stamps: Stamps
@@ -379,6 +380,7 @@ class Node:
             ),
             forwarder=forwarder,
             registry=registry,
+            approvers=approvers,
             aws_credentials=AwsCredentials(registry, signing.log_key, clocks.steady_us),
             gate=Gate(config, registry, node_requests, replica, reads, forwarder),
             stamps=stamps,

@@ -35,6 +35,18 @@ class Approvers:
         if path is not None:
             _read(path)
 
+    def alarms(self) -> list[str]:
+        """An alarm while the file cannot be used."""
+        try:
+            if self._path is not None:
+                _read(self._path)
+        except ConfigInvalid as error:
+            return [
+                f"{error}; correct the file: until then, this node does not restart, and as leader refuses "
+                "new approval rules and holds with keys"
+            ]
+        return []
+
     def admit(self, command: Command) -> None:
         """Raise ApproversRefused for a rule or hold with two keys of one person, or a weak one.
 

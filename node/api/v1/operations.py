@@ -13,6 +13,7 @@ from msgspec import UNSET, Meta
 
 import node
 from consensus.replica import Replica
+from node.access.approvers import Approvers
 from node.api.edge.answers import WholeAnswer, answer, answer_struct
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
@@ -76,6 +77,7 @@ class Health:
     leaders_view: LeadersView
     sink: Sink
     store: Store
+    approvers: Approvers
     draining = False
     """Whether the node is shutting down."""
 
@@ -125,6 +127,7 @@ class Health:
             *self.past.alarms(),
             *self.resources.alarms(),
             *self.expiry.alarms(),
+            *self.approvers.alarms(),
             *_unused_databases(self.config),
             *_unfinished_imports(self.store),
         ]

@@ -203,7 +203,15 @@ def test_no_administrator_locks_a_table_alone(tmp_path: Path) -> None:
         known.write_text(f"{known.read_text()}{eve.verifier_key()}\n")  # It needs no restart.
         assert hold(2, ada, ben, eve).status == 201
         assert change(2, ada, ben, eve).status == 200
+
+        def alarms() -> str:
+            return str(served.send(served.admin, "GET", "/readyz").json.get("alarms"))
+
+        assert "approvers_file" not in alarms()
+        known.write_text("no key\n")
+        assert "approvers_file" in alarms()
         known.unlink()
+        assert "approvers_file" in alarms()
         assert change(2, ada, ben, eve).status == 200, "nothing changes"
         assert "approvers_file" in change(1, ada, ben).json["detail"]
     finally:
