@@ -37,9 +37,12 @@ class Server:
         self.lags: list[int] = []
         self.asked: list[str] = []
         self.missing: list[str] = []
+        self.alarms: list[str] = []
         self.url = ""
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
+        if request.path == "/readyz" and self.alarms:
+            return web.json_response({"alarms": self.alarms})
         if request.path == "/readyz":
             return problem("starting", 503, retryable=True, detail="the node is converting its data")
         name = request.path.removeprefix("/v1/cluster").removeprefix("/members").strip("/")
@@ -123,7 +126,7 @@ REPLACE = ["n2", "n3", "--raft", "h:1", "--http", "h:2"]
 def test_status_shows_members_zones_and_warnings(stele: Stele) -> None:
     shown = stele("cluster", "status")
     assert shown.code == 0
-    assert shown.err == "stele: warning: 4 voters survive no more\n"
+    assert shown.err.startswith("stele: warning: 4 voters survive no more\n")
     lines = [line.split() for line in shown.out.splitlines()]
     assert ["n1", "b", "follower", "true", "true", "0", "h:1", "http://127.0.0.1:9"] in lines
     assert ["zone", "voters", "can_lose", "why"] in lines
@@ -136,7 +139,8 @@ def test_status_says_what_a_starting_member_does(stele: Stele, server: Server) -
     server.members["n1"]["connected"] = False  # Its host does not answer.
     server.members["n2"] |= {"connected": False, "http": server.url}
     shown = stele("cluster", "status")
-    assert (shown.code, shown.err.splitlines()[1:]) == (0, ["stele: n2: the node is converting its data"])
+    said = [each for each in shown.err.splitlines() if "n1" in each or "n2" in each]
+    assert (shown.code, said) == (0, ["stele: n2: the node is converting its data"])
     server.missing = ["n2 is not connected"]
     waited = stele("cluster", "status", "--wait", "--wait-s", "0.1")
     assert (waited.code, "not connected; n2: the node is converting its data" in waited.err) == (5, True)
@@ -225,3 +229,13 @@ def test_an_answer_that_was_lost_does_not_make_a_removal_fail(
     monkeypatch.setattr(server, "answer", losing)
     assert stele("cluster", "remove", "n2").code == 0
     assert server.asked == ["DELETE n2", "DELETE n2"]
+
+
+@pytest.mark.parametrize("options", [[], ["--wait"]])
+def test_status_shows_the_alarms_of_members(alone: Stele, server: Server, options: list[str]) -> None:
+    server.members["n1"]["http"] = server.url
+    server.alarms = ["no key of c/n1 was recorded"]
+    shown = alone("cluster", "status", *options, "--endpoints", server.url)
+    assert shown.code == 0
+    assert "warning: n1: no key of c/n1 was recorded" in shown.err
+    assert "warning: n2: its alarms are unknown" in shown.err

@@ -5,11 +5,14 @@ All commands are idempotent: repeat an interrupted one to complete it.
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from typing import Annotated
 
+import msgspec
 from cyclopts import App, Parameter
 
+from stele.cli.alarms import member_alarms
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import item_of
@@ -35,7 +38,8 @@ def cluster_status(
 ) -> int:
     """Show members, their progress, and which zones could fail now.
 
-    This is the view of the leader. Without a leader, any node answers, with exit code 5.
+    This is the view of the leader. Without a leader, any node answers, with exit code 5. Warnings and the
+    alarms of the members go to standard error, and do not change the exit code.
 
     Parameters
     ----------
@@ -45,7 +49,7 @@ def cluster_status(
         Ask about one zone: would the cluster survive its loss now? Exit code 4 means no, with the reason.
     wait
         Wait until the next node may be restarted: there is a leader, every voter is up and caught up, and no
-        membership change is in progress.
+        membership change is in progress. It does not wait for alarms to end.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
     """
@@ -59,6 +63,11 @@ def cluster_status(
     _print_status(status, session, members_only=members_only)
     for warning in status.warnings:
         complain(f"warning: {warning.detail}")
+    if led == Exit.OK:
+        # The warnings name the members that are down.
+        up = [each for each in status.members if each.connected is not False]
+        for alarm in asyncio.run(member_alarms(session, msgspec.structs.replace(status, members=up))):
+            complain(f"warning: {alarm}")
     for each in starting_members(session, status):
         complain(each)
     return led

@@ -7,7 +7,6 @@ import hashlib
 import shlex
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +14,9 @@ import msgspec
 from cryptography.x509 import Certificate
 from cyclopts import App
 
+from stele.cli.alarms import member_alarms
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import Exit, InputError, UsageError, complain
-from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
@@ -25,11 +24,8 @@ from stele.cli.sources import read_exact
 from stele.cli.verification import except_withheld, present_checkpoint
 from stele.client import (
     BlockingClient,
-    ClusterStatus,
     Forbidden,
-    MemberStatus,
     NotFound,
-    SteleError,
     Unauthenticated,
     VerificationFailed,
 )
@@ -50,7 +46,6 @@ from stele.verify.withheld import WithheldPlaces
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
 REPORT_SIZE_BYTES_MAX = 64 << 20
-_ALARMS_TIMEOUT_S = 5.0
 _SIGNED = "stele.report/v1"
 _KEYS_DENIED = JournalReport(
     ledger="$system", fault="the server denies this ledger, which every cluster has and everybody may read"
@@ -241,28 +236,12 @@ def _examined(
         importing=journal.checked > 0 and client.ledger(ledger).info().importing,
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),
-        alarms=asyncio.run(_alarms(connection, status)),
+        alarms=[*(each.detail for each in status.warnings), *asyncio.run(member_alarms(connection, status))],
         repeat=[
             f"stele {command} --endpoints {connection.endpoints} {trust}"
             for command in (f"verify {shlex.quote(ledger)}", f"audit {shlex.quote(ledger)} --copy FOLDER")
         ],
     )
-
-
-async def _alarms(connection: Connection, status: ClusterStatus) -> list[str]:
-    """The warnings of the cluster, and the alarms of each member or why they are unknown."""
-
-    async def of(member: MemberStatus) -> list[str]:
-        try:
-            async with connection.open_one(member.http, timeout_s=_ALARMS_TIMEOUT_S) as client:
-                await client.metrics()  # Raises Forbidden, where `alarms` would show none.
-                return [f"{member.id}: {each}" for each in await client.alarms()]
-        except SteleError as error:
-            return [f"{member.id}: its alarms are unknown: {error}"]
-
-    status = await with_reachable_addresses(connection, status)
-    found = await asyncio.gather(*map(of, status.members))
-    return [*(each.detail for each in status.warnings), *chain.from_iterable(found)]
 
 
 def _own(
