@@ -77,7 +77,7 @@ def rotate_replica(
 def add_log_key(settings: Config, *, config: ConfigFile = None, uri: Uri = None) -> int:
     """Add a new log key to log_key_file, after the current one.
 
-    Then copy the file to every node.
+    Then copy the file to every node. With --uri, it replaces a waiting key whose token fails.
     """
 
     def work() -> str:

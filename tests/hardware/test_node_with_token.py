@@ -19,7 +19,7 @@ from node.trust.keys.key_rotation import (
     rotate_log,
     rotate_replica,
 )
-from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key, load_log_keys
+from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key, load_log_keys, next_key_file
 from node.upkeep.recovery import recover
 from stele.client import BlockingClient
 from stele.files import write_private
@@ -404,3 +404,35 @@ def test_a_uri_in_place_of_a_cosigner_key_file_must_be_set_back(
     with pytest.raises(SigningKeyInvalid, match="if you changed cosigner_key_file, set it back"):
         node.begin()
     ServedNode(tmp_path, {"cosigner_key_file": path}).start().stop()
+
+
+def test_a_waiting_log_key_is_replaced_only_if_it_cannot_sign(
+    softhsm: SoftHsm, label: str, node: ServedNode
+) -> None:
+    lost = softhsm.token()
+    waiting, new = softhsm.uri(lost, "waiting"), softhsm.uri(label, "new")
+    for each in (waiting, new):
+        HardwareKey.create(each)
+    assert add_log_key(node.config, waiting)
+    assert not add_log_key(node.config, waiting)
+    with pytest.raises(KeyRotationFailed, match="rotate-log first"):
+        add_log_key(node.config, new)
+    with softhsm.taken_out(lost):
+        with pytest.raises(KeyRotationFailed, match="replace it with --uri"):
+            add_log_key(node.config)
+        assert add_log_key(node.config, new)
+        assert log_keys(node) == ["log", "new"]
+        rotate_log(node.config)
+
+
+def test_a_waiting_cosigner_key_does_not_override_a_uri(
+    softhsm: SoftHsm, label: str, node: ServedNode
+) -> None:
+    waiting, new = HardwareKey.create(softhsm.uri(label, "waiting")), softhsm.uri(label, "new")
+    HardwareKey.create(new)
+    path = next_key_file(node.config.cosigner_key_path)
+    write_private(path, encode_private_key(waiting))
+    with pytest.raises(KeyRotationFailed, match="delete the file"):
+        rotate_replica(node.config, ml_dsa=False, uri=new)
+    path.unlink()
+    assert rotate_replica(node.config, ml_dsa=False, uri=new)

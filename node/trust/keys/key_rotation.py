@@ -92,10 +92,31 @@ def _following(
     """
     waiting, name = next_key_file(path), present.plain.name
     if waiting.exists():
-        return CosignerKeys.read(name, waiting)
+        found = CosignerKeys.read(name, waiting)
+        if uri is not None and not _is_at(found.plain.private_key, uri):
+            raise KeyRotationFailed(
+                f"another key than that of --uri waits in {waiting}, from an unfinished rotation. Finish it "
+                "without --uri; if that key is lost, delete the file and repeat this command"
+            )
+        return found
     following = CosignerKeys.with_new(name, _next_key(present.plain.private_key, uri, history), ml_dsa=ml_dsa)
     following.write(waiting, owner_of=path)
     return following
+
+
+def _is_at(key: Ed25519PrivateKey, uri: str) -> bool:
+    """Whether a key is the one in hardware that the URI names. Raises HardwareKeyError."""
+    return isinstance(key, HardwareKey) and key.public_key() == HardwareKey.open(uri).public_key()
+
+
+def _why_lost(key: Ed25519PrivateKey) -> str | None:
+    """Why a key in hardware cannot sign; None if it can."""
+    try:
+        if isinstance(key, HardwareKey):
+            key.make_seed()
+    except HardwareKeyError as error:
+        return str(error)
+    return None
 
 
 def _next_key(present: Ed25519PrivateKey, uri: str | None, history: KeyHistory) -> Ed25519PrivateKey:
@@ -123,14 +144,27 @@ def _next_key(present: Ed25519PrivateKey, uri: str | None, history: KeyHistory) 
 def add_log_key(config: Config, uri: str | None = None) -> bool:
     """Append a new log key to log_key_file; False if one is waiting there already.
 
-    `uri` names a key in hardware. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
+    `uri` names a key in hardware. It replaces a waiting key whose token fails: the file has only the URI of
+    that key, so no secret is lost. Raises KeyRotationFailed, SigningKeyInvalid, HardwareKeyError and OSError.
     """
-    history = _history(config)
-    if _next_log_key(config, history) is not None:
-        return False
-    present = load_log_keys(config.log_key_path)
-    keys = [*present, _next_key(present[0], uri, history)]
-    path = config.log_key_path
+    history, path = _history(config), config.log_key_path
+    present, waiting = load_log_keys(path), _next_log_key(config, history)
+    kept = present
+    if waiting is not None:
+        lost = _why_lost(waiting.private_key)
+        if lost is None and (uri is None or _is_at(waiting.private_key, uri)):
+            return False
+        if lost is None:
+            raise KeyRotationFailed(
+                f"another key than that of --uri waits in {path}, and can sign. Switch to it with steled "
+                "keys rotate-log first, or remove its entry, the last one, from that file on every node"
+            )
+        if uri is None:
+            raise KeyRotationFailed(
+                f"the key that waits in {path} cannot sign: {lost}; if it is lost, replace it with --uri"
+            )
+        kept = [key for key in present if key.public_key() != waiting.private_key.public_key()]
+    keys = [*kept, _next_key(present[0], uri, history)]
     write_private(path, b"".join(encode_private_key(key) for key in keys), owner_of=path)
     return True
 
