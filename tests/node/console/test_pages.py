@@ -125,3 +125,17 @@ def test_browsers_get_pages_for_unknown_paths(node: ServedNode) -> None:
 def test_a_slash_at_the_end_of_a_path_is_removed(node: ServedNode, path: str) -> None:
     answer = node.ask("GET", f"{path}/?last=3", None, {"Accept": "text/html"})
     assert (answer.status, answer.headers["Location"]) == (303, f"{path}?last=3")
+
+
+def test_an_unfinished_import_is_shown(node: ServedNode, tmp_path: Path) -> None:
+    said = b"The import of this ledger is unfinished"
+    assert said not in node.ask("GET", "/console/ledgers/shop").body
+    blocks = node.ask("GET", "/v1/ledgers/shop/export").body.splitlines()[1:5]
+    other = ServedNode(tmp_path).start()
+    try:
+        assert other.ask("POST", "/v1/ledgers/shop/import", b"\n".join(blocks)).status == 200
+        assert b"import unfinished" in other.ask("GET", "/console").body
+        for page in ("", "/tables/cars", "/blocks", "/query", "/approvals"):
+            assert said in other.ask("GET", f"/console/ledgers/shop{page}").body, page
+    finally:
+        other.stop()
