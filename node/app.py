@@ -131,6 +131,7 @@ class Services:
     sealing: Sealing
     forwarder: Forwarder
     registry: Registry
+    approvers: Approvers
     aws_credentials: AwsCredentials
     gate: Gate
     stamps: Stamps
@@ -384,6 +385,7 @@ class Node:
             ),
             forwarder=forwarder,
             registry=registry,
+            approvers=approvers,
             aws_credentials=AwsCredentials(registry, signing.log_key, clocks.steady_us),
             gate=Gate(config, registry, node_requests, replica, reads, forwarder),
             stamps=stamps,

@@ -7,7 +7,6 @@ import hashlib
 import shlex
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -15,21 +14,18 @@ import msgspec
 from cryptography.x509 import Certificate
 from cyclopts import App
 
+from stele.cli.alarms import member_alarms
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import Exit, InputError, UsageError, complain
-from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
-from stele.cli.verification import present_checkpoint
+from stele.cli.verification import except_withheld, present_checkpoint
 from stele.client import (
     BlockingClient,
-    ClusterStatus,
     Forbidden,
-    MemberStatus,
     NotFound,
-    SteleError,
     Unauthenticated,
     VerificationFailed,
 )
@@ -42,14 +38,14 @@ from stele.report.page import page
 from stele.report.timestamps import Coverage
 from stele.text import restored
 from stele.verify.corrections import Corrections
-from stele.verify.errors import Mismatch
+from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
+from stele.verify.withheld import WithheldPlaces
 
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
 REPORT_SIZE_BYTES_MAX = 64 << 20
-_ALARMS_TIMEOUT_S = 5.0
 _SIGNED = "stele.report/v1"
 _KEYS_DENIED = JournalReport(
     ledger="$system", fault="the server denies this ledger, which every cluster has and everybody may read"
@@ -123,6 +119,8 @@ def create_report(
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
     if report.is_verified:
+        if report.journal.withheld:
+            complain(f"{except_withheld('verified', report.journal.withheld)}: see the report")
         return Exit.OK
     complain("VERIFICATION FAILED: see the report for details")
     return Exit.VERIFICATION_FAILED
@@ -153,13 +151,14 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
         report = msgspec.json.decode(text, type=Report)
     except msgspec.DecodeError as error:
         raise InputError(f"{path} is not a report: {error}") from error
+    verified = except_withheld("verified", report.journal.withheld)
     session.printer().item(
         {
             "result": "signed",
             "signed_by": ", ".join(opened.verified_names),
             "ledger": report.journal.ledger,
             "period": f"{report.period.begin} to {report.period.end}",
-            "verdict": "verified" if report.is_verified else "NOT VERIFIED",
+            "verdict": verified if report.is_verified else "NOT VERIFIED",
             "recoveries": report.recoveries.count,
             **({"importing": True} if report.importing else {}),
             "html": _check_page(Path(path).with_suffix(".html"), report.page_sha256),
@@ -237,28 +236,12 @@ def _examined(
         importing=journal.checked > 0 and client.ledger(ledger).info().importing,
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),
-        alarms=asyncio.run(_alarms(connection, status)),
+        alarms=[*(each.detail for each in status.warnings), *asyncio.run(member_alarms(connection, status))],
         repeat=[
             f"stele {command} --endpoints {connection.endpoints} {trust}"
             for command in (f"verify {shlex.quote(ledger)}", f"audit {shlex.quote(ledger)} --copy FOLDER")
         ],
     )
-
-
-async def _alarms(connection: Connection, status: ClusterStatus) -> list[str]:
-    """The warnings of the cluster, and the alarms of each member or why they are unknown."""
-
-    async def of(member: MemberStatus) -> list[str]:
-        try:
-            async with connection.open_one(member.http, timeout_s=_ALARMS_TIMEOUT_S) as client:
-                await client.metrics()  # Raises Forbidden, where `alarms` would show none.
-                return [f"{member.id}: {each}" for each in await client.alarms()]
-        except SteleError as error:
-            return [f"{member.id}: its alarms are unknown: {error}"]
-
-    status = await with_reachable_addresses(connection, status)
-    found = await asyncio.gather(*map(of, status.members))
-    return [*(each.detail for each in status.warnings), *chain.from_iterable(found)]
 
 
 def _own(
@@ -293,6 +276,12 @@ def _journal(
                 yield line
                 bar.update(number, completed=number)
 
+        def check_withheld(places: WithheldPlaces, size: int) -> int:
+            try:
+                return ledger.check_withheld(places, size)
+            except VerificationFailed as error:
+                raise Incomplete(str(error)) from error
+
         def examined(corrections: Corrections) -> JournalReport:
             stamps = None if coverage is None else coverage(log)
             return examine(
@@ -304,6 +293,7 @@ def _journal(
                 recoveries_since=recoveries_since,
                 corrections=corrections,
                 made_at=made_at,
+                check_withheld=check_withheld,
             )
 
         found = examined(())

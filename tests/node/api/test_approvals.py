@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -93,13 +94,15 @@ def test_a_passkey_approves_only_on_its_own_host(node: Guarded) -> None:
     wanted = {"wanted": {"op": "put", "table": "wires", "key": "1", "data": {}}}
     asked = node.send(node.admin, "POST", f"{BASE}/approvals", wanted).json
 
-    def sign(origin: str) -> Answer:
-        made = msgspec.to_builtins(passkey.sign(asked["statement"].encode(), origin=origin))
+    def sign(origin: str = "https://console.example", **how: Any) -> Answer:
+        made = msgspec.to_builtins(passkey.sign(asked["statement"].encode(), origin=origin, **how))
         return node.send(node.admin, "POST", f"{BASE}/approvals/{asked['id']}/signatures", made)
 
     for origin in ("https://blog.console.example", "https://console.example@evil.example", "", "https://["):
         refused = sign(origin)
         assert (refused.status, "of ada" in refused.json.get("detail", "")) == (422, True), origin
+    for refused, why in ((sign(cross_origin=True), "crossOrigin"), (sign(counter=bytes(3)), "36 bytes")):
+        assert (refused.status, why in refused.json.get("detail", "")) == (422, True), why
     assert sign("https://console.example:7400").json["state"] == "committed"
 
 
@@ -200,7 +203,15 @@ def test_no_administrator_locks_a_table_alone(tmp_path: Path) -> None:
         known.write_text(f"{known.read_text()}{eve.verifier_key()}\n")  # It needs no restart.
         assert hold(2, ada, ben, eve).status == 201
         assert change(2, ada, ben, eve).status == 200
+
+        def alarms() -> str:
+            return str(served.send(served.admin, "GET", "/readyz").json.get("alarms"))
+
+        assert "approvers_file" not in alarms()
+        known.write_text("no key\n")
+        assert "approvers_file" in alarms()
         known.unlink()
+        assert "approvers_file" in alarms()
         assert change(2, ada, ben, eve).status == 200, "nothing changes"
         assert "approvers_file" in change(1, ada, ben).json["detail"]
     finally:

@@ -157,3 +157,17 @@ def test_pages_beyond_the_bound_are_refused_until_others_end(
     assert b"too many pages of the console" in refused.body
     assert [each.result().status for each in slow] == [200, 200]
     assert node.ask("GET", TABLE).status == 200
+
+
+def test_an_unfinished_import_is_shown(node: ServedNode, tmp_path: Path) -> None:
+    said = b"The import of this ledger is unfinished"
+    assert said not in node.ask("GET", "/console/ledgers/shop").body
+    blocks = node.ask("GET", "/v1/ledgers/shop/export").body.splitlines()[1:5]
+    other = ServedNode(tmp_path).start()
+    try:
+        assert other.ask("POST", "/v1/ledgers/shop/import", b"\n".join(blocks)).status == 200
+        assert b"import unfinished" in other.ask("GET", "/console").body
+        for page in ("", "/tables/cars", "/blocks", "/query", "/approvals"):
+            assert said in other.ask("GET", f"/console/ledgers/shop{page}").body, page
+    finally:
+        other.stop()
