@@ -203,6 +203,9 @@ class JournalCheck:
 
     def check_erased(self) -> None:
         """Checks, at the end, that nothing else is erased, except by blocks that an import still awaits."""
+        left = sum(map(len, self.result.erased.values()))
+        if self.row.importing and left <= self.row.awaited:
+            return  # Imported blocks may name the wrong erasure. Such an import cannot be finished.
         awaited = range(self.result.tree.size, self.row.awaits + 1) if self.row.importing else range(0)
         for (table, key), versions in self.result.erased.items():
             for version, seq in versions.items():

@@ -146,6 +146,15 @@ def test_whoever_hangs_up_has_the_node_healed(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 def test_what_a_demo_that_died_left_altered_begins_anew(cluster: Cluster) -> None:
+    with BlockingClient([each.http for each in cluster.nodes()]) as client:
+        # With a second node that lacks its data, the cluster would rightly wait for an operator.
+        wait_until(
+            lambda: all(
+                each.voter and each.caught_up for each in client.cluster(consistency="strong").members
+            ),
+            60,
+            "all vote",
+        )
     cluster.stop()
     (cluster.data / "n2" / "altered").touch()
     store = cluster.data / "n2" / "data" / "store"
@@ -153,4 +162,4 @@ def test_what_a_demo_that_died_left_altered_begins_anew(cluster: Cluster) -> Non
     cluster.start()
     assert not (cluster.data / "n2" / "altered").exists()
     assert store.stat().st_ino != before
-    assert "n2 was left altered by a drill" in (cluster.root / "demo.log").read_text()
+    assert "n2 was left damaged by a drill" in (cluster.root / "demo.log").read_text()

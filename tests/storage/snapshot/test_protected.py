@@ -11,9 +11,11 @@ import pytest
 
 from stele.format.signing import sign_statement
 from storage import keys, rows
+from storage.check import fsck
 from storage.command_versions import STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
+    CreateLedger,
     CreateTable,
     DropLedger,
     DropTable,
@@ -37,7 +39,7 @@ from storage.retention import DAY_US
 from storage.snapshot.received_check import carry_own_rows
 from storage.store import Store
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
-from tests.storage.driver import LEDGER, Driver, committed
+from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
 
@@ -123,6 +125,21 @@ def test_an_import_that_fails_stops_no_follower(tmp_path: Path) -> None:
     assert leader.store.ledger(IMPORTED) is None
     follower.store.machine.check_time = lambda at_us: pytest.fail("the follower relies on a time")
     install(leader, follower)
+
+
+def test_an_import_that_names_a_wrong_erasure_stops_no_follower(tmp_path: Path) -> None:
+    source, follower = Replica(), Driver(tmp_path / "follower")
+    source.apply(source.write(("a", {"n": 1})), source.write(("b", {"n": 2})))
+    *first, written, last = [source.exported(seq) for seq in range(source.state.size)]
+    marked = msgspec.structs.replace(written.revisions[0], salt=b"", payload=b"", erased_by=len(first) + 1)
+    blocks = (*first, msgspec.structs.replace(written, revisions=(marked,)), last)
+    follower.one(RequireVersion(STRICT_VERSION))
+    follower.one(CreateLedger("other", b"o" * 16, b"t" * 16, follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(Import(IMPORTED, blocks)))
+    assert refused(leader.one(Import(IMPORTED, (), finish=True))).reason == "import-refused"
+    install(leader, follower)
+    assert fsck.check(leader.path).findings == []
 
 
 def test_commands_are_not_checked_less_strictly_after_a_snapshot(follower: Driver, tmp_path: Path) -> None:
