@@ -31,7 +31,7 @@ from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
 from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
 from storage.outcomes import Committed, Refused
-from storage.retention import TableRules, holds_on
+from storage.retention import DAY_US, TableRules, holds_on
 from storage.rows import Sealed
 from storage.view import View
 
@@ -102,6 +102,14 @@ class ErasureInfo:
     erasure: Erasure
     raft_index: int
     completed_at: int
+
+
+class KeptName(NamedTuple):
+    """A table with contents and a retention, which runs until `until_us` if counted from its last change."""
+
+    table_id: str
+    is_active: bool
+    until_us: int
 
 
 class Store:
@@ -264,6 +272,17 @@ class Store:
             found.approvals,
             state.row.copy_id,
         )
+
+    def name_kept(self, ledger: str, name: str) -> KeptName | None:
+        """How the retention of the newest table with this name keeps it, if it does. Raises LedgerUnknown."""
+        state = self._state(ledger)
+        table = state.tables.get(name)
+        if table is None or table.retention is None or not table.retention.keep_days or not table.revisions:
+            return None
+        stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
+        _, newest = next(self.engine.scan(stem, keys.end_of(stem)))
+        until_us = rows.decode_revision(newest).at + table.retention.keep_days * DAY_US
+        return KeptName(table.id, table.active, min(until_us, limits.KEPT_UNTIL_US_MAX))
 
     def ever_needed_signatures(self, ledger: str) -> bool:
         """Whether a table has or had approval rules, or a hold whose release needs signatures.

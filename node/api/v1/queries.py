@@ -89,6 +89,8 @@ class NamedReads:
         "already-committed",
         "index-exists",
         "table-limit",
+        "held",
+        "retained",
         "index-building",
         "index-limit",
         "index-unknown",

@@ -59,7 +59,7 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
     body=schemas.TableSettings,
     body_required=False,
     headers=(IMPORT,),
-    problems=("table-limit", "index-exists", "index-limit"),
+    problems=("table-limit", "index-exists", "index-limit", "held", "retained"),
 )
 async def put_table(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer

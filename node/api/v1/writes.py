@@ -21,6 +21,7 @@ from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
+from stele.format.times import format_time
 from storage.commands import (
     Command,
     CreateIndex,
@@ -177,7 +178,26 @@ class Writer:
             if named != info.id:
                 raise LedgerImporting(command.ledger)
             require(call.principal, "define", command.ledger)  # As for the import itself.
+        if isinstance(command, CreateTable) and command.ledger_id == info.id:
+            refused = self._name_kept(command)
+            if refused is not None:
+                return refused
         return await self.committer.submit(command)
+
+    def _name_kept(self, command: CreateTable) -> Refused | None:
+        """The refusal to reuse the name of a table with a retention: reads by name would hide its records."""
+        kept = self.store.name_kept(command.ledger, command.table)
+        if kept is None:
+            return None
+        if kept.is_active:  # Not left to `apply`, which might follow a drop that is in progress.
+            return Refused("table-exists", f"table {command.table!r} exists already")
+        if kept.until_us <= self.stamps.now_us():
+            return None
+        detail = (
+            f"the dropped table {command.table!r} keeps its contents and its name until "
+            f'{format_time(kept.until_us)}: choose another name, or run UNDROP TABLE "{kept.table_id}"'
+        )
+        return Refused("retained", detail)
 
     async def erase(self, command: Erase) -> Outcome:
         """Commit an erasure that ignores deletions; return its outcome, also if it was refused.

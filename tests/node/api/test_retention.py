@@ -22,7 +22,7 @@ WITHIN_S = 60.0
 
 
 def set_day(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
-    for module in ("storage.retention", "storage.apply.retained", "node.upkeep.expiring"):
+    for module in ("storage.retention", "storage.apply.retained", "storage.store", "node.upkeep.expiring"):
         monkeypatch.setattr(f"{module}.DAY_US", seconds * 1_000_000)
 
 
@@ -173,11 +173,11 @@ def test_the_rules_and_documents_of_a_dropped_table_are_found_by_its_id(node: Se
     assert node.ask("PUT", base).status == 201
     assert node.ask("PUT", f"{base}/documents/ada", {"net": 1}).status == 201
     assert node.ask("PUT", f"{base}/documents/ada", {"net": 2}).status == 200
-    assert node.ask("PUT", f"{base}/retention", {"keep_days": 9}).status == 200
+    assert node.ask("PUT", f"{base}/retention", {"keep_days": 2}).status == 200
     former = node.ask("DELETE", base).json["id"]
-    assert node.ask("PUT", base).status == 201
+    wait_until(lambda: node.ask("PUT", base).status == 201, WITHIN_S, "the retention frees the name")
     assert node.ask("GET", f"{base}/retention").json["keep_days"] is None
-    assert node.ask("GET", f"{base}/retention?table_id={former}").json["keep_days"] == 9
+    assert node.ask("GET", f"{base}/retention?table_id={former}").json["keep_days"] == 2
     history = f"{base}/documents/ada/history?table_id={former}&limit=1"
     first = node.ask("GET", history).json
     second = node.ask("GET", f"{history}&after={first['next']}").json
@@ -187,6 +187,19 @@ def test_the_rules_and_documents_of_a_dropped_table_are_found_by_its_id(node: Se
         refused = node.ask("GET", f"{tables}/{path}table_id={former}")
         assert refused.slug == "table-unknown", "a role on one table shows no other"
         assert node.ask("GET", f"/v1/ledgers/none/tables/{path}table_id={former}").slug == "ledger-unknown"
+
+
+def test_no_new_table_hides_the_records_of_one_under_retention(node: ServedNode) -> None:
+    ledger = f"/v1/ledgers/{node.ledger('kept')}"
+    base = f"{ledger}/tables/cars"
+    assert node.ask("PUT", f"{base}/documents/a", {"price": 100}).status == 201
+    assert node.ask("PUT", f"{base}/retention", {"keep_days": 3650}).status == 200
+    assert node.ask("PUT", base).status == 200
+    former = node.ask("DELETE", base).json["id"]
+    assert node.ask("PUT", base).slug == "retained"
+    assert node.ask("POST", f"{ledger}/query", {"statement": "CREATE TABLE cars"}).slug == "retained"
+    assert node.ask("POST", f"{ledger}/query", {"statement": f'UNDROP TABLE "{former}"'}).status == 200
+    assert node.ask("GET", f"{base}/documents/a").json["data"] == {"price": 100}
 
 
 def test_a_hold_reaches_a_dropped_table_whose_name_is_in_use_again(node: ServedNode) -> None:
