@@ -130,7 +130,10 @@ def recover(
         lost = [each.id for each in others]
         if future is not None:
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
-        note, discard_from = _note(own, lost, reason, log_key), None if future is None else future.number
+        unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
+        unapplied_us = min((decode_group(payload).at for _, payload in unapplied), default=None)
+        note = _note(own, lost, reason, log_key, unapplied_us)
+        discard_from = None if future is None else future.number
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
     finally:
         store.close()
@@ -138,13 +141,16 @@ def recover(
 
 
 def recovery_times(store: Store) -> list[int]:
-    """When the cluster was recovered, in microseconds since the epoch, the newest first."""
+    """Up to when each recovery has certainly kept the former cluster's blocks, the newest first.
+
+    In microseconds since the epoch. Later blocks may come from log entries that were never committed there.
+    """
     info = store.ledger(SYSTEM_LEDGER)
     view = None if info is None else store.view(SYSTEM_LEDGER)
     if view is None or view.table(RECOVERIES_TABLE) is None:
         return []
-    found = view.scan(RECOVERIES_TABLE).revisions
-    return sorted((parse_time(msgspec.json.decode(each.payload)["at"]) for each in found), reverse=True)
+    found = [msgspec.json.decode(each.payload) for each in view.scan(RECOVERIES_TABLE).revisions]
+    return sorted((parse_time(each.get("committed_until", each["at"])) for each in found), reverse=True)
 
 
 def recovery_proof(log_key: Ed25519PrivateKey | None, recovered_id: str, lost_id: str) -> bytes:
@@ -293,11 +299,17 @@ def _listens(host: str, port: int) -> bool:
         return False
 
 
-def _note(own: Peer, lost: list[str], reason: str, log_key: str | None) -> bytes:
-    """A log entry that records the recovery in the journal, and the statement that resets the log key."""
+def _note(own: Peer, lost: list[str], reason: str, log_key: str | None, unapplied_us: int | None) -> bytes:
+    """A log entry that records the recovery in the journal, and the statement that resets the log key.
+
+    `unapplied_us` is the earliest time of the log entries that this node has not applied.
+    """
     stamps = Stamps()
     at = stamps.now_us()
-    document = canonicalize({"node": own.id, "lost": lost, "reason": reason, "at": format_time(at)})
+    members = {"node": own.id, "lost": lost, "reason": reason, "at": format_time(at)}
+    if unapplied_us is not None and 0 < unapplied_us <= at:
+        members["committed_until"] = format_time(unapplied_us - 1)
+    document = canonicalize(members)
     operations = [Operation("put", RECOVERIES_TABLE, f"{own.id}-{int(time.time())}", document, stamps.salt())]
     if log_key is not None:
         statement = canonicalize({"statement": log_key})

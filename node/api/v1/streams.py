@@ -174,9 +174,9 @@ class ChangeStreams:
             if kept_seq is not None and kept_seq < last.seq:
                 return Problem(
                     "position-lost",
-                    f"event {event} is lost: the cluster was recovered at {format_time(at_us)}, with the "
-                    f"blocks of {ledger!r} up to {kept_seq}. Undo what you did because of later events, then "
-                    f"begin with block {kept_seq + 1}",
+                    f"event {event} is lost: the cluster was recovered, with the former blocks of "
+                    f"{ledger!r} up to {kept_seq} ({format_time(at_us)}). Undo what you did because of "
+                    f"later events, then begin with block {kept_seq + 1}",
                     field=LAST_EVENT_ID.name,
                     kept_seq=kept_seq,
                 )

@@ -16,9 +16,10 @@ from consensus.limits import RECOVERY_PROOF_SIZE_BYTES_MAX
 from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind
 from consensus.membership import Member, Membership, encode
-from consensus.raft.recovery import members_of
+from consensus.raft.recovery import make_only_voter, members_of
 from node.cli.main import app as steled
 from node.config import ConfigInvalid, Peer
+from node.stamps import Stamps
 from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log
 from node.trust.keys.signing_keys import SigningKeyInvalid, create_log_key
 from node.upkeep.clocks import Clocks
@@ -36,6 +37,7 @@ from stele.files import write_private
 from stele.report.findings import now
 from storage import keys
 from storage.check import fsck
+from storage.commands import Operation, Transact, encode_group
 from storage.errors import NotAStore, RestoreUnfinished
 from storage.retention import DAY_US
 from storage.store import Store
@@ -406,3 +408,33 @@ def test_a_log_that_ends_before_the_applied_entry_is_damage(
     assert "Raft log: the state machine applied" in capsys.readouterr().out
     with pytest.raises(NotRecovered, match="damaged: Raft log: the state machine applied"):
         recover(stopped.config, "a fire", lambda: None)
+
+
+def test_a_consumer_is_not_told_to_keep_blocks_that_the_recovered_node_had_not_committed(
+    stopped: ServedNode,
+) -> None:
+    folder = stopped.directory / "restored"
+    shutil.copytree(stopped.config.data_dir / "store", folder / "store")
+    store, stamps = Store.open(folder), Stamps()
+    kept_seq, at = store.journal("cars").size - 1, stamps.now_us()
+    put = Operation("put", "cars", "uncommitted", b"{}", stamps.salt())
+    entry = encode_group([Transact("cars", stamps.transaction_id(at), at, "root", (put,))], at)
+    make_only_voter(store.raft_rows, members_of(store.raft_rows).members[0], entry)
+    store.close()
+    node = ServedNode(stopped.directory).start()
+    with BlockingClient(node.url) as client:
+        cars = client.ledger("cars")
+        seqs = [cars.put("cars", f"lost-{number}", {}).seq for number in range(2)]
+        positions = [next(cars.changes(from_seq=seq)).position for seq in seqs]
+    node.stop()
+    restored = ServedNode(stopped.directory, {"node_id": "n3", "data_dir": folder})
+    recover(restored.config, "a fire", lambda: None)
+    restored.start()
+    with BlockingClient(restored.url) as client:
+        cars = client.ledger("cars")
+        assert cars.get("cars", "uncommitted") is not None
+        for position in positions:
+            with pytest.raises(PositionLost) as lost:
+                next(cars.changes(after=position))
+            assert lost.value.kept_seq == kept_seq
+    restored.stop()
