@@ -83,7 +83,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 7
+LATEST_VERSION = 8
 """The version whose commands and fields this code knows."""
 
 STRICT_VERSION = 6
@@ -95,6 +95,9 @@ OWN_AGE_VERSION = 7
 
 IMPORT_DELETION_VERSION = 7
 """Once the log requires this version, the rules in an unfinished import do not prevent its deletion."""
+
+UNIQUE_ID_VERSION = 8
+"""Once the log requires this version, no block gets the transaction id of another one."""
 
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 

@@ -21,6 +21,7 @@ RefusalReason = Literal[
     "idempotency-key-reused",
     "idempotency-key-expired",
     "stream-gap",
+    "transaction-id-used",
     "deletion-protected",
     "quota-exceeded",
     "retained",

@@ -32,7 +32,7 @@ from storage.apply.seal import forget_unsealed, seal, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
 from storage.apply.transition import Dispute, Transition
-from storage.command_versions import LATEST_VERSION, STRICT_VERSION, is_obsolete
+from storage.command_versions import LATEST_VERSION, STRICT_VERSION, UNIQUE_ID_VERSION, is_obsolete
 from storage.commands import (
     BuildIndex,
     CloseTime,
@@ -47,6 +47,7 @@ from storage.commands import (
     ForgetRequests,
     Import,
     Replay,
+    RequestApproval,
     RequireVersion,
     Seal,
     SeparateCopies,
@@ -67,6 +68,7 @@ from storage.statemap.state_map import StateMap
 _ALWAYS = SetLedger | DropLedger | CloseTime
 """Commands that a ledger takes while it is being imported."""
 _RECOVERED = Refused("approval-refused", "the cluster was recovered: ask for approvals again")
+_ID_USED = Refused("transaction-id-used", "another transaction has this id; nothing was written")
 _WHILE_REPLAYING = _ALWAYS | CreateTable | DropTable | CreateIndex | Seal
 """Commands that a ledger takes while transactions of another database are imported.
 
@@ -235,6 +237,8 @@ class LedgerMachine:
                 f"only nodes before version {STRICT_VERSION} of the protocol propose this, and none is left"
             )
             return Refused("rule-refused", detail)
+        if transition.required_version >= UNIQUE_ID_VERSION and _reuses_id(state, transition, command):
+            return _ID_USED
         if isinstance(command, ApprovalCommand):
             change = change_request(state, transition, command, index)
             if isinstance(change, Refused | LedgerChanged):
@@ -379,6 +383,12 @@ class LedgerMachine:
         """The ids of all deleted ledgers that had this name, one after the other."""
         known = transition.dropped_ids.get(name)
         return (self.disk.get(keys.dropped_ledger(name)) or b"") if known is None else known
+
+
+def _reuses_id(state: LedgerState, transition: Transition, command: Command) -> bool:
+    """Whether a block or a waiting request has the command's transaction id, which clients can choose."""
+    tx = getattr(command.wanted if isinstance(command, RequestApproval) else command, "tx", None)
+    return tx is not None and (tx in state.approval_requests or transition.has_committed(state, tx))
 
 
 def _has_id(ids: bytes, ledger_id: str) -> bool:

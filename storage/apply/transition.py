@@ -338,7 +338,7 @@ class Transition:
             self.set_first_answer(state, key_hash, rows.FirstAnswer(digest, outcome.seq))
 
     def has_committed(self, state: LedgerState, tx: bytes) -> bool:
-        """Whether a block has this transaction id. Ids of imported blocks are not this cluster's choice."""
+        """Whether a block has this transaction id."""
         key = keys.transaction(state.number, tx)
         return key in self._transactions or self.disk.get(key) is not None
 

@@ -217,9 +217,20 @@ class JournalCheck:
                 )
 
     def _check_transaction(self, where: str, seq: int, header: Header) -> None:
+        stored = self.engine.get(keys.transaction(self.row.number, bytes.fromhex(header.tx)))
+        named_seq = int.from_bytes(stored or b"", "big")
+        # Before UNIQUE_ID_VERSION, two blocks could have one id. Its row names the later one.
+        if seq < named_seq < 1 << 64 and self._has_id(named_seq, header.tx):
+            return
         self.result.transactions += 1
-        key = keys.transaction(self.row.number, bytes.fromhex(header.tx))
-        self.report.compare(f"{where} transaction row", self.engine.get(key), rows.U64.pack(seq))
+        self.report.compare(f"{where} transaction row", stored, rows.U64.pack(seq))
+
+    def _has_id(self, seq: int, tx: str) -> bool:
+        try:
+            stored = self.engine.get(keys.block(self.row.number, seq))
+            return parse_header(rows.decode_block(stored or b"").header).tx == tx
+        except (msgspec.MsgspecError, FormatError):
+            return False  # The walk reports a damaged block when it reaches it.
 
     def _check_leaf(self, where: str, header: Header, at: int, index: int, encoded: bytes) -> None:
         """A leaf's revision row must hold the payload committed to and repeat what the block says."""
