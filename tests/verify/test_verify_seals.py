@@ -32,7 +32,7 @@ def test_every_state_root_is_recomputed() -> None:
 def test_a_signed_journal_with_another_state_root_is_refused() -> None:
     """The log key signed it, and yet the map does not follow from the revisions."""
     journal = sealed()
-    journal.append([Write("$tables@0", "more", {})])
+    journal.create_table("more")
     journal.seal(state_root=bytes(32))
     lines = journal.export()
     with pytest.raises(Mismatch, match="state root"):
@@ -45,7 +45,7 @@ def test_a_signed_journal_with_another_state_root_is_refused() -> None:
 def test_a_seal_of_the_state_before_the_last_revision_is_refused() -> None:
     journal = sealed()
     before = bytes.fromhex(journal.blocks[-1]["header"]["state_root"])
-    journal.append([Write("$tables@0", "more", {})])
+    journal.create_table("more")
     journal.seal(state_root=before)
     with pytest.raises(Mismatch, match="state root"):
         verify_export(journal.export(), VERIFIER)

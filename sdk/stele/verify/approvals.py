@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-import msgspec
 from msgspec import UnsetType
 
 from stele.format.errors import InvalidName, InvalidSignedWrite
-from stele.format.hold import Hold, check_recorded
+from stele.format.hold import check_recorded
 from stele.format.names import check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
-    Signature,
     Signed,
     SignerKey,
     disagreeing,
@@ -25,7 +23,8 @@ from stele.format.signed_write import (
 )
 from stele.format.times import parse_time
 from stele.verify import shape
-from stele.verify.errors import Incomplete, InvalidSignature, Malformed, Unapproved
+from stele.verify.catalogue import Table, check_change, parse_table
+from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
 from stele.verify.history import CATALOGUE
 
 _DAY_US = 86_400 * 1_000_000
@@ -109,29 +108,6 @@ def _signers(statement: bytes, signed: Signed, at: str | None, what: str) -> tup
     return tuple(map(str, found))
 
 
-def approvals_of(entry: Mapping[str, object]) -> Approvals | None:
-    """The approval rules in a table's document of the catalogue. Raises Malformed."""
-    found = entry.get("approvals")
-    return None if found is None else shape.convert(found, Approvals, "approval rules of a table")
-
-
-class Retention(msgspec.Struct, frozen=True):
-    """The days for which a table keeps contents, and after which it erases them."""
-
-    keep_days: int
-    erase_after_days: int | None = None
-
-
-def retention_of(entry: Mapping[str, object]) -> Retention | None:
-    """The retention in a table's document of the catalogue. Raises Malformed."""
-    return shape.convert(entry, _Entry, "retention of a table").retention
-
-
-def holds_of(entry: Mapping[str, object]) -> tuple[Hold, ...]:
-    """The holds in a table's document of the catalogue. Raises Malformed."""
-    return shape.convert(entry, _Entry, "holds of a table").holds
-
-
 def check_approved(
     approvals: Approvals | None, leaf: tuple[str, str, int], op: str, seq: int, signers: Iterable[str]
 ) -> None:
@@ -154,34 +130,21 @@ def _check(rule: ApprovalRule, what: str, signers: Iterable[str]) -> None:
         )
 
 
-class _Entry(msgspec.Struct):
-    state: str = "active"
-    created_seq: int | None = None
-    approvals: Approvals | None = None
-    holds: tuple[Hold, ...] = ()
-    released_by: tuple[Signature, ...] = ()
-    released_in: str | None = None
-    retention: Retention | None = None
-
-
-_decode_entry = msgspec.json.Decoder(_Entry).decode
-
-
 class ApprovalHistory:
     """Tracks the approval rules, holds and retention of all tables, and checks blocks against them."""
 
-    def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = ()) -> None:
-        """`signers`: signatures that the reader demands, whatever the rules."""
+    def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = (), first_seq: int = 0) -> None:
+        """`signers`: signatures that the reader demands, whatever the rules.
+
+        If `first_seq` is not 0, the first entry of each older table is taken on trust, with its signatures.
+        """
         self._ledger = ledger
         self._signers = signers
-        self.rules: dict[str, Approvals] = {}
-        """By table id. Tables whose rules were not seen are absent."""
-        self.holds: dict[str, tuple[Hold, ...]] = {}
-        """By table name."""
+        self._is_whole = first_seq == 0
+        self.tables: dict[str, Table] = {}
+        """By name. Tables whose entry was not seen are absent."""
         self.keep_days: dict[str, int] = {}
-        """By table id."""
-        self.table_ids: dict[str, str] = {}
-        """The id of the newest table with each name."""
+        """By id, for every table that was seen, also if another one has its name now."""
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""
 
@@ -197,34 +160,48 @@ class ApprovalHistory:
                 raise Incomplete(f"block {seq}: the entry of table {leaf.key!r} in the catalogue is withheld")
             self._take(leaf, seq, at, payload)
             return
-        check_approved(
-            self.rules.get(leaf.table), (leaf.table, leaf.key, leaf.version), leaf.op, seq, signers
-        )
+        name = leaf.table.partition("@")[0]
+        table = self.tables.get(name)
+        if table is not None:
+            # Under any other id, a write would escape the table's rules.
+            if table.id != leaf.table or table.entry.state != "active":
+                raise BrokenChain(
+                    f"block {seq} writes to {leaf.table}, which is dropped or was never created"
+                )
+            check_approved(table.entry.approvals, (leaf.table, leaf.key, leaf.version), leaf.op, seq, signers)
         for wanted in self._signers:
-            wanted.check(leaf.table.partition("@")[0], leaf.key, leaf.version, seq, signers)
+            wanted.check(name, leaf.key, leaf.version, seq, signers)
 
     def _take(self, leaf: shape.Leaf, seq: int, at: str, payload: bytes) -> None:
         try:
-            entry = _decode_entry(payload)
-        except msgspec.MsgspecError as error:
-            raise Malformed(f"block {seq}: entry of table {leaf.key!r}: {error}") from None
-        created_seq = entry.created_seq
-        if created_seq is None:
-            created_seq = seq if entry.state == "active" else leaf.prev_seq
-        table = f"{leaf.key}@{created_seq}"
-        self._check_holds(leaf.key, table, seq, entry)
-        self._check_retention(table, seq, entry)
-        before, after = self.rules.get(table), entry.approvals
-        if entry.state != "active" and after is not None and after.rules:
-            raise Unapproved(f"block {seq}: table {table} was dropped with its approval rules")
-        if after == before:
+            check_table_name(leaf.key)
+        except InvalidName as error:
+            raise Malformed(f"block {seq}: entry in the catalogue: {error}") from None
+        before, after = self.tables.get(leaf.key), parse_table(leaf.key, payload, seq, leaf.prev_seq)
+        if before is not None:
+            check_change(before, after, seq)
+            if before.id == after.id:
+                self._check_rules(before, after, seq, at)
+                self._check_releases(before, after, seq)
+        elif self._is_whole and not after.entry.is_creation:
+            raise BrokenChain(f"block {seq}: table {after.id} was created by no block")
+        for held in {each.table_id for each in after.entry.holds if each.table_id is not None}:
+            is_former = held != after.id and held.partition("@")[0] == leaf.key
+            if not is_former or (self._is_whole and held not in self.keep_days):
+                raise Malformed(f"block {seq}: a hold names {held!r}, which is no former table {leaf.key!r}")
+        retention = after.entry.retention
+        self.tables[leaf.key] = after
+        self.keep_days[after.id] = 0 if retention is None else retention.keep_days
+
+    def _check_rules(self, before: Table, after: Table, seq: int, at: str) -> None:
+        """Check the signatures of a change of approval rules."""
+        table, old, new = after.id, before.entry.approvals, after.entry.approvals
+        if new == old:
             return
-        if after is None or after.since > seq or (before is not None and after.since < seq):
-            raise Malformed(f"block {seq}: approval rules of {table}", expected=f"since {seq}", found=after)
-        # The first rules need no signature. Of a part of a journal they may be older, and replace others.
-        signed = msgspec.structs.replace(after, signed=None) if before is None else after
+        if new is None or new.since != seq:
+            raise Malformed(f"block {seq}: approval rules of {table}", expected=f"since {seq}", found=new)
         try:
-            lacks = disagreeing(self._ledger, table, before, signed, parse_time(at))
+            lacks = disagreeing(self._ledger, table, old, new, parse_time(at))
         except InvalidSignedWrite as error:
             raise InvalidSignature(f"block {seq}: approval rules of {table}: {error}") from None
         if lacks is not None:
@@ -233,26 +210,18 @@ class ApprovalHistory:
                 f"block {seq}: the rule for {rule.operation!r} of {table} was changed, and {missing} "
                 "signatures of its approvers are missing"
             )
-        self.rules[table] = after
 
-    def _check_holds(self, name: str, table: str, seq: int, entry: _Entry) -> None:
+    def _check_releases(self, before: Table, after: Table, seq: int) -> None:
         """Check the signatures of released holds."""
-        for hold in self.holds.get(name, ()):
+        entry = after.entry
+        for hold in before.entry.holds:
             if hold in entry.holds:
                 continue
             try:
-                if not check_recorded(self._ledger, table, hold, entry.released_by, entry.released_in):
+                if not check_recorded(self._ledger, after.id, hold, entry.released_by, entry.released_in):
                     self.unsigned_releases += 1
             except InvalidSignedWrite as error:
-                raise Unapproved(f"block {seq}: table {table}: {error}") from None
-        self.holds[name], self.table_ids[name] = entry.holds, table
-
-    def _check_retention(self, table: str, seq: int, entry: _Entry) -> None:
-        before, after = self.keep_days.get(table, 0), entry.retention.keep_days if entry.retention else 0
-        if after < before:
-            raise Unapproved(f"block {seq} shortens the retention of {table} from {before} to {after} days")
-        if after:
-            self.keep_days[table] = after
+                raise Unapproved(f"block {seq}: table {after.id}: {error}") from None
 
     def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at: str) -> None:
         """Raise Unapproved if the block erases content from `written_at` before its retention has ended."""
@@ -263,9 +232,13 @@ class ApprovalHistory:
                 f"{written_at} must be kept for {days} days"
             )
 
-    def check_not_held(self, erasure: shape.Erasure, seq: int) -> None:
-        """Raise Unapproved if block `seq` erases contents that a hold keeps."""
-        name = erasure.table.partition("@")[0]
-        for hold in self.holds.get(name, ()):
-            if (hold.table_id or self.table_ids[name]) == erasure.table and hold.covers(erasure.key):
+    def check_erasable(self, erasure: shape.Erasure, seq: int) -> None:
+        """Raise VerificationError if block `seq` erases contents on hold, or of a table that never was."""
+        if self._is_whole and erasure.table not in self.keep_days:
+            raise BrokenChain(f"block {seq} erases in table {erasure.table!r}, which was created by no block")
+        table = self.tables.get(erasure.table.partition("@")[0])
+        if table is None:
+            return
+        for hold in table.entry.holds:
+            if (hold.table_id or table.id) == erasure.table and hold.covers(erasure.key):
                 raise Unapproved(f"block {seq} erases document {erasure.key!r}, which is on hold {hold.id}")

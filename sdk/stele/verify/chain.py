@@ -16,7 +16,7 @@ from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_
 from stele.verify.corrections import Corrections, after, named_corrections
 from stele.verify.erasures import Erasures
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
-from stele.verify.history import History
+from stele.verify.history import CATALOGUE, History
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.state_map import StateReplay, StateRow
@@ -65,7 +65,7 @@ class Chain:
         self.last_at = ""
         self.history = History(first_seq) if history else None
         self.erasures = Erasures()
-        self.approvals = ApprovalHistory(ledger, signers)
+        self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.state = StateReplay(ledger) if history and first_seq == 0 else None
         self.corrections: Corrections = ()
         self._first_seq = first_seq
@@ -103,7 +103,7 @@ class Chain:
         self.erasures.check_block(block, seq)
         signers_of_erasure(self.ledger, block.info, block.header.at)
         if isinstance(block.info.erasure, shape.Erasure):
-            self.approvals.check_not_held(block.info.erasure, seq)
+            self.approvals.check_erasable(block.info.erasure, seq)
             written_at = self.erasures.newest_put_at.pop(seq, None)
             if written_at is not None:
                 self.approvals.check_not_retained(block.info.erasure, block.header, written_at)
@@ -187,6 +187,8 @@ class Chain:
                 payload = _payload(revision, seq, index)
                 _check_commitment(revision, payload, seq, index)
             _check_previous(revision.leaf, seq)
+            if revision.leaf.table == CATALOGUE and len(block.revisions) > 1:
+                raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
             self.approvals.append(revision.leaf, seq, block.header.at, payload)
             if self.history is not None:
                 self.history.append(revision.leaf, seq)

@@ -18,13 +18,10 @@ from stele.format.signed_write import Approvals
 from stele.verify import shape
 from stele.verify.approvals import (
     RequiredSigners,
-    Retention,
-    approvals_of,
     check_approved,
-    holds_of,
-    retention_of,
     signers_of_leaf,
 )
+from stele.verify.catalogue import Retention, TableEntry, table_of
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, policy_of
 from stele.verify.entry import (
     Fact,
@@ -275,9 +272,8 @@ class ProofVerifier:
     def _checked_table(self, evidence: Evidence, entry: Entry, name: str, moment: Moment | None) -> _Table:
         """Verify the table's entry in the catalogue, as for `_table`.
 
-        Each table is a document of the catalogue, keyed by name. Its id is the name with the block that
-        created it. The document states that block unless it is the block of its own revision or, for a
-        dropped table, of the previous one (docs/adr/0002-table-ids.md).
+        Each table is a document of the catalogue, keyed by name. A proof has only one entry, so only a replay
+        of the journal shows whether it follows from the one before.
         """
         subject = Subject(CATALOGUE, name)
         if moment is None:
@@ -289,21 +285,11 @@ class ProofVerifier:
         data = found.data
         if found.op != "put" or data is None or data.get("name") != name:
             raise Malformed(f"entry of table {name!r} in the catalogue", found=data)
-        state = data.get("state")
-        created_seq = data.get("created_seq", found.seq if state == "active" else found.prev_seq)
-        if (
-            (state != "active" and state != "dropped")
-            or type(created_seq) is not int
-            or created_seq > found.seq
-        ):
-            raise Malformed(f"state of table {name!r} in the catalogue", found=data)
-        return _Table(
-            f"{name}@{created_seq}",
-            "active" if state == "active" else "dropped",
-            approvals_of(data),
-            holds_of(data),
-            retention_of(data),
-        )
+        shown = shape.convert(data, TableEntry, f"entry of table {name!r} in the catalogue")
+        table = table_of(name, shown, found.seq, found.prev_seq)
+        # Signatures of rules cover the block of the previous rules, so they cannot be checked here.
+        rules = None if shown.approvals is None else Approvals(shown.approvals.since, shown.approvals.rules)
+        return _Table(table.id, shown.state, rules, shown.holds, shown.retention)
 
     def _check_signers(self, table: _Table, key: str, *facts: Fact | None) -> None:
         """Check the signatures on revisions. Raises Unapproved."""

@@ -15,8 +15,7 @@ from itertools import islice
 
 import msgspec
 
-from stele.format.hold import Hold
-from stele.format.signed_write import Approvals
+from stele.verify.catalogue import Table
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
@@ -49,10 +48,8 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
     tables: list[str]
     erased: int
     awaited: list[tuple[int, str, str, list[int]]]
-    approvals: dict[str, Approvals]
-    holds: dict[str, tuple[Hold, ...]]
+    catalogue: dict[str, Table]
     unsigned_releases: int
-    table_ids: dict[str, str]
     keep_days: dict[str, int]
     newest_put_at: dict[int, str]
 
@@ -67,7 +64,7 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 6
+_VERSION = 7
 _Key = tuple[str, str, int, int]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_version = msgspec.msgpack.Decoder(_Version).decode
@@ -113,10 +110,8 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         chain.history.tables,
         erasures.erased,
         erasures.awaited_claims(),
-        chain.approvals.rules,
-        chain.approvals.holds,
+        chain.approvals.tables,
         chain.approvals.unsigned_releases,
-        chain.approvals.table_ids,
         chain.approvals.keep_days,
         erasures.newest_put_at,
     )
@@ -182,9 +177,8 @@ def _take_up(chain: Chain, head: _Head) -> None:
     chain.restore(tree, at.previous, at.first_at, at.last_at, at.corrections)
     chain.revisions, chain.seals, chain.withheld = at.revisions, at.seals, at.withheld
     chain.erasures.restore(head.erased, head.awaited)
-    chain.approvals.rules, chain.approvals.holds = head.approvals, head.holds
+    chain.approvals.tables, chain.approvals.keep_days = head.catalogue, head.keep_days
     chain.approvals.unsigned_releases = head.unsigned_releases
-    chain.approvals.table_ids, chain.approvals.keep_days = head.table_ids, head.keep_days
     chain.erasures.newest_put_at = head.newest_put_at
 
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from stele.format.block import parse_header
 from stele.format.hold import release_key, release_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
+from stele.verify.approvals import ApprovalHistory
+from stele.verify.shape import Leaf
 from storage import keys, limits
 from storage.approval_requests import Wanted, decode_request
 from storage.command_versions import LATEST_VERSION
@@ -112,6 +116,21 @@ def test_all_changes_of_tables_can_be_imported(kinds: list[str]) -> None:
         )
         assert found.indexes.keys() == table.indexes.keys()
     assert copy.state.row.keep_days == source.state.row.keep_days
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.lists(st.sampled_from(CHANGES), min_size=8, max_size=30))
+def test_the_verifier_accepts_all_changes_of_tables(kinds: list[str]) -> None:
+    source = Replica()
+    for kind in kinds:
+        source.apply(change(source, kind))
+    history = ApprovalHistory(source.state.row.id.hex())
+    for seq in range(source.state.size):
+        block = source.exported(seq)
+        for each in block.revisions:
+            leaf = msgspec.json.decode(each.leaf, type=Leaf)
+            history.append(leaf, seq, parse_header(block.header).at, each.payload)
+    assert history.tables[TABLE].id == source.state.tables[TABLE].id
 
 
 def test_a_revision_without_its_approvals_is_not_imported() -> None:
