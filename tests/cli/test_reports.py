@@ -15,16 +15,20 @@ from msgspec import UNSET
 from node.upkeep.clocks import Clocks
 from stele.client import BlockingLedger, NotFound, SignedCheckpoint
 from stele.format.canonical import canonicalize
+from stele.format.key_statement import set_replica_text
+from stele.format.note import sign_note
 from stele.report.changes import Change, Changes
 from stele.report.findings import Period, Report, examine, now
 from stele.report.page import page
 from stele.verify import shape
 from stele.verify.history import CATALOGUE
+from stele.verify.note import VerifierKey
 from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.guarded import Guarded
 from tests.node.served import ServedNode
-from tests.verify.journal import VERIFIER, sample
+from tests.verify.journal import VERIFIER, Journal, Write, sample
+from tests.verify.key_ledger import Keys, cosigner_key
 
 ALWAYS = Period("2000-01-01T00:00:00.000000Z", "2999-01-01T00:00:00.000000Z")
 
@@ -48,10 +52,10 @@ def test_a_report_of_a_sound_ledger(stele: Stele, ledger: str, tmp_path: Path) -
     assert (report["verdict"], report["transactions"]) == ("verified", 6)
     changes = [each["what"] for each in report["changes"]["events"]]
     assert changes == [
-        "table t: created",
-        "table t: contents are kept 30 days, and erased after 40 days without a change",
-        "table t: contents are kept 30 days, and not erased by age",
-        "table t: hold 7 placed on the whole table",
+        "table t@1: created",
+        "table t@1: contents are kept 30 days, and erased after 40 days without a change",
+        "table t@1: contents are kept 30 days, and not erased by age",
+        "table t@1: hold 7 placed on the whole table",
     ]
     assert report["changes"]["events"][-1]["reason"] == "case 17"
     (erasure,) = report["erasures"]["events"]
@@ -100,11 +104,11 @@ def test_an_auditor_sees_who_has_approved_what(stele: Stele, ledger: str, tmp_pa
     assert made.code == 0, made.err
     report = json.loads((tmp_path / "report.json").read_text())["journal"]
     assert [(each["what"], each.get("signed_by")) for each in report["changes"]["events"][1:]] == [
-        (f"table t: put and erase need 1 of {ada}", None),
-        (f"table t: put needs 1 of {ada}, {ben}", ada),
-        ("table t: erase needs no approvals any more", ada),
-        (f"table t: hold {hold} placed on the whole table; 1 of {ben} must sign its release", None),
-        (f"table t: hold {hold} on the whole table released", ben),
+        (f"table t@1: put and erase need 1 of {ada}", None),
+        (f"table t@1: put needs 1 of {ada}, {ben}", ada),
+        ("table t@1: erase needs no approvals any more", ada),
+        (f"table t@1: hold {hold} placed on the whole table; 1 of {ben} must sign its release", None),
+        (f"table t@1: hold {hold} on the whole table released", ben),
     ]
     assert [each["signed_by"] for each in report["erasures"]["events"]] == [ada]
     assert report["signers"] == [{"key": ada, "signed": 3}, {"key": ben, "signed": 1}]
@@ -129,20 +133,61 @@ def test_changes_of_access_are_those_of_the_cluster_s_own_ledger() -> None:
     }
     access, other = Changes("$access"), Changes("pay")
     for what, each in documents.items():
-        assert access.describe(each) == Change(what)
-        assert other.describe(each) is None
+        assert access.describe(each, 5) == [Change(what)]
+        assert other.describe(each, 5) == []
 
 
-def test_a_release_without_recorded_signatures_is_marked() -> None:
-    hold = '{"id":2,"by":"ada","reason":"case 17","release_keys":["ben+1+"],"release_quorum":1}'
+def test_every_difference_of_an_entry_is_listed() -> None:
+    hold = {"id": 2, "by": "ada", "reason": "case 17", "release_keys": ["ben+1+"], "release_quorum": 1}
     changes = Changes("pay")
-    created, placed, released = [
-        changes.describe(revision(CATALOGUE, "t", f'{{"state":"active","holds":[{holds}]}}'))
-        for holds in ("", hold, "")
+    entries: list[dict[str, object]] = [{}, {"holds": [hold]}, {"retention": {"keep_days": 3}}]
+    described: list[Change] = []
+    for seq, members in enumerate(entries, start=1):
+        entry = {"name": "t", "state": "active", "created_seq": None if seq == 1 else 1, **members}
+        each = revision(CATALOGUE, "t", json.dumps(entry))
+        each.leaf.prev_seq = seq - 1 or None
+        described = changes.describe(each, seq)
+    assert [each.what for each in described] == [
+        "table t@1: contents are kept 3 days, and not erased by age",
+        "table t@1: hold 2 on the whole table released; the signatures were not recorded",
     ]
-    assert None not in (created, placed)
-    assert released is not None
-    assert released.what.endswith("released; the signatures were not recorded")
+
+
+def test_tables_with_the_same_name_are_told_apart() -> None:
+    journal = Journal()
+    old = journal.create_table("t")
+    journal.append([Write(old, "bob", {})])
+    journal.append([Write(CATALOGUE, "t", {"name": "t", "state": "dropped"})])
+    new = journal.create_table("t")
+    journal.append([Write(new, "bob", {})])
+    entry = {"name": "t", "state": "active", "created_seq": 4}
+    hold = {"id": 6, "by": "ada", "reason": "case 17", "key": "ada", "table_id": old}
+    for holds in ([hold], []):
+        journal.append([Write(CATALOGUE, "t", {**entry, "holds": holds})])
+    journal.erase(old, "bob", 0)
+    journal.erase(new, "bob", 7)
+    found = examine("registry", journal.export(), VERIFIER, ALWAYS)
+    assert [each.what for each in (*found.changes.events, *found.erasures.events)] == [
+        "table t@1: created",
+        "table t@1: dropped",
+        "table t@4: created",
+        "dropped table t@1: hold 6 placed on document 'ada'",
+        "dropped table t@1: hold 6 on document 'ada' released",
+        "version 0 of 'bob' in dropped table t@1",
+        "version 7 of 'bob' in table t@4; but the server shows only 0 of these 1 as erased by this block",
+    ]
+    assert [(each.table_id, each.puts) for each in found.tables] == [(CATALOGUE, 5), (old, 1), (new, 1)]
+    report = Report(cluster="c", made_at=now(), made_by="a", period=ALWAYS, trust="policy", journal=found)
+    assert "These are dropped now: t@1." in page(report)
+    assert "<td>t@4</td>" in page(report)
+
+
+def test_a_statement_about_keys_counts_only_with_its_signatures() -> None:
+    keys = Keys()
+    keys.state(sign_note(set_replica_text("n1", [str(cosigner_key("n1"))]), keys.log))
+    found = examine("$system", keys.journal.export(), VerifierKey.parse(keys.log.verifier_key()), ALWAYS)
+    assert found.changes.events[-1].what == "an invalid statement about keys, without effect"
+    assert found.key_names == [keys.log.name]
 
 
 def test_a_report_of_a_ledger_whose_checkpoint_is_refused(stele: Stele, ledger: str, tmp_path: Path) -> None:

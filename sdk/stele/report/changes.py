@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
+from stele.format.canonical import parse_object
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS
-from stele.format.signed_write import Signature, Signed
+from stele.format.signed_write import ApprovalRule
 from stele.verify import shape
+from stele.verify.catalogue import Retention, Table, TableEntry, parse_table
 from stele.verify.errors import VerificationError
 from stele.verify.history import CATALOGUE
-from stele.verify.key_history import KeyStatement
-from stele.verify.note import split_note
+from stele.verify.key_history import KeyHistory, KeyStatement
 
 
 class Change(NamedTuple):
@@ -23,29 +24,6 @@ class Change(NamedTuple):
     what: str
     reason: str = ""
     signers: tuple[str, ...] = ()
-
-
-class _Rule(msgspec.Struct, frozen=True):
-    operation: str
-    required: int
-    approvers: tuple[str, ...]
-
-
-class _Approvals(msgspec.Struct, frozen=True):
-    rules: tuple[_Rule, ...] = ()
-    signed: Signed | None = None
-
-
-class _Table(msgspec.Struct, frozen=True):
-    """A table's document in the catalogue."""
-
-    state: str = "dropped"
-    indexes: tuple[dict[str, Any], ...] = ()
-    retention: dict[str, Any] | None = None
-    approvals: _Approvals = _Approvals()
-    holds: tuple[Hold, ...] = ()
-    released_by: tuple[Signature, ...] = ()
-    undropped_seq: int | None = None
 
 
 class _Token(msgspec.Struct, frozen=True):
@@ -66,93 +44,149 @@ class _Recovery(msgspec.Struct, frozen=True):
     reason: str
 
 
-_decode_table = msgspec.json.Decoder(_Table).decode
 _decode_token = msgspec.json.Decoder(_Token).decode
 _decode_statement = msgspec.json.Decoder(_Statement).decode
 _decode_recovery = msgspec.json.Decoder(_Recovery).decode
 
 
 class Changes:
-    """Describes the changes in one journal, in its order."""
+    """Describes the changes in one journal, in its order.
+
+    Pass only blocks that the verifier has accepted: it checks the signatures of rules and releases.
+    """
 
     def __init__(self, ledger: str) -> None:
         self._is_own = ledger in OWN_LEDGERS
         """Whether it is one of the cluster's own ledgers, which have its keys, tokens and grants."""
-        self._tables: dict[str, _Table] = {}
+        self._tables: dict[str, Table] = {}
+        self._ids: list[str] = []
+        self._keys = KeyHistory()
+        self._newest_statement = ""
         self.key_names: set[str] = set()
-        """The names of all keys in statements so far."""
+        """The names of all keys in valid statements so far."""
 
-    def describe(self, revision: shape.Revision) -> Change | None:
-        """The change that a revision makes to tables, keys or access; None for any other one."""
+    @property
+    def dropped_tables(self) -> list[str]:
+        """The ids of the tables that are dropped after the revisions so far."""
+        return sorted(filter(self._is_dropped, self._ids))
+
+    def _is_dropped(self, table_id: str) -> bool:
+        table = self._tables.get(table_id.partition("@")[0])
+        return table is not None and (table.id, table.entry.state) != (table_id, "active")
+
+    def named(self, table_id: str) -> str:
+        """A table by its id, because several tables may have had its name."""
+        return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
+
+    def describe(self, revision: shape.Revision, seq: int) -> list[Change]:
+        """The changes that a revision of block `seq` makes to tables, keys or access.
+
+        Raises msgspec.DecodeError for a malformed document of the cluster's own ledgers.
+        """
         leaf, data = revision.leaf, revision.data
-        if not self._is_own:
-            if leaf.table == CATALOGUE and isinstance(data, msgspec.Raw):
-                return self._of_table(leaf.key, data)
-            return None
+        if leaf.table == CATALOGUE and isinstance(data, msgspec.Raw):
+            table = parse_table(leaf.key, parse_object(bytes(data))[1], seq, leaf.prev_seq)
+            changes = self._of_table(table)
+            # The cluster creates its own tables once. Any later change of them is worth a line.
+            return [] if self._is_own and leaf.version == 0 else changes
+        what = self._of_own(leaf, data if isinstance(data, msgspec.Raw) else None) if self._is_own else None
+        return [] if what is None else [Change(what)]
+
+    def _of_own(self, leaf: shape.Leaf, data: msgspec.Raw | None) -> str | None:
         match leaf.table.partition("@")[0]:
-            case "keys" if isinstance(data, msgspec.Raw):
-                statement = _parsed(data)
-                self.key_names.update(() if statement is None else [key.name for key in statement.keys])
-                return Change(_of_keys(statement))
-            case "tokens" if isinstance(data, msgspec.Raw):
+            case "keys" if data is not None:
+                self._newest_statement = self._of_statement(data)
+                return self._newest_statement
+            case "tokens" if data is not None:
                 token = _decode_token(data)
-                state = "revoked" if token.revoked else f"created, valid until {token.expires_at[:10]}"
-                return Change(f"token {leaf.key} of {token.principal} {state}")
+                state = f"{'changed' if leaf.version else 'created'}, valid until {token.expires_at[:10]}"
+                return f"token {leaf.key} of {token.principal} {'revoked' if token.revoked else state}"
             case "tokens":
-                return Change(f"token {leaf.key} {'changed' if leaf.version else 'created'}")
-            case "grants":
+                verb = "deleted" if leaf.op == "delete" else "changed" if leaf.version else "created"
+                return f"token {leaf.key} {verb}"
+            case "grants" if ":" in leaf.key:
                 principal, role, *scope = leaf.key.split(":")
                 where = "the cluster" if not scope else f"ledger {scope[0]}"
                 where += f", table {scope[1]}" if len(scope) > 1 else ""
                 verb = "granted to" if leaf.op == "put" else "taken from"
-                return Change(f"role {role} on {where} {verb} {principal}")
-            case "settings":
-                return Change("access control turned on")
+                return f"role {role} on {where} {verb} {principal}"
+            case "settings" if (leaf.key, leaf.op, leaf.version) == ("access_control", "put", 0):
+                return "access control turned on"
+            case "settings" | "grants":
+                return f"{leaf.key!r} in table {leaf.table} {'written' if leaf.op == 'put' else 'deleted'}"
         return None
 
-    def _of_table(self, name: str, document: msgspec.Raw) -> Change | None:
-        before = self._tables.get(name, _Table())
-        now = self._tables[name] = _decode_table(document)
+    def _of_statement(self, document: msgspec.Raw) -> str:
+        """Describe a document of the table `keys`. The verifier does not check its signatures."""
+        try:
+            statement = self._keys.apply(_decode_statement(document).statement)
+        except (msgspec.DecodeError, VerificationError):
+            return "an invalid statement about keys, without effect"
+        self.key_names.update(key.name for key in statement.keys)
+        return _of_keys(statement)
+
+    def _of_table(self, table: Table) -> list[Change]:
+        """Every difference from the previous entry with the table's name."""
+        now = table.entry
+        known = self._tables.get(now.name)
+        self._tables[now.name] = table
+        changes = []
+        if known is None or known.id != table.id:
+            self._ids.append(table.id)
+            changes.append(Change(f"table {table.id}: created"))
+            before = TableEntry(now.name, "active", holds=() if known is None else known.entry.holds)
+        else:
+            before = known.entry
         if now.state != before.state:
-            is_restored = now.undropped_seq != before.undropped_seq and now.undropped_seq is not None
-            verb = "dropped" if now.state == "dropped" else "restored" if is_restored else "created"
-            return Change(f"table {name}: {verb}")
+            changes.append(Change(f"table {table.id}: {'dropped' if now.state == 'dropped' else 'restored'}"))
+        named = self.named(table.id)
         if now.retention != before.retention:
-            return Change(f"table {name}: {_of_retention(now.retention or {})}")
+            changes.append(Change(f"{named}: {_of_retention(now.retention or Retention(0))}"))
         if now.approvals != before.approvals:
-            signed = now.approvals.signed
+            signed = None if now.approvals is None else now.approvals.signed
             signers = () if signed is None else tuple([each.key for each in signed.signatures])
-            return Change(f"table {name}: {_of_rules(before.approvals, now.approvals)}", "", signers)
+            changes.append(Change(f"{named}: {_of_rules(before.rules, now.rules)}", "", signers))
+        changes += self._of_holds(before, table)
+        for verb, these, others in (
+            ("dropped", before.live_indexes, now.indexes),
+            ("created", now.indexes, before.live_indexes),
+        ):
+            changes += [Change(f"{named}: index {each.name} {verb}") for each in these if each not in others]
+        return changes or [Change(f"{named}: written again without a change")]
+
+    def _of_holds(self, before: TableEntry, table: Table) -> Iterator[Change]:
+        now = table.entry
         for hold in now.holds:
             if hold not in before.holds:
-                return Change(f"table {name}: hold {hold.id} placed on {_scope(hold)}", hold.reason)
+                named = self.named(hold.table_id or table.id)
+                yield Change(f"{named}: hold {hold.id} placed on {_scope(hold)}", hold.reason)
         for hold in before.holds:
             if hold not in now.holds:
-                signers = tuple([each.key for each in now.released_by])
-                what = f"table {name}: hold {hold.id} on {_covered(hold)} released"
+                signers = tuple(dict.fromkeys(each.key for each in now.released_by))
+                what = f"{self.named(hold.table_id or table.id)}: hold {hold.id} on {_covered(hold)} released"
                 if hold.release_quorum and not signers:
                     what += "; the signatures were not recorded"
-                return Change(what, hold.reason, signers)
-        old, new = ({str(each.get("name")) for each in side.indexes} for side in (before, now))
-        changed = [f"index {each} created" for each in sorted(new - old)]
-        changed += [f"index {each} dropped" for each in sorted(old - new)]
-        return Change(f"table {name}: {', '.join(changed)}") if changed else None
+                yield Change(what, hold.reason, signers)
 
+    def describe_recovery(self, block: shape.Block) -> Change | None:
+        """The recovery (`steled recover`) that a block of `$system` records; None for any other block.
 
-def describe_recovery(block: shape.Block) -> Change | None:
-    """The recovery (`steled recover`) that a block of `$system` records; None for any other block."""
-    documents = {each.leaf.table.partition("@")[0]: each for each in block.revisions}
-    recorded, key = documents.get("recoveries"), documents.get("keys")
-    if recorded is None:
-        return None
-    what, reason = f"recovery {recorded.leaf.key}, whose contents are not shown", ""
-    if isinstance(recorded.data, msgspec.Raw):
-        found = _decode_recovery(recorded.data)
-        what = f"node {found.node} became the only member; lost members: {', '.join(found.lost) or 'none'}"
-        reason = found.reason
-    if key is not None and isinstance(key.data, msgspec.Raw):
-        what += f"; {_of_keys(_parsed(key.data))}, without a signature of the former key"
-    return Change(what, reason)
+        Call it after `describe` for the block's revisions. Raises msgspec.DecodeError.
+        """
+        documents = {each.leaf.table.partition("@")[0]: each for each in block.revisions}
+        recorded, key = documents.get("recoveries"), documents.get("keys")
+        if recorded is None:
+            return None
+        what, reason = f"recovery {recorded.leaf.key}, whose contents are not shown", ""
+        if isinstance(recorded.data, msgspec.Raw):
+            found = _decode_recovery(recorded.data)
+            what = (
+                f"node {found.node} became the only member; lost members: {', '.join(found.lost) or 'none'}"
+            )
+            reason = found.reason
+        if key is not None and isinstance(key.data, msgspec.Raw):
+            what += f"; {self._newest_statement}, without a signature of the former key"
+        return Change(what, reason)
 
 
 def listed(keys: Iterable[str]) -> str:
@@ -160,31 +194,33 @@ def listed(keys: Iterable[str]) -> str:
     return ", ".join(keys)
 
 
-def _of_rules(before: _Approvals, now: _Approvals) -> str:
+def _of_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> str:
     """Describe the approval rules that differ; those that demand the same of several operations as one."""
     operations: dict[str, list[str]] = {}
-    for each in now.rules:
-        if each not in before.rules:
+    for each in now:
+        if each not in before:
             demanded = f"{each.required} of {listed(each.approvers)}"
             operations.setdefault(demanded, []).append(each.operation)
-    kept = {each.operation for each in now.rules}
-    removed = [each.operation for each in before.rules if each.operation not in kept]
+    kept = {each.operation for each in now}
+    removed: list[str] = [each.operation for each in before if each.operation not in kept]
     if removed:
         operations["no approvals any more"] = removed
+    if not operations:
+        return "approval rules set again without a change"
     return "; ".join(
         f"{' and '.join(names)} {'needs' if len(names) == 1 else 'need'} {demanded}"
         for demanded, names in operations.items()
     )
 
 
-def _of_retention(rules: dict[str, Any]) -> str:
-    after = rules.get("erase_after_days")
+def _of_retention(rules: Retention) -> str:
+    after = rules.erase_after_days
     erased = "not erased by age" if after is None else f"erased after {after} days without a change"
-    return f"contents are kept {rules.get('keep_days')} days, and {erased}"
+    return f"contents are kept {rules.keep_days} days, and {erased}"
 
 
 def _covered(hold: Hold) -> str:
-    what = "the whole table" if hold.table_id is None else f"the dropped table {hold.table_id}"
+    what = "the whole table"
     if hold.key is not None:
         what = f"document {hold.key!r}"
     if hold.prefix is not None:
@@ -199,18 +235,8 @@ def _scope(hold: Hold) -> str:
     return what
 
 
-def _parsed(document: msgspec.Raw) -> KeyStatement | None:
-    """The statement in a document of the table `keys`; None if it is invalid."""
-    try:
-        return KeyStatement.parse(split_note(_decode_statement(document).statement)[0])
-    except VerificationError:
-        return None
-
-
-def _of_keys(statement: KeyStatement | None) -> str:
+def _of_keys(statement: KeyStatement) -> str:
     """Describe a signed statement about the keys of the log or of a replica."""
-    if statement is None:
-        return "an invalid statement about keys, without effect"
     if statement.node_id is None:
         return f"key of the log {statement.action} to {listed(map(str, statement.keys))}"
     if statement.action == "retire":

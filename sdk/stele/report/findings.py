@@ -11,7 +11,7 @@ import msgspec
 
 from stele.format.signed_write import Signed
 from stele.qldb.outline import imported_block_hash
-from stele.report.changes import Changes, describe_recovery, listed
+from stele.report.changes import Changes, listed
 from stele.report.timestamps import Coverage, Timestamps
 from stele.verify import shape
 from stele.verify.corrections import Corrections
@@ -85,6 +85,8 @@ class TableChanges(msgspec.Struct, frozen=True):
     table: str
     puts: int
     deletes: int
+    table_id: str = ""
+    """Distinguishes tables that had the same name. Reports of earlier versions lack it."""
 
 
 class JournalReport(msgspec.Struct, kw_only=True):
@@ -121,6 +123,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     writers: list[Writer] = []
     signers: list[Signer] = []
     tables: list[TableChanges] = []
+    dropped_tables: list[str] = []
+    """The ids of all tables that are dropped at the end of the journal, also outside the period."""
     timestamps: Timestamps | None = None
     """Only of the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
@@ -219,6 +223,7 @@ def examine(
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()
     tables: Counter[tuple[str, str]] = Counter()
+    shown_erased: Counter[int] = Counter()
     changes = Changes(ledger)
     latest = now(CLOCKS_DIFFER_MAX)
     try:
@@ -240,12 +245,15 @@ def examine(
             if coverage is not None:
                 coverage.append(block.header.seq, at, verifier.root, is_of_period=is_of_period)
             for revision in block.revisions:
-                change = changes.describe(revision)
-                if change is not None and is_of_period:
+                if isinstance(revision.erased, int):
+                    shown_erased[revision.erased] += 1
+                described = changes.describe(revision, block.header.seq)
+                for change in described if is_of_period else ():
                     place = block.header.seq, block.header.at, block.info.by
                     found.changes.add(Event(*place, change.what, change.reason, listed(change.signers)))
                     signers.update(change.signers)
-            recovery = describe_recovery(block) if ledger == "$system" else None
+            erased = shown_erased.pop(block.header.seq, 0)
+            recovery = changes.describe_recovery(block) if ledger == "$system" else None
             if recovery is not None and block.header.at >= recoveries_since:
                 place = block.header.seq, block.header.at, block.info.by
                 found.recoveries.add(Event(*place, recovery.what, recovery.reason))
@@ -254,7 +262,7 @@ def examine(
                 continue
             found.first_seq = block.header.seq if found.first_seq is None else found.first_seq
             found.last_seq = block.header.seq
-            _note_erasure(found, block)
+            _note_erasure(found, block, changes, erased)
             signers.update(_signers(block))
             if block.header.kind != "tx":
                 continue
@@ -264,9 +272,9 @@ def examine(
             writers[block.info.by] += 1
             written[block.info.by] += len(block.revisions)
             for revision in block.revisions:
-                tables[revision.leaf.table.partition("@")[0], revision.leaf.op] += 1
+                tables[revision.leaf.table, revision.leaf.op] += 1
         result = verifier.finish()
-    except VerificationError as error:
+    except (VerificationError, msgspec.DecodeError) as error:
         found.fault, found.suspect = str(error), _shown(line)
     else:
         found.verdict = "verified"
@@ -290,8 +298,11 @@ def examine(
     found.key_names = sorted(changes.key_names)
     found.writers = [Writer(name, count, written[name]) for name, count in writers.most_common()]
     found.signers = [Signer(key, count) for key, count in signers.most_common()]
-    names = sorted({name for name, _ in tables})
-    found.tables = [TableChanges(name, tables[name, "put"], tables[name, "delete"]) for name in names]
+    found.tables = [
+        TableChanges(each.partition("@")[0], tables[each, "put"], tables[each, "delete"], each)
+        for each in sorted({table for table, _ in tables})
+    ]
+    found.dropped_tables = changes.dropped_tables
     return found
 
 
@@ -308,22 +319,24 @@ def _shown(line: bytes) -> str:
     except msgspec.DecodeError:
         return ""
     leaves = [each.leaf for each in block.revisions[:SUSPECT_DOCUMENTS_MAX]]
-    documents = [
-        f"version {each.version} of {each.key!r} in {each.table.partition('@')[0]}" for each in leaves
-    ]
+    documents = [f"version {each.version} of {each.key!r} in {each.table}" for each in leaves]
     if len(block.revisions) > len(leaves):
         documents.append(f"{len(block.revisions) - len(leaves)} more")
     at = block.header.at[:19].replace("T", " ")
     return f"block {block.header.seq}, {at} UTC, by {block.info.by}: {', '.join(documents)}"
 
 
-def _note_erasure(found: JournalReport, block: shape.Block) -> None:
+def _note_erasure(found: JournalReport, block: shape.Block, changes: Changes, shown: int) -> None:
+    """List an erasure. `shown` revisions of the journal name the block as the one that erased them."""
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):
         erased = info.erasure
         versions = ", ".join(str(a) if a == b else f"{a} to {b}" for a, b in erased.versions)
         word = "version" if versions.isdecimal() else "versions"
-        what = f"{word} {versions} of {erased.key!r} in table {erased.table.partition('@')[0]}"
+        what = f"{word} {versions} of {erased.key!r} in {changes.named(erased.table)}"
+        named = sum(last - first + 1 for first, last in erased.versions)
+        if shown < named:
+            what += f"; but the server shows only {shown} of these {named} as erased by this block"
         signers = [each.key for each in info.signed.signatures] if isinstance(info.signed, Signed) else []
         found.erasures.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
 
