@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from consensus.config import ReplicaStatus
+from consensus.config import MemberStatus, ReplicaStatus
 from node.ledger.committer import CommitError
 from storage.commands import Command, DropLedger
 from storage.errors import LedgerUnknown
 from storage.store import Store
+
+_SILENCE_S_MAX = 1.0
+"""A member that hangs keeps its connection, and may lack only a few entries."""
 
 
 class MembersBehind(CommitError):
@@ -31,7 +34,7 @@ class Deletions:
         if not isinstance(command, DropLedger):
             return
         status = self._status()
-        behind = [each.id for each in status.members if not (each.connected and each.caught_up)]
+        behind = [each.id for each in status.members if not _follows(each)]
         if not behind or status.leader_id != status.node_id:
             return
         try:
@@ -44,3 +47,8 @@ class Deletions:
                 f"{', '.join(behind)} may not know that they ended: delete it once `stele cluster status "
                 "--wait` succeeds, or after removing the lost node from the cluster"
             )
+
+
+def _follows(member: MemberStatus) -> bool:
+    is_heard = member.last_heard_s is not None and member.last_heard_s <= _SILENCE_S_MAX
+    return member.connected and member.caught_up and is_heard
