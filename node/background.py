@@ -56,3 +56,5 @@ async def on_thread(work: Callable[[], T]) -> T:
         if not running.cancelled():
             running.exception()  # Mark it as retrieved, or asyncio logs it.
         raise
+    finally:
+        del running  # Its error references this frame: the cycle would keep the data of `work`.

@@ -26,6 +26,7 @@ from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.problems import Problem, ProblemDocument
 from node.api.edge.route import FORWARDED, Call
+from node.api.edge.tracebacks import drop_tracebacks
 from node.qldb.errors import DENIALS, QldbError, error_of
 
 LEADER_POLL_S = 0.05
@@ -76,6 +77,7 @@ class Front:
             if found.name in DENIALS:
                 self.denials.note(call, found.name)
             response = found.answer(media_type)
+            drop_tracebacks(error)
         response.headers["x-amzn-RequestId"] = call.request_id
         return response
 
@@ -133,6 +135,7 @@ async def _patiently(call: Call, deadline_s: float, attempt: Callable[[], Awaita
             is_over = clock() > deadline_s or connection.left or call.header(FORWARDED) is not None
             if not is_lost or is_over:
                 raise
+            drop_tracebacks(error)
         await asyncio.sleep(LEADER_POLL_S)
 
 

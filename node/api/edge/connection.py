@@ -18,6 +18,7 @@ from node import limits
 from node.api.edge.heads import BoundedHeads
 from node.api.edge.problems import SERVER, Problem
 from node.api.edge.route import Call
+from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 
 _log = structlog.get_logger("node.http")
@@ -248,6 +249,10 @@ class Connection(BoundedHeads):
                 self._socket_transport.write(bytes(part))
                 if self.writing_paused:
                     await drain()
+        except ConnectionError as error:
+            # aiohttp's future references this error, so raising it again would put the answer in a cycle.
+            drop_tracebacks(error)
+            raise ConnectionResetError("the client is gone") from error
         finally:
             self._unwritten_size_bytes = 0
 
@@ -352,6 +357,7 @@ class Connection(BoundedHeads):
         message: str | None = None,
     ) -> web.StreamResponse:
         if request.writer.output_size > 0:
+            drop_tracebacks(exc)
             raise ConnectionResetError("the response was aborted")
         if isinstance(exc, HttpProcessingError) or status == 400:
             problem = Problem("bad-request", _first_sentence(message or str(exc)))

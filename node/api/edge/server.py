@@ -35,6 +35,7 @@ from node.api.edge.preconditions import refuse_if_ignored
 from node.api.edge.problems import SERVER, Problem
 from node.api.edge.route import FORWARDED, Call, Route
 from node.api.edge.router import Router
+from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.api.edge.web_pages import WebPages
 from node.config import Config
@@ -125,8 +126,13 @@ class Dispatcher:
         try:
             response = await self._answer(call)
         except Exception as error:
-            response = await self._failed(call, error)
+            try:
+                response = await self._failed(call, error)
+            finally:
+                if not isinstance(error, _FATAL):
+                    drop_tracebacks(error)
         finally:
+            drop_tracebacks(request.content.exception())
             self._in_flight -= 1
             self._gate.release(call)
             if call.reserved_bytes:
@@ -160,6 +166,7 @@ class Dispatcher:
             except (NotLeader, Problem) as error:
                 if not _lacks_leader(error):
                     raise
+                drop_tracebacks(error)
                 outcome = error
             # Nothing was written. Wait while the leadership is transferred, unless another node does.
             now_s = perf_counter()
@@ -247,7 +254,7 @@ class Dispatcher:
         problem = problem_of(error)
         if problem is None:
             if isinstance(error, ConnectionError):
-                raise error
+                raise ConnectionResetError("the client is gone") from error
             _log.error("a request failed", request_id=call.request_id, path=call.raw_path, exc_info=error)
             problem = Problem("internal-error", f"the server failed; its log has request {call.request_id}")
         if problem.slug in ("unauthenticated", "forbidden"):

@@ -31,6 +31,7 @@ from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.problems import Problem
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Header, Routes
+from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.bulk_lines import Chunk, LineCutter, LineReader, SignedLine, TooLong
 from node.api.v1.writes import Writer
 from node.config import Config
@@ -181,6 +182,8 @@ class _Load:
         except ExceptionGroup as failures:
             # The first failure cancels the other task.
             raise failures.exceptions[0] from failures
+        finally:
+            drop_tracebacks(self._failure)
         problem = self._failure
         await response.write(
             b'{"done":%b,"accepted":%d,"refused":%d%b}\n'
@@ -231,6 +234,7 @@ class _Load:
 
     async def _refuse(self, problem: Problem) -> None:
         """Refuse the next line. The load ends if its sender has lost access."""
+        drop_tracebacks(problem)
         if problem.slug in ("unauthenticated", "forbidden"):
             self._loads.denials.note(self._call, problem.slug)
         if problem.slug == "unauthenticated":
@@ -303,6 +307,7 @@ class _Load:
                 )
             except (CommitError, ConsensusError, Problem) as error:
                 commit = _commit_problem(error)
+                drop_tracebacks(error)
             chunk.submitted()
         await self._queue.put((chunk, commit))
         # Yield to other tasks between chunks.

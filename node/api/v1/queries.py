@@ -18,6 +18,7 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import ViewQuery
 from node.api.edge.problems import Problem
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Routes
+from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.query_workers import QueryWorkers, ReadPage
 from node.api.v1.schemas import QueryAnswer, StatementBody
 from node.api.v1.statement_reads import StatementReads
@@ -202,6 +203,7 @@ async def _streamed(
         if response is None or problem is None:
             raise
         ending = b'{"problem":%b}\n' % problem.encoded()
+        drop_tracebacks(error)
     response = response or await begin_stream(call, node_id)
     await response.write(ending)
     await response.write_eof()

@@ -26,6 +26,7 @@ from node.api.edge.gate import Gate, require
 from node.api.edge.parameters import NUMBER_MAX, LedgerQuery, ReadQuery
 from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Content, Header, Routes
+from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.change_events import TAG_LENGTH, Feed, SharedEvents, tag_of
 from node.api.v1.operations import Health
 from node.api.v1.views import Views
@@ -276,6 +277,7 @@ async def stream_changes(call: Call, query: StreamQuery, streams: ChangeStreams)
             problem = problem_of(error)
             if problem is None:
                 raise
+            drop_tracebacks(error)
             await response.write(b"event: problem\ndata: %b\n\n" % problem.encoded())
             # EventSource reconnects, but gives up if the next answer on this connection is an error.
             response.force_close()
