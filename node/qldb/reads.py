@@ -69,10 +69,12 @@ class DriverReads(StatementReads):
         """The rows of QLDB's information_schema.user_tables, including dropped tables."""
         for table in former_tables_of(self.view):
             if self._may_read(table.name):
+                self.names.add(table.name)
                 table_id = self.strands.id_of(self.view, table.created_seq)
                 yield table_id, {"tableId": table_id, "name": table.name, "indexes": [], "status": "INACTIVE"}
         for table in tables_of(self.view):
             if self._may_read(table.name):
+                self.names.add(table.name)
                 indexes = self.view.indexes(table.name) if table.state == "active" else []
                 yield (
                     table.name,

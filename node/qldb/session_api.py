@@ -127,7 +127,7 @@ class SessionCommands:
             if request.execute_statement is not None:
                 return "ExecuteStatement", await self._execute(call, session, request.execute_statement)
             if request.fetch_page is not None:
-                return "FetchPage", self._fetch(session, request.fetch_page)
+                return "FetchPage", self._fetch(call, session, request.fetch_page)
             if request.commit_transaction is not None:
                 return "CommitTransaction", await self._commit(call, session, request.commit_transaction)
             self._close(session)
@@ -193,11 +193,13 @@ class SessionCommands:
         except (SessionUnknown, SessionExpired) as error:
             self._close(session)
             raise _ended(asked.transaction_id, error) from error
+        _check_rows(call, found)
         # Drivers treat 0 as missing statistics.
         return {"FirstPage": self._page(found, rows), "ConsumedIOs": _consumed(max(documents, 1))}
 
-    def _fetch(self, session: Session, asked: commands.FetchPage) -> _Members:
+    def _fetch(self, call: Call, session: Session, asked: commands.FetchPage) -> _Members:
         found = self._current(session, asked.transaction_id)
+        _check_rows(call, found)
         return {"Page": self._page(found, found.take(asked.next_page_token)), "ConsumedIOs": _consumed(0)}
 
     def _page(self, found: Open, rows: list[bytes]) -> _Members:
@@ -300,6 +302,15 @@ class SessionCommands:
             "CommitDigest": asked.commit_digest,
             "ConsumedIOs": _consumed(0),
         }
+
+
+def _check_rows(call: Call, found: Open) -> None:
+    """Raise Problem (forbidden) if the sender has lost a role that the transaction's rows needed."""
+    (ledger,) = call.names
+    for table in found.tables_shown:
+        require(call.principal, "read", ledger, table)
+    for table in {table for table, _ in found.writers}:
+        require(call.principal, "write", ledger, table)
 
 
 def _check(outcome: Outcome | None) -> None:

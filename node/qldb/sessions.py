@@ -57,6 +57,8 @@ class Open:
     """Unfetched rows, by the token of the next page."""
 
     unread_size_bytes: int = 0
+    tables_shown: set[str] = field(default_factory=set)
+    """The tables that its rows may come from, also those read as of the past."""
 
     def __post_init__(self) -> None:
         self.digest = commit_digest.begin(self.text)
@@ -69,6 +71,7 @@ class Open:
         """Free its memory, once it has ended or expired."""
         for kept in (self.statements, self.writers, self.hashes, self.definitions, self.unread):
             kept.clear()
+        self.tables_shown.clear()
         self.unread_size_bytes = 0
 
     def add(self, statement: Statement) -> None:

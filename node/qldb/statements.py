@@ -96,6 +96,7 @@ class DriverStatements:
             )
             async with unless_client_leaves(call):
                 found = await self.workers.answer(ask, reads.page, take)
+        open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
         if found.schema_change is not None:
             if isinstance(found.schema_change, CreateTable):
                 row = self._define(call, transaction.view, open_, found.schema_change)

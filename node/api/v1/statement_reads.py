@@ -40,13 +40,13 @@ class StatementReads:
     views: Views
     view: View
     transaction: Transaction | None = None
-    _names: set[str] = field(default_factory=set, init=False)
+    names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
 
     async def check(self, gate: Gate) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
         await gate.check(self.call)
-        for name in self._names:
+        for name in self.names:
             require(self.call.principal, "read", self.call.names[0], name)
 
     @contextmanager
@@ -82,7 +82,7 @@ class StatementReads:
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
         if wanted.table != USER_TABLES:
-            self._names.add(wanted.table.partition("@")[0])
+            self.names.add(wanted.table.partition("@")[0])
         past = wanted.past
         if past is None:
             return await self._documents(wanted)

@@ -421,6 +421,36 @@ def test_a_history_is_in_order(driver: Driver, monkeypatch: pytest.MonkeyPatch) 
     assert driver.run("SELECT VALUE data.n FROM history(Changing)") == [0, 1, 2, 3, 4] * 2
 
 
+def test_no_page_is_fetched_after_a_revocation(tmp_path: Path) -> None:
+    node = Guarded(tmp_path, {"access_control": True}).start()
+
+    def connected(token: str) -> Driver:
+        key = node.send(token, "GET", "/v1/access/aws-key").json
+        return Driver(node.url, "cars", key_id=key["access_key_id"], secret=key["secret_access_key"])
+
+    try:
+        assert node.send(node.admin, "PUT", "/v1/ledgers/cars").status == 201
+        admin = connected(node.admin)
+        admin.run("CREATE TABLE Cars")
+        admin.run("INSERT INTO Cars ?", "[" + ",".join(["{n: 1}"] * 450) + "]")
+        for role, statement in (
+            ("reader", "SELECT * FROM Cars"),
+            ("reader", "SELECT * FROM history(Cars)"),
+            ("writer", "UPDATE Cars SET n = 2"),
+        ):
+            name = f"was-{role}"
+            driver = connected(node.token(name, "reader", "writer"))
+            tx = driver.begin().id
+            page = driver.send("ExecuteStatement", TransactionId=tx, Statement=statement)["FirstPage"]
+            page = driver.send("FetchPage", TransactionId=tx, NextPageToken=page["NextPageToken"])["Page"]
+            assert node.send(node.admin, "DELETE", f"/v1/access/grants/{name}/{role}").status < 300
+            with pytest.raises(ClientError) as error:
+                driver.send("FetchPage", TransactionId=tx, NextPageToken=page["NextPageToken"])
+            assert failure(error) == ("AccessDeniedException", 403)
+    finally:
+        node.stop()
+
+
 def test_credentials_are_those_of_the_cluster(tmp_path_factory: pytest.TempPathFactory) -> None:
     node = Guarded(tmp_path_factory.mktemp("guarded"), {"access_control": True}).start()
     try:
