@@ -168,7 +168,7 @@ class Forwarder:
             if replaced and replaced_before:
                 patience.reschedule(loop.time())
             else:
-                timer = loop.call_later(limits.FORWARD_LEADER_POLL_S, look, replaced)
+                timer = loop.call_later(limits.FORWARD_LEADER_POLL_S, look, replaced)  # noqa: F821
 
         timer = loop.call_later(limits.FORWARD_LEADER_POLL_S, look, False)
         try:
@@ -177,6 +177,7 @@ class Forwarder:
                     return await self._pass_on(call, leader_id, body)
                 finally:
                     timer.cancel()
+                    del look  # It references itself: the cycle would keep the request's body.
         except TimeoutError:
             if not patience.expired() or call.streaming:
                 raise

@@ -184,6 +184,7 @@ class _Load:
             raise failures.exceptions[0] from failures
         finally:
             drop_tracebacks(self._failure)
+            del self._reader  # It references this load: the cycle would keep the chunks.
         problem = self._failure
         await response.write(
             b'{"done":%b,"accepted":%d,"refused":%d%b}\n'

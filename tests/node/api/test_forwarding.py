@@ -22,6 +22,7 @@ from node.api.v1.query_workers import QueryWorkers
 from node.api.v1.statements import Done, Statements
 from node.config import Peer
 from tests.cluster.cluster import wait_until
+from tests.node.api import test_garbage as garbage
 from tests.node.qldb.driver import Driver
 from tests.node.served import PATIENT, STARTED_WITHIN_S, ServedNode
 from tests.ports import free_port
@@ -89,6 +90,13 @@ def test_any_node_takes_a_write_and_a_strong_read(cluster: list[ServedNode]) -> 
             shown = reader.ask("GET", f"{path}?consistency=snapshot&min_seq={written.json['seq']}")
             assert shown.headers["X-Stele-Node"] == reader.config.node_id
             assert shown.json["data"] == {"n": number}
+
+
+@pytest.mark.parametrize("fail", [garbage.invalid_body, garbage.qldb_body, garbage.left_bulk])
+def test_a_forwarded_body_is_freed_at_once(cluster: list[ServedNode], fail: Any) -> None:
+    leader, follower = leader_and_follower(cluster)
+    leader.ledger("large")
+    garbage.check_garbage(follower, fail)
 
 
 def test_any_node_takes_a_query(cluster: list[ServedNode]) -> None:

@@ -141,6 +141,10 @@ def large_blocks() -> Counter[str]:
 def test_a_failed_request_leaves_no_large_garbage(
     node: ServedNode, fail: Callable[[ServedNode], None]
 ) -> None:
+    check_garbage(node, fail)
+
+
+def check_garbage(node: ServedNode, fail: Callable[[ServedNode], None]) -> None:
     gc.collect()
     gc.disable()
     tracemalloc.start()
