@@ -195,21 +195,24 @@ class SessionCommands:
             raise _ended(asked.transaction_id, error) from error
         _check_rows(call, found)
         # Drivers treat 0 as missing statistics.
-        return {"FirstPage": self._page(found, rows), "ConsumedIOs": _consumed(max(documents, 1))}
+        return {"FirstPage": self._page(call, found, rows), "ConsumedIOs": _consumed(max(documents, 1))}
 
     def _fetch(self, call: Call, session: Session, asked: commands.FetchPage) -> _Members:
         found = self._current(session, asked.transaction_id)
         _check_rows(call, found)
-        return {"Page": self._page(found, found.take(asked.next_page_token)), "ConsumedIOs": _consumed(0)}
+        return {
+            "Page": self._page(call, found, found.take(asked.next_page_token)),
+            "ConsumedIOs": _consumed(0),
+        }
 
-    def _page(self, found: Open, rows: list[bytes]) -> _Members:
+    def _page(self, call: Call, found: Open, rows: list[bytes]) -> _Members:
         """The first page of rows. Raises QldbError when the rest cannot be stored."""
         size_bytes = 0
         for count, row in enumerate(rows, start=1):
             size_bytes += len(row)
             is_full = count == limits.QLDB_PAGE_ROWS or size_bytes > limits.QLDB_PAGE_SIZE_BYTES
             if is_full and count < len(rows):
-                self.sessions.check_room(rows[count:])
+                self.sessions.check_room(rows[count:], call.principal.name)
                 return commands.page(rows[:count], found.keep(rows[count:]))
         return commands.page(rows, None)
 

@@ -183,10 +183,13 @@ class DriverSessions:
         session = self._open.get(token)
         return session if session is not None and session.principal == principal else None
 
-    def check_room(self, rows: list[bytes]) -> None:
-        """Raise QldbError if storing these rows would exceed the total limit."""
-        size_bytes = sum(map(len, rows)) + sum(each.unread_size_bytes for _, each in self._begun)
-        if size_bytes > limits.QLDB_UNREAD_TOTAL_BYTES_MAX:
+    def check_room(self, rows: list[bytes], principal: str) -> None:
+        """Raise QldbError unless as much room is left after storing these rows as the principal then uses."""
+        own_bytes = all_bytes = sum(map(len, rows))
+        for session, begun in self._begun:
+            all_bytes += begun.unread_size_bytes
+            own_bytes += begun.unread_size_bytes * (session.principal == principal)
+        if own_bytes > limits.QLDB_UNREAD_TOTAL_BYTES_MAX - all_bytes:
             raise QldbError("CapacityExceededException", "too many rows wait to be fetched; try again")
 
     def end(self, session: Session) -> None:
