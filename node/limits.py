@@ -73,8 +73,9 @@ UNREAD_ANSWERS_BYTES_MAX = 128 << 20
 """Answers buffered for slow clients, over all connections. Beyond this, the connection without progress for
 the longest time is reset."""
 
-BROKEN_REQUESTS_PER_COLLECTION = 64
-"""Connections lost during a request, after which garbage is collected. Each may have left a few MiB."""
+CONNECTIONS_PER_COLLECTION = 64
+"""Connections lost during a request or after much input, after which garbage is collected. Each may have left
+a few MiB."""
 
 HELD_ANSWER_SIZE_BYTES_MAX = 16 << 20
 """The largest part of an answer that is held back until the end of its request's body."""

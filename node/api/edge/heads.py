@@ -28,7 +28,7 @@ _WAITING_REQUESTS_MAX = 2
 class BoundedHeads(web.RequestHandler):
     """An aiohttp connection that refuses a head or trailers beyond HEAD_SIZE_BYTES_MAX."""
 
-    __slots__ = ("_head_size_bytes", "_newest_body", "_newest_head_s", "_unparsed")
+    __slots__ = ("_head_size_bytes", "_newest_body", "_newest_head_s", "_unparsed", "received_size_bytes")
 
     def __init__(self, manager: web.Server, **options: Any) -> None:
         super().__init__(manager, **options)
@@ -39,8 +39,10 @@ class BoundedHeads(web.RequestHandler):
         self._newest_body: StreamReader = EMPTY_PAYLOAD
         self._newest_head_s = self._loop.time()
         self._head_size_bytes = 0
+        self.received_size_bytes = 0
 
     def data_received(self, data: bytes) -> None:
+        self.received_size_bytes += len(data)
         if self._is_refused:
             return  # The connection closes after the refusal.
         if data:

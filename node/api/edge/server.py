@@ -53,6 +53,7 @@ _NO_ROUTE = "(none)"
 
 _NAMED_AND_MISSING = frozenset(("ledger-unknown", "table-unknown", "block-unknown", "checkpoint-unknown"))
 
+_SMALL_INPUT_SIZE_BYTES = 8 << 10
 _FATAL = (InvariantBroken, StorageFailed, ReplicationBroken)
 """Errors that stop the node instead of being answered."""
 
@@ -333,7 +334,7 @@ class HttpServer(web.Server):
         """Whether each connection is closed after its next answer."""
 
         self._last_request_s = -math.inf
-        self._broken_requests = 0
+        self._closed_connections = 0
         self._unread = UnreadAnswers()
         super().__init__(
             # WholeAnswer is no StreamResponse, but has the methods that aiohttp calls.
@@ -376,12 +377,13 @@ class HttpServer(web.Server):
 
     def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
         super().connection_lost(handler, exc)
-        if not cast(Connection, handler).is_answering:
+        connection = cast(Connection, handler)
+        if not connection.is_answering and connection.received_size_bytes <= _SMALL_INPUT_SIZE_BYTES:
             return
-        # The error of a broken request holds its buffers in reference cycles. Python collects cycles by the
-        # number of objects, not by their size.
-        self._broken_requests += 1
-        if self._broken_requests % limits.BROKEN_REQUESTS_PER_COLLECTION == 0:
+        # A broken request or a refused body leaves the connection's buffers in reference cycles. Python
+        # collects cycles by the number of objects, not by their size.
+        self._closed_connections += 1
+        if self._closed_connections % limits.CONNECTIONS_PER_COLLECTION == 0:
             self._loop.call_soon(gc.collect)
 
     def __call__(self) -> web.RequestHandler:
