@@ -124,6 +124,8 @@ some hundred MB were rewritten for every 64 MiB of new data. Each waiting file c
 LEVEL_ZERO_FILES_SLOW = 24
 LEVEL_ZERO_FILES_MAX = 40
 """Level-0 files at which writes are slowed down, and stopped, until some are compacted."""
+COMPACTION_SIZE_BYTES_MAX = 128 << 20
+"""Input of one compaction below level 0, which needs as much free space. RocksDB's default is 1.6 GiB."""
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
 OPEN_FILES_MAX = 256

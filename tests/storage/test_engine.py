@@ -9,11 +9,13 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from rocksdict import Options
+from rocksdict import Cache, Options
 
 from storage import directory, keys
 from storage import engine as engine_module
@@ -223,3 +225,36 @@ def test_ranges_near_to_each_other_are_rewritten_together(
     ranges = [(b"%02d" % n, b"%02d!" % n) for n in (1, 4, 7, 70, 75)]
     assert engine._merged(ranges) == [(b"01", b"07!"), (b"70", b"75!")]
     engine.close()
+
+
+def test_a_rewrite_does_not_need_space_for_a_second_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_small_files(write_buffer_size_bytes: int, cache: Cache) -> Options:
+        options = _options(write_buffer_size_bytes, cache)
+        options.set_target_file_size_base(1 << 20)
+        return options
+
+    def size_bytes() -> int:
+        total = 0
+        for file in tmp_path.glob("*.sst"):
+            with suppress(FileNotFoundError):
+                total += file.stat().st_size
+        return total
+
+    monkeypatch.setattr("storage.engine._options", with_small_files)
+    monkeypatch.setattr("storage.limits.COMPACTION_SIZE_BYTES_MAX", 2 << 20)
+    engine = Engine(tmp_path)
+    batch = engine.batch()
+    for number in range(4_096):
+        batch.put(number.to_bytes(4, "big"), os.urandom(16 << 10))
+    engine.write(batch)
+    engine.rewrite([(b"", b"\xff")])
+    before_bytes = peak_bytes = size_bytes()
+    with ThreadPoolExecutor(1) as thread:
+        rewriting = thread.submit(engine.rewrite, [(b"", b"\xff")])
+        while not rewriting.done():
+            peak_bytes = max(peak_bytes, size_bytes())
+        rewriting.result()
+    engine.close()
+    assert peak_bytes < 1.5 * before_bytes
