@@ -165,7 +165,9 @@ def test_tables_with_the_same_name_are_told_apart() -> None:
     for holds in ([hold], []):
         journal.append([Write(CATALOGUE, "t", {**entry, "holds": holds})])
     journal.erase(old, "bob", 0)
-    journal.erase(new, "bob", 7)
+    shown = dict(journal.blocks[5]["revisions"][0])
+    journal.erase(new, "bob", 0)
+    journal.blocks[5]["revisions"] = [shown]
     found = examine("registry", journal.export(), VERIFIER, ALWAYS)
     assert [each.what for each in (*found.changes.events, *found.erasures.events)] == [
         "table t@1: created",
@@ -174,7 +176,7 @@ def test_tables_with_the_same_name_are_told_apart() -> None:
         "dropped table t@1: hold 6 placed on document 'ada'",
         "dropped table t@1: hold 6 on document 'ada' released",
         "version 0 of 'bob' in dropped table t@1",
-        "version 7 of 'bob' in table t@4; but the server shows only 0 of these 1 as erased by this block",
+        "version 0 of 'bob' in table t@4; but the server shows only 0 of these 1 as erased by this block",
     ]
     assert [(each.table_id, each.puts) for each in found.tables] == [(CATALOGUE, 5), (old, 1), (new, 1)]
     report = Report(cluster="c", made_at=now(), made_by="a", period=ALWAYS, trust="policy", journal=found)

@@ -52,6 +52,7 @@ class Journal:
     newest: dict[tuple[str, str], tuple[int, int]] = field(default_factory=dict)
     replicas: tuple[SigningKey, ...] = ()
     key: SigningKey = KEY
+    start_us: int = START_US
 
     def __post_init__(self) -> None:
         if not self.blocks:
@@ -59,7 +60,7 @@ class Journal:
             header = block.genesis_header_bytes(
                 ledger=self.ledger,
                 name=self.name,
-                at_us=START_US,
+                at_us=self.start_us,
                 tx=_id(0),
                 information_hash=_sha256(information),
             )
@@ -89,7 +90,7 @@ class Journal:
             ledger=self.ledger,
             seq=seq,
             prev=merkle.leaf_hash(self.headers[-1]),
-            at_us=START_US + seq * 1_000 if at_us is None else at_us,
+            at_us=self.start_us + seq * 1_000 if at_us is None else at_us,
             tx=_id(seq),
             information_hash=_sha256(information),
             revision_count=len(writes),
@@ -106,7 +107,7 @@ class Journal:
             ledger=self.ledger,
             seq=seq,
             prev=merkle.leaf_hash(self.headers[-1]),
-            at_us=START_US + seq * 1_000,
+            at_us=self.start_us + seq * 1_000,
             tx=_id(seq),
             information_hash=_sha256(information),
             revision_count=0,
@@ -117,7 +118,8 @@ class Journal:
             for revision in served["revisions"]:
                 leaf = revision["leaf"]
                 if (leaf["table"], leaf["key"], leaf["version"]) == (table, key, version):
-                    del revision["salt"], revision["data"]
+                    del revision["salt"]
+                    revision.pop("data", None)
                     revision["erased"] = seq
         return self._add(header, information, [])
 
@@ -149,7 +151,7 @@ class Journal:
         seq = self.size
         information = block.information_bytes("sealer")
         members = {
-            "at": format_time(START_US + seq * 1_000),
+            "at": format_time(self.start_us + seq * 1_000),
             "format": 1,
             "info": _sha256(information).hex(),
             "kind": "seal",

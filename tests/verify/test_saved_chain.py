@@ -83,11 +83,11 @@ def test_a_replay_is_kept_right_after_its_seal_only() -> None:
         list(saved(chain, at))
 
 
-@pytest.mark.parametrize("frame", range(6))
+@pytest.mark.parametrize("frame", range(8))
 def test_a_changed_or_missing_frame_is_found(frame: int) -> None:
     journal = sealed()
     _, frames = replayed(journal)
-    assert len(frames) == 6
+    assert len(frames) == 8
     changed = bytearray(frames[frame])
     changed[-1] ^= 1
     for wrong in ([*frames[:frame], bytes(changed), *frames[frame + 1 :]], frames[:frame]):
@@ -112,7 +112,11 @@ def test_a_forged_version_does_not_fit_the_map() -> None:
     def other_version(keys: list[list[Any]]) -> None:
         keys[0][2] += 1
 
-    for change in (other_version, lambda keys: keys.pop(), lambda keys: keys.append(["cars@1", "x", 0, 1])):
+    for change in (
+        other_version,
+        lambda keys: keys.pop(),
+        lambda keys: keys.append(["cars@1", "x", 0, 1, None]),
+    ):
         with pytest.raises(Mismatch):
             restored(forged(frames, 1, change), ID, journal.name)
 

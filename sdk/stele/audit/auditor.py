@@ -14,6 +14,7 @@ from typing import Literal
 from stele.audit.journal_copy import Incoming, JournalCopy
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.models import KeptCheckpoint
+from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, Unsigned, VerificationError
@@ -80,7 +81,7 @@ class Auditor:
         self._incoming: Incoming | None = None
 
     def _begin(self) -> None:
-        self._chain = Chain(self._ledger_id, self._ledger.name)
+        self._chain = Chain(self._ledger_id, self._ledger.name, replaced=SpilledPuts())
         self._offset_bytes = self._copy.begin_bytes
         self._digest = self._copy.hashed(self._offset_bytes)
         self._mark: Mark | None = None
@@ -113,7 +114,7 @@ class Auditor:
         self._chain.withheld_places = WithheldPlaces()
 
     def _take_up(self, frames: Iterator[bytes]) -> None:
-        self._chain, at = restored(frames, self._ledger_id, self._ledger.name)
+        self._chain, at = restored(frames, self._ledger_id, self._ledger.name, SpilledPuts())
         self._digest = self._copy.hashed(at.offset_bytes)
         if self._digest.digest() != at.digest:
             raise Mismatch(

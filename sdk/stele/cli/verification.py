@@ -20,6 +20,7 @@ from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unava
 from stele.client.export import ExportHead
 from stele.client.times import time_text
 from stele.client.trust import parse_key
+from stele.spilled_puts import SpilledPuts
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.export import ExportReport, verify_export
 from stele.verify.limits import CLOCKS_DIFFER_MAX, EXPORT_LINE_SIZE_BYTES_MAX
@@ -175,7 +176,7 @@ def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) 
                 yield line
                 bar.update(number, completed=number)
 
-        report = verify_export(watched(), key)
+        report = verify_export(watched(), key, replaced=SpilledPuts())
     if (report.size, report.root) != (checkpoint.size, checkpoint.root):
         raise Incomplete("size of the export", expected=checkpoint.size, found=report.size)
     late = journal.check_withheld(report.withheld_places, report.size)
@@ -193,7 +194,7 @@ def verify_export_file(
             "not forgery"
         )
     with opened(file) as source, progress_bar("verifying", "blocks", total=source.size_bytes) as bar:
-        return verify_export(journal_lines(source, bar), trust)
+        return verify_export(journal_lines(source, bar), trust, replaced=SpilledPuts())
 
 
 def journal_lines(source: Source, bar: Bar | None = None) -> Iterator[bytes]:

@@ -13,6 +13,7 @@ from stele.format.signed_write import Signed
 from stele.qldb.outline import imported_block_hash
 from stele.report.changes import Changes, listed
 from stele.report.timestamps import Coverage, Timestamps
+from stele.spilled_puts import SpilledPuts
 from stele.verify import shape
 from stele.verify.corrections import Corrections
 from stele.verify.errors import VerificationError
@@ -218,7 +219,7 @@ def examine(
     """
     found = JournalReport(ledger=ledger, log_key=str(log))
     line = b""
-    verifier = ExportVerifier(log)
+    verifier = ExportVerifier(log, replaced=SpilledPuts())
     writers: Counter[str] = Counter()
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()

@@ -21,7 +21,7 @@ from stele.format.signed_write import (
     signers_of,
     write_statement,
 )
-from stele.format.times import parse_time
+from stele.format.times import format_time, parse_time
 from stele.verify import shape
 from stele.verify.catalogue import Table, check_change, parse_table
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
@@ -223,13 +223,13 @@ class ApprovalHistory:
             except InvalidSignedWrite as error:
                 raise Unapproved(f"block {seq}: table {after.id}: {error}") from None
 
-    def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at: str) -> None:
-        """Raise Unapproved if the block erases content from `written_at` before its retention has ended."""
+    def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at_us: int) -> None:
+        """Raise Unapproved if the block erases content of that time before its retention has ended."""
         days = self.keep_days.get(erasure.table)
-        if days and parse_time(header.at) < parse_time(written_at) + days * _DAY_US:
+        if days and parse_time(header.at) < written_at_us + days * _DAY_US:
             raise Unapproved(
                 f"block {header.seq} erases document {erasure.key!r} at {header.at}, whose content of "
-                f"{written_at} must be kept for {days} days"
+                f"{format_time(written_at_us)} must be kept for {days} days"
             )
 
     def check_erasable(self, erasure: shape.Erasure, seq: int) -> None:

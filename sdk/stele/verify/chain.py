@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
+from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
 from stele.verify.corrections import Corrections, after, named_corrections
@@ -19,6 +20,7 @@ from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.history import CATALOGUE, History
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
+from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.state_map import StateReplay, StateRow
 from stele.verify.withheld import WithheldPlaces
 
@@ -46,10 +48,11 @@ class Chain:
         first_seq: int = 0,
         history: bool = True,
         signers: Sequence[RequiredSigners] = (),
+        replaced: ReplacedPuts | None = None,
     ) -> None:
         """`ledger` is the ledger id in hex. `history`: remember every key (see History).
 
-        `signers`: signatures that the reader demands of revisions.
+        `signers`: signatures that the reader demands of revisions. `replaced`: an empty store for History.
 
         State roots are recomputed only with `history` and if `first_seq` is 0.
         """
@@ -63,7 +66,7 @@ class Chain:
         self.tree = TreeBuilder()
         self.first_at = ""
         self.last_at = ""
-        self.history = History(first_seq) if history else None
+        self.history = History(first_seq, replaced) if history else None
         self.erasures = Erasures()
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.state = StateReplay(ledger) if history and first_seq == 0 else None
@@ -103,10 +106,7 @@ class Chain:
         self.erasures.check_block(block, seq)
         signers_of_erasure(self.ledger, block.info, block.header.at)
         if isinstance(block.info.erasure, shape.Erasure):
-            self.approvals.check_erasable(block.info.erasure, seq)
-            written_at = self.erasures.newest_put_at.pop(seq, None)
-            if written_at is not None:
-                self.approvals.check_not_retained(block.info.erasure, block.header, written_at)
+            self._check_erasure(block.info.erasure, block.header)
         self.corrections = after(self.corrections, block, self.last_at)
         # The block's own three members have a colon each.
         colons = 3 + header.count(b":") + information.count(b":") + self._check_revisions(block)
@@ -119,6 +119,18 @@ class Chain:
         self.last_at = block.header.at
         self.next_seq = seq + 1
         self.revisions += len(block.revisions)
+
+    def _check_erasure(self, erasure: shape.Erasure, header: shape.Header) -> None:
+        """Check an erasure against the holds and the retention of its table."""
+        self.approvals.check_erasable(erasure, header.seq)
+        marked_at = self.erasures.newest_put_at.pop(header.seq, None)
+        if self.history is not None:
+            # The marks are not hashed: a server can leave them out, and an auditor's copy predates them.
+            written_at_us = self.history.erased_put_at_us(erasure, header.seq)
+        else:
+            written_at_us = None if marked_at is None else parse_time(marked_at)
+        if written_at_us is not None:
+            self.approvals.check_not_retained(erasure, header, written_at_us)
 
     def _check_header(self, header: shape.Header) -> None:
         seq = self.next_seq
@@ -172,6 +184,7 @@ class Chain:
         _expect(seq, "revision_count", block.header.revision_count, len(block.revisions))
         hashes = []
         colons = 0
+        at_us = parse_time(block.header.at)
         for index, revision in enumerate(block.revisions):
             leaf = shape.canonical(revision.leaf)
             payload = b""
@@ -191,7 +204,7 @@ class Chain:
                 raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
             self.approvals.append(revision.leaf, seq, block.header.at, payload)
             if self.history is not None:
-                self.history.append(revision.leaf, seq)
+                self.history.append(revision.leaf, seq, at_us)
             hashes.append(leaf_hash(leaf))
             if self.state is not None:
                 row = StateRow(revision.leaf.version, seq, hashes[-1])

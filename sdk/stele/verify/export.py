@@ -20,6 +20,7 @@ from stele.verify.merkle import TreeBuilder
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
+from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.withheld import WithheldPlaces
 
 _LEDGER_ID_SIZE_BYTES = 16
@@ -72,6 +73,7 @@ def verify_export(
     *,
     ledger_id: str | None = None,
     history: bool = True,
+    replaced: ReplacedPuts | None = None,
     progress: Callable[[int, int], None] | None = None,
 ) -> ExportReport:
     """Verify an export, given its lines in order.
@@ -79,7 +81,7 @@ def verify_export(
     `progress` is called with blocks done and blocks in total, every 1000 blocks and at the end. The other
     arguments are those of `ExportVerifier`. Raises VerificationError.
     """
-    verifier = ExportVerifier(trust, ledger_id=ledger_id, history=history)
+    verifier = ExportVerifier(trust, ledger_id=ledger_id, history=history, replaced=replaced)
     for line in lines:
         verifier.feed(line)
         done = verifier.blocks_done
@@ -96,7 +98,8 @@ class ExportVerifier:
     damage but not forgery. `ledger_id` (32 hex digits) is the ledger expected, if known.
 
     Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
-    per withheld revision.
+    per withheld revision. Also one entry per replaced put, unless `replaced` is a new
+    `stele.spilled_puts.SpilledPuts`, which keeps them in a temporary file.
     """
 
     def __init__(
@@ -105,10 +108,12 @@ class ExportVerifier:
         *,
         ledger_id: str | None = None,
         history: bool = True,
+        replaced: ReplacedPuts | None = None,
     ) -> None:
         self._trust = trust
         self._ledger_id = ledger_id
         self._keeps_history = history
+        self._replaced = replaced
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
 
     @property
@@ -136,7 +141,13 @@ class ExportVerifier:
         if self._begun is None:
             start = _parse_start(line, self._ledger_id)
             signed = None if self._trust is None else _signed_checkpoint(start, self._trust)
-            chain = Chain(start.ledger, start.name, first_seq=start.from_, history=self._keeps_history)
+            chain = Chain(
+                start.ledger,
+                start.name,
+                first_seq=start.from_,
+                history=self._keeps_history,
+                replaced=self._replaced,
+            )
             self._begun = start, chain, signed
             return
         start, chain, _ = self._begun

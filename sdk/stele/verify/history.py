@@ -8,26 +8,28 @@ from typing import Final
 
 from stele.verify.errors import BrokenChain
 from stele.verify.limits import SEQ_MAX
-from stele.verify.shape import Leaf
+from stele.verify.replaced_puts import ReplacedPuts
+from stele.verify.shape import Erasure, Leaf
 
 CATALOGUE: Final = "$tables@0"
 """The table of tables. Its documents have the tables' names as keys."""
 
-_VERSION_UNIT = SEQ_MAX + 1
+_UNIT = SEQ_MAX + 1
 _created_seq = re.compile("[A-Za-z0-9_][A-Za-z0-9_-]{0,127}@(0|[1-9][0-9]{0,15})").fullmatch
 
 
 class History:
-    """Checks that a key's versions are consecutive.
+    """Checks that a key's versions are consecutive, and remembers when they were put.
 
-    `prev_seq` must name the previous one's block. It keeps one entry for each key ever written: 65 to 130
-    bytes (while a dict grows) plus the key's text, so 10 million keys of 20 characters take about 1.5 GB.
+    `prev_seq` must name the previous one's block. It keeps one entry for each key ever written: 80 to 145
+    bytes (while a dict grows) plus the key's text, so 10 million keys of 20 characters take about 1.7 GB.
     """
 
-    def __init__(self, first_seq: int) -> None:
+    def __init__(self, first_seq: int, replaced: ReplacedPuts | None = None) -> None:
         self._first_seq = first_seq
-        # table id -> key -> version * 2**53 + seq of its newest revision. One int is smaller than a pair.
+        # table id -> key -> its newest revision (see _packed). One int is smaller than a tuple.
         self._newest: dict[str, dict[str, int]] = {}
+        self.replaced = replaced or ReplacedPuts()
         self._tables = {CATALOGUE}
 
     @property
@@ -40,20 +42,20 @@ class History:
         """The ids of all tables that have ever existed."""
         return sorted(self._tables)
 
-    def newest(self) -> Iterator[tuple[str, str, int, int]]:
-        """(table id, key, version, block) of the newest revision of every key."""
+    def newest(self) -> Iterator[tuple[str, str, int, int, int | None]]:
+        """(table id, key, version, block, time if it is a put) of the newest revision of every key."""
         for table, keys in self._newest.items():
             for key, packed in keys.items():
-                yield table, key, *divmod(packed, _VERSION_UNIT)
+                yield table, key, *_unpacked(packed)
 
     def restore(self, tables: Iterable[str]) -> None:
         """Restore the tables of a journal read before. `restore_key` restores its keys."""
         self._tables.update(tables)
 
-    def restore_key(self, table: str, key: str, version: int, seq: int) -> None:
-        self._newest.setdefault(table, {})[key] = version * _VERSION_UNIT + seq
+    def restore_key(self, table: str, key: str, version: int, seq: int, put_at_us: int | None) -> None:
+        self._newest.setdefault(table, {})[key] = _packed(version, seq, put_at_us)
 
-    def append(self, leaf: Leaf, seq: int) -> None:
+    def append(self, leaf: Leaf, seq: int, at_us: int) -> None:
         """Check and record the next revision, which is in block `seq`. Raises BrokenChain."""
         if leaf.table == CATALOGUE:
             self._tables.add(f"{leaf.key}@{seq}")
@@ -65,12 +67,35 @@ class History:
         if before is None:
             self._check_first(leaf, seq)
         else:
-            version, prev_seq = divmod(before, _VERSION_UNIT)
+            version, prev_seq, put_at_us = _unpacked(before)
             if leaf.version != version + 1:
                 raise BrokenChain(_where(leaf, seq, "version"), expected=version + 1, found=leaf.version)
             if leaf.prev_seq != prev_seq:
                 raise BrokenChain(_where(leaf, seq, "prev_seq"), expected=prev_seq, found=leaf.prev_seq)
-        keys[leaf.key] = leaf.version * _VERSION_UNIT + seq
+            if put_at_us is not None:
+                self.replaced.add((leaf.table, leaf.key, version, put_at_us))
+        keys[leaf.key] = _packed(leaf.version, seq, at_us if leaf.op == "put" else None)
+
+    def erased_put_at_us(self, erasure: Erasure, seq: int) -> int | None:
+        """The latest time of the puts that block `seq` erases; None if none of them was read.
+
+        Raises BrokenChain if it names a version that was never written.
+        """
+        packed = self._newest.get(erasure.table, {}).get(erasure.key)
+        if packed is None and self._first_seq:
+            return None  # It may have been written before the first block of the export.
+        newest, _, put_at_us = (-1, 0, None) if packed is None else _unpacked(packed)
+        named = erasure.versions[-1][1]
+        if named > newest:
+            raise BrokenChain(
+                f"block {seq} erases version {named} of {erasure.key!r} in {erasure.table}, which was "
+                "written by no block"
+            )
+        # After a correction of time, an older version can have the later time.
+        times = [self.replaced.latest_at_us(erasure.table, erasure.key, *each) for each in erasure.versions]
+        if named == newest:
+            times.append(put_at_us)
+        return max((each for each in times if each is not None), default=None)
 
     def _check_table(self, table: str, seq: int) -> None:
         """Check that a table was created by a block.
@@ -88,6 +113,17 @@ class History:
         """Check that a key's first revision is version 0. Skipped if earlier blocks were left out."""
         if leaf.version != 0 and (leaf.prev_seq is None or leaf.prev_seq >= self._first_seq):
             raise BrokenChain(_where(leaf, seq, "version"), expected=0, found=leaf.version)
+
+
+def _packed(version: int, seq: int, put_at_us: int | None) -> int:
+    put = 0 if put_at_us is None else put_at_us * 2 + 1
+    return (put * _UNIT + version) * _UNIT + seq
+
+
+def _unpacked(packed: int) -> tuple[int, int, int | None]:
+    rest, seq = divmod(packed, _UNIT)
+    put, version = divmod(rest, _UNIT)
+    return version, seq, put // 2 if put else None
 
 
 def _where(leaf: Leaf, seq: int, what: str) -> str:

@@ -3,8 +3,8 @@
 The state is that before the last block read, which is a seal. After restoring it, the seal is read again:
 the tree's root must then be the one in a signed checkpoint, the seal's state root must match the saved
 buckets, and every key's newest version its row in the map. The signed checkpoint thus authenticates the saved
-state, except the ids of tables, their approval rules and holds, and the pending erasures, which the journal
-does not summarize.
+state, except the ids of tables, their approval rules and holds, the times of puts, and the pending erasures,
+which the journal does not summarize.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
 from stele.verify.merkle import TreeBuilder
+from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
 
 
 class Mark(msgspec.Struct, frozen=True):
@@ -64,12 +65,13 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 7
-_Key = tuple[str, str, int, int]
+_VERSION = 8
+_Key = tuple[str, str, int, int, int | None]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_version = msgspec.msgpack.Decoder(_Version).decode
 _decode_head = msgspec.msgpack.Decoder(_Head).decode
 _decode_keys = msgspec.msgpack.Decoder(list[_Key]).decode
+_decode_puts = msgspec.msgpack.Decoder(list[ReplacedPut]).decode
 _decode_buckets = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -116,21 +118,23 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         erasures.newest_put_at,
     )
     digest = hashlib.sha256()
-    for frame in _frames(head, chain.history.newest(), chain.state.buckets()):
+    for frame in _frames(head, chain.history.newest(), chain.state.buckets(), iter(chain.history.replaced)):
         digest.update(frame)
         yield frame
     yield digest.digest()
 
 
-def _frames(head: _Head, keys: Iterator[_Key], buckets: Iterator[bytes]) -> Iterator[bytes]:
+def _frames(head: _Head, *sections: Iterator[object]) -> Iterator[bytes]:
     yield _encode(head)
-    for rows in (keys, buckets):
+    for rows in sections:
         while some := list(islice(rows, SAVED_ROWS_PER_FRAME_MAX)):
             yield _encode(some)
         yield _encode([])
 
 
-def restored(frames: Iterable[bytes], ledger: str, name: str) -> tuple[Chain, Mark]:
+def restored(
+    frames: Iterable[bytes], ledger: str, name: str, replaced: ReplacedPuts | None = None
+) -> tuple[Chain, Mark]:
     """Restore a chain, which continues at the seal that it was saved before.
 
     Trust it only after appending that seal and comparing the tree's root with a signed checkpoint. Raises
@@ -144,7 +148,7 @@ def restored(frames: Iterable[bytes], ledger: str, name: str) -> tuple[Chain, Ma
         digest.update(frame)
         return frame
 
-    chain = Chain(ledger, name)
+    chain = Chain(ledger, name, replaced=replaced)
     history, state = chain.history, chain.state
     if history is None or state is None:
         raise Malformed("a chain that keeps no history cannot go on")
@@ -162,6 +166,9 @@ def restored(frames: Iterable[bytes], ledger: str, name: str) -> tuple[Chain, Ma
         while buckets := _decode_buckets(following()):
             for bucket in buckets:
                 state.restore(bucket)
+        while puts := _decode_puts(following()):
+            for put in puts:
+                history.replaced.add(put)
     except msgspec.MsgspecError as error:
         raise Malformed(f"the replay that was kept cannot be read: {error}") from None
     if next(waiting, b"") != digest.digest():
@@ -187,7 +194,7 @@ def _compare(chain: Chain) -> None:
     if chain.history is None or chain.state is None:
         return
     count = 0
-    for table, key, version, seq in chain.history.newest():
+    for table, key, version, seq, _ in chain.history.newest():
         row = chain.state.row(table, key)
         found = None if row is None else (row.version, row.seq)
         if found != (version, seq):
