@@ -113,6 +113,7 @@ def test_an_auditor_sees_who_has_approved_what(stele: Stele, ledger: str, tmp_pa
     assert [each["signed_by"] for each in report["erasures"]["events"]] == [ada]
     assert report["signers"] == [{"key": ada, "signed": 3}, {"key": ben, "signed": 1}]
     assert "timestamped any block" in (tmp_path / "report.html").read_text()
+    assert "waited more than a day" not in (tmp_path / "report.html").read_text()
     revisions = sum(each["revisions"] for each in report["writers"])
     assert revisions == sum(each["puts"] + each["deletes"] for each in report["tables"])
 
