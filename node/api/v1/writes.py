@@ -84,7 +84,7 @@ class Writer:
         if call.tx is None:
             raise ValueError("the transaction has no id yet")
         call.tx = _following(call.tx)
-        if not self.take(call.tx):
+        if not self.take(call.tx) or self._is_recorded(call.names[0], call.tx):
             raise Problem("condition-failed", "a concurrent write changed what the statement reads")
         return call.tx, self.stamps.now_us()
 
