@@ -99,6 +99,9 @@ IMPORT_DELETION_VERSION = 7
 UNIQUE_ID_VERSION = 8
 """Once the log requires this version, no block gets the transaction id of another one."""
 
+HELD_IMPORT_VERSION = 8
+"""Once the log requires this version, imported blocks cannot drop or replace a table with holds."""
+
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")

@@ -39,7 +39,7 @@ from storage.apply.retained import rules_of
 from storage.apply.seal import update_map
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Transition
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import HELD_IMPORT_VERSION, STRICT_VERSION
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
 from storage.index.definition import RESTORING
 from storage.index.definition import check as check_index
@@ -52,7 +52,7 @@ from storage.ledger_state import (
     idempotency_key_of,
 )
 from storage.outcomes import Committed, Refused
-from storage.retention import Retention, RuleInvalid, check_hold, check_retention, holds_max
+from storage.retention import Retention, RuleInvalid, check_hold, check_retention, holds_max, holds_on
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 _TABLE_NAME = re.compile("[A-Za-z0-9_][A-Za-z0-9_-]{0,127}")
@@ -392,6 +392,8 @@ def _check_entry(
         fits = entry == created and (not state.has_all_tables if table is None else not table.active)
     else:
         fits = _follows(table, header, leaf, entry)
+    if table is not None and holds_on(table.holds) and required_version >= HELD_IMPORT_VERSION:
+        fits = fits and entry != created and not (table.active and entry.state == "dropped")
     fits = fits and len(entry.holds) <= holds_max(required_version)
     if not (fits and alone and entry.name == leaf.key and _TABLE_NAME.fullmatch(entry.name)):
         raise _Wrong(f"{what}: it is not a valid change of the table")

@@ -280,3 +280,16 @@ def test_no_erasure_of_a_document_on_hold_is_imported(monkeypatch: pytest.Monkey
     _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, blocks))
     assert isinstance(outcome, Refused)
     assert "on hold" in outcome.detail
+
+
+def test_no_imported_block_replaces_a_table_with_a_hold() -> None:
+    source = Replica()
+    for kind in ("drop", "hold"):
+        source.apply(change(source, kind))
+    copy = Replica(source=source)
+    source.state.tables[TABLE].holds = ()
+    source.apply(change(source, "create"))
+    created = source.exported(source.state.size - 1)
+    _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, (created,)))
+    assert isinstance(outcome, Refused)
+    assert "not a valid change" in outcome.detail
