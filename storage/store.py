@@ -104,12 +104,11 @@ class ErasureInfo:
     completed_at: int
 
 
-class KeptName(NamedTuple):
-    """A table with contents and a retention, which runs until `until_us` if counted from its last change."""
+class ProtectedTable(NamedTuple):
+    """A table with rules. If it is dropped and has only a retention, that ends at `until_us`."""
 
-    table_id: str
-    is_active: bool
-    until_us: int
+    id: str
+    until_us: int | None
 
 
 class Store:
@@ -273,16 +272,23 @@ class Store:
             state.row.copy_id,
         )
 
-    def name_kept(self, ledger: str, name: str) -> KeptName | None:
-        """How the retention of the newest table with this name keeps it, if it does. Raises LedgerUnknown."""
-        state = self._state(ledger)
-        table = state.tables.get(name)
-        if table is None or table.retention is None or not table.retention.keep_days or not table.revisions:
-            return None
-        stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
-        _, newest = next(self.engine.scan(stem, keys.end_of(stem)))
-        until_us = rows.decode_revision(newest).at + table.retention.keep_days * DAY_US
-        return KeptName(table.id, table.active, min(until_us, limits.KEPT_UNTIL_US_MAX))
+    def protected_tables(self, ledger: str, name: str) -> dict[str, ProtectedTable]:
+        """The tables with this name, in any case, that have a retention, holds or approval rules, by name.
+
+        Raises LedgerUnknown.
+        """
+        state, folded, found = self._state(ledger), name.lower(), {}
+        for table in (each for each in state.tables.values() if each.name.lower() == folded):
+            keep_days = 0 if table.retention is None else table.retention.keep_days
+            has_rules = table.approvals is not None and bool(table.approvals.rules)
+            if has_rules or holds_on(table.holds) or (keep_days and table.active):
+                found[table.name] = ProtectedTable(table.id, None)
+            elif keep_days and table.revisions:
+                stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + table.name.encode() + b"\0"
+                _, newest = next(self.engine.scan(stem, keys.end_of(stem)))
+                until_us = rows.decode_revision(newest).at + keep_days * DAY_US
+                found[table.name] = ProtectedTable(table.id, min(until_us, limits.KEPT_UNTIL_US_MAX))
+        return found
 
     def ever_needed_signatures(self, ledger: str) -> bool:
         """Whether a table has or had approval rules, or a hold whose release needs signatures.

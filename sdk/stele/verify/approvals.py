@@ -35,7 +35,8 @@ class RequiredSigners:
     """Signatures that a reader demands on a table's revisions.
 
     Each needs `required` of `keys` (verifier keys). They are demanded regardless of the table's rules.
-    `ledger` None: in all ledgers. Revisions of blocks before `since_seq` need no signature.
+    `ledger` None: in all ledgers. Revisions of blocks before `since_seq` need no signature. The case of
+    `table` is ignored, as in queries: a table `Orders` could otherwise stand in for `orders`.
     """
 
     table: str
@@ -61,7 +62,7 @@ class RequiredSigners:
 
     def check(self, table: str, key: str, version: int, seq: int, signers: Iterable[str]) -> None:
         """Check one revision. Raises Unapproved."""
-        if table == self.table and seq >= self.since_seq:
+        if table.lower() == self.table.lower() and seq >= self.since_seq:
             _check(self._rule, f"version {version} of {key!r} in {table!r}", signers)
 
 

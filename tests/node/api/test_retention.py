@@ -192,11 +192,16 @@ def test_the_rules_and_documents_of_a_dropped_table_are_found_by_its_id(node: Se
 def test_no_new_table_hides_the_records_of_one_under_retention(node: ServedNode) -> None:
     ledger = f"/v1/ledgers/{node.ledger('kept')}"
     base = f"{ledger}/tables/cars"
+    assert node.ask("PUT", f"{ledger}/tables/Cars").status == 201
+    other = node.ask("DELETE", f"{ledger}/tables/Cars").json["id"]
     assert node.ask("PUT", f"{base}/documents/a", {"price": 100}).status == 201
     assert node.ask("PUT", f"{base}/retention", {"keep_days": 3650}).status == 200
     assert node.ask("PUT", base).status == 200
+    assert node.ask("PUT", f"{ledger}/tables/CARS").slug == "retained"
     former = node.ask("DELETE", base).json["id"]
-    assert node.ask("PUT", base).slug == "retained"
+    for path in (base, f"{ledger}/tables/CARS"):
+        assert node.ask("PUT", path).slug == "retained"
+    assert node.ask("POST", f"{ledger}/query", {"statement": f'UNDROP TABLE "{other}"'}).slug == "retained"
     assert node.ask("POST", f"{ledger}/query", {"statement": "CREATE TABLE cars"}).slug == "retained"
     assert node.ask("POST", f"{ledger}/query", {"statement": f'UNDROP TABLE "{former}"'}).status == 200
     assert node.ask("GET", f"{base}/documents/a").json["data"] == {"price": 100}
