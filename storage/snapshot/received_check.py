@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -12,7 +13,7 @@ from storage import keys, rows
 from storage.apply.recovery import load_ledgers
 from storage.check.findings import Progress, no_progress
 from storage.engine import Engine
-from storage.errors import FormatUnknown, InvariantBroken
+from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.format_upgrade import STORE_FORMAT, upgrade_closed
 from storage.ledger_state import LedgerState
 from storage.snapshot.received_rows import copy_rows, row_batches
@@ -20,6 +21,7 @@ from storage.snapshot.received_rules import check_rules_kept
 from storage.statemap.buckets import WriteBack
 from storage.store import Store
 
+_ID_SIZE_BYTES = 16
 _OWN_KINDS = (b"K", b"Q", b"V")
 """Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
 
@@ -60,11 +62,14 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
     """
     _copy_cosigner(store.engine, received)
     ledgers = load_ledgers(received, WriteBack())
+    _carry_deleted_ids(store, received, ledgers)
     check_rules_kept(store, received, ledgers, progress)
     for name, own in store.machine.ledgers.items():
         state = ledgers.get(name)
         if state is None or state.row.id != own.row.id:
             continue  # Dropped, or created anew, in what this node has not seen.
+        if state.number != own.number:  # Its signed checkpoints would be lost.
+            raise RulesViolated(f"the leader's snapshot lacks the number of ledger {name!r}")
         _check_newest_note(store.engine, own, state)
         for kind in _OWN_KINDS:
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
@@ -89,6 +94,30 @@ def _check_newest_note(source: Engine, signed: LedgerState, journal: LedgerState
             f"ledger {signed.name!r}: the signed checkpoint of size {size} is not one of the received "
             f"journal, which has {journal.size} blocks"
         )
+
+
+def _carry_deleted_ids(store: Store, received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
+    """Keep the ids of the ledgers that this node had, and that are deleted. Raises RulesViolated.
+
+    Their signed checkpoints are gone. Only these rows keep the node from signing another journal with the
+    same id or origin.
+    """
+    stored = store.engine.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
+    deleted = {key.removeprefix(keys.DROPPED_LEDGERS).decode(): _ids(row) for key, row in stored}
+    for name, own in store.machine.ledgers.items():
+        if name not in ledgers or ledgers[name].row.id != own.row.id:
+            deleted.setdefault(name, []).append(own.row.id)
+    batch = received.batch()
+    for name, ids in deleted.items():
+        if name in ledgers and ledgers[name].row.id in ids:
+            raise RulesViolated(f"the leader's snapshot lacks the deletion of ledger {name!r}")
+        sent = _ids(received.get(keys.dropped_ledger(name)) or b"")
+        batch.put(keys.dropped_ledger(name), b"".join(dict.fromkeys(ids + sent)))
+    received.write(batch)
+
+
+def _ids(row: bytes) -> list[bytes]:
+    return [row[start : start + _ID_SIZE_BYTES] for start in range(0, len(row), _ID_SIZE_BYTES)]
 
 
 def _copy_cosigner(source: Engine, received: Engine) -> None:

@@ -415,3 +415,29 @@ def test_a_snapshot_does_not_make_signatures_for_another_copy_valid(follower: Dr
     leader.store.engine.write(batch)
     with pytest.raises(RulesViolated, match="copy_id"):
         install(leader, follower)
+
+
+@pytest.mark.parametrize("is_missed", [False, True])
+def test_a_snapshot_does_not_make_a_follower_forget_a_deleted_ledger(
+    follower: Driver, tmp_path: Path, is_missed: bool
+) -> None:
+    """It would cosign another journal with the same origin."""
+    ledger_id = follower.store.machine.ledgers[LEDGER].row.id
+    if not is_missed:
+        drop_ledger(follower)
+    leader = leader_of(follower, tmp_path)
+    if is_missed:
+        drop_ledger(leader)
+    batch = leader.store.engine.batch()
+    batch.delete(keys.dropped_ledger(LEDGER))
+    leader.store.engine.write(batch)
+    install(leader, follower)
+    leader.store = Store.open(leader.path)
+    assert leader.store.engine.get(keys.dropped_ledger(LEDGER)) == ledger_id
+
+
+def test_a_snapshot_does_not_bring_a_deleted_ledger_back(follower: Driver, tmp_path: Path) -> None:
+    leader = leader_of(follower, tmp_path)
+    drop_ledger(follower)
+    with pytest.raises(RulesViolated, match="lacks the deletion"):
+        install(leader, follower)
