@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from stele.audit import auditor as auditor_module
 from stele.audit.auditor import Auditor, AuditReport
 from stele.audit.journal_copy import CopyHead, JournalCopy
 from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
@@ -101,6 +102,24 @@ async def test_a_content_hidden_by_an_erasure_to_come_is_refused(tmp_path: Path)
     for _ in range(2):  # The first run must not add the block to the copy.
         with pytest.raises(VerificationFailed, match=r"names block 1007, and then denies it.*evidence"):
             await audited(served(log), tmp_path)
+
+
+@pytest.mark.parametrize(("rounds", "withheld"), [(1, 1), (2, 0)])
+async def test_a_late_erasure_is_reached_or_its_content_is_withheld(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rounds: int, withheld: int
+) -> None:
+    monkeypatch.setattr(auditor_module, "_ROUNDS_MAX", rounds)
+    log = filled(2)
+    size, honest = log.size, served(log)
+
+    async def overtaken(request: web.Request) -> web.StreamResponse:
+        if request.path.endswith("/export") and log.size == size:
+            log.journal.erase("default@1", "k0", 0)
+            log.journal.seal()
+        return await honest(request)
+
+    report = await audited(overtaken, tmp_path)
+    assert (report.size, report.withheld) == (size if withheld else log.size, withheld)
 
 
 async def test_a_server_behind_the_copy_is_a_rollback(tmp_path: Path) -> None:

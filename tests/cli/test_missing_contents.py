@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from node.api.v1 import journal as journal_api
-from stele.client import BlockingLedger
+from stele.client import BlockingClient, BlockingLedger, Ledger
+from storage.apply import erasure
 from storage.rows import RevisionRow
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
@@ -59,13 +61,55 @@ def test_an_erasure_during_a_verification_is_proved(
     export = BlockingLedger.export
 
     def overtaken(journal: BlockingLedger, *span: Any) -> Iterator[bytes]:
-        if journal.name == "shop":
+        if journal.name == "shop" and span[0] == 0:
             journal.erase("cars", "k", "all", reason="meanwhile")
         return export(journal, *span)
 
     monkeypatch.setattr(BlockingLedger, "export", overtaken)
     done = alone(*command.split())
     assert (done.code, "except" in done.out + done.err) == (0, False), done.err
+    if command.startswith("report"):
+        assert "meanwhile" in Path("shop.html").read_text()
+
+
+@pytest.mark.parametrize("rule", ["hold", "retention", "hold after the end", "none"])
+@pytest.mark.parametrize(
+    "command", ["verify shop", "audit shop --copy copy", "report create shop --begin 2026-01-01"]
+)
+def test_an_erasure_during_a_verification_must_keep_the_rules(
+    alone: Stele, node: ServedNode, monkeypatch: pytest.MonkeyPatch, command: str, rule: str
+) -> None:
+    monkeypatch.setattr(erasure, "contents_kept", lambda *_: None)
+    monkeypatch.setattr(erasure, "erasure_refusal", lambda *_: None)
+    if rule == "hold":
+        assert alone("hold", "create", "shop", "cars", "--reason", "lawsuit").code == 0
+    if rule == "retention":
+        assert alone("retention", "set", "shop", "cars", "--keep-days", "9", "--yes").code == 0
+    export, blocking_export = Ledger.export, BlockingLedger.export
+
+    def erase(name: str, from_seq: int) -> None:
+        if (name, from_seq) == ("shop", 0):
+            with BlockingClient(node.url) as client:
+                if rule == "hold after the end":
+                    client.ledger("shop").place_hold("cars", reason="lawsuit")
+                client.ledger("shop").erase("cars", "k", "all", reason="meanwhile")
+
+    def blocking_overtaken(journal: BlockingLedger, *span: Any) -> Iterator[bytes]:
+        erase(journal.name, span[0])
+        return blocking_export(journal, *span)
+
+    async def overtaken(journal: Ledger, *span: Any, **options: Any) -> AsyncIterator[bytes]:
+        await asyncio.to_thread(erase, journal.name, span[0])
+        async for line in export(journal, *span, **options):
+            yield line
+
+    monkeypatch.setattr(BlockingLedger, "export", blocking_overtaken)
+    monkeypatch.setattr(Ledger, "export", overtaken)
+    done = alone(*command.split())
+    assert done.code == (0 if rule == "none" else 6), (done.out, done.err)
+    if rule != "none":
+        said = Path("shop.html").read_text() if command.startswith("report") else done.err
+        assert ("kept for 9 days" if rule == "retention" else "which is on hold") in said
 
 
 def test_a_file_that_lacks_contents_is_no_plain_success(alone: Stele, node: ServedNode) -> None:

@@ -7,15 +7,18 @@ import sqlite3
 
 import pytest
 
-from stele.report.findings import examine
+from stele.format.times import format_time
+from stele.report.findings import Period, examine
 from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
 from stele.verify.errors import BrokenChain, Unapproved
 from stele.verify.export import verify_export
 from stele.verify.history import CATALOGUE
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
+from stele.verify.merkle import leaf_hash
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.saved_chain import restored
+from stele.verify.withheld import LateErasure
 from tests.cli.test_reports import ALWAYS
 from tests.verify.journal import LEDGER, START_US, VERIFIER, Journal, Write, to_line
 from tests.verify.test_saved_chain import replayed
@@ -75,6 +78,37 @@ def test_an_audit_that_goes_on_knows_the_times(version: int) -> None:
 def test_a_report_names_the_fault() -> None:
     found = examine("registry", erased(1, "withheld").export(), VERIFIER, ALWAYS)
     assert "kept for 9 days" in repr(found)
+
+
+@pytest.mark.parametrize("fault", ["", "hash of block", "blocks up to the last erasure", "future"])
+def test_a_late_erasure_counts_only_if_the_chain_reaches_it(fault: str) -> None:
+    journal = kept()
+    before = journal.start()
+    if fault == "future":
+        journal.start_us += 100 * 365 * DAY_US
+    seq = journal.erase("t@1", "ada", 0)
+    del journal.blocks[2]["revisions"][0]["erased"]
+    proved = leaf_hash(journal.headers[0 if fault == "hash of block" else seq]).hex()
+    found = examine(
+        "registry",
+        map(to_line, [before, *journal.blocks[:seq]]),
+        VERIFIER,
+        ALWAYS,
+        check_withheld=lambda _places, _size: [LateErasure(2, seq, proved)],
+        export=lambda first, end: journal.export(first, end - fault.startswith("blocks")),
+    )
+    assert found.withheld == bool(fault)
+    if fault in ("", "future"):
+        assert (found.verdict, found.erasures.count) == ("verified", 1)
+    else:
+        assert fault in found.fault
+
+
+def test_a_report_lists_later_erasures_of_its_contents() -> None:
+    period = Period(ALWAYS.begin, format_time(START_US - DAY_US))
+    for version, count in ((0, 1), (2, 0)):
+        found = examine("registry", erased(version, "erased").export(), VERIFIER, period)
+        assert (found.erasures.count, found.later_erasures.count) == (0, count)
 
 
 def test_without_history_the_marks_are_checked() -> None:

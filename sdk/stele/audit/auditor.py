@@ -25,14 +25,17 @@ from stele.verify.withheld import WithheldPlaces
 Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
 
+_ROUNDS_MAX = 3
+"""Checkpoints that one pass follows to reach late erasures. A busy ledger may always have another one."""
+
 
 @dataclass(frozen=True, slots=True)
 class AuditReport:
     """The contents of the copy, and what it was checked against.
 
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
-    content in the copy, and name no erasure: this principal may not read it, or it was erased while it was
-    copied.
+    content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
+    was copied.
     `unsigned_releases` as in `stele.verify.export.ExportReport`.
     """
 
@@ -144,23 +147,20 @@ class Auditor:
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:
         """Verify the journal's new blocks, and add them to the copy.
 
-        Stops at its newest checkpoint. Raises VerificationFailed, with evidence saved beside the copy, and
-        other SteleErrors.
+        Stops at its newest checkpoint, or at a later one if contents were erased meanwhile: only the chain
+        checks an erasure against holds and retention. Raises VerificationFailed, with evidence saved beside
+        the copy, and other SteleErrors.
         """
-        newest = await self._ledger.checkpoint()  # Verified under the policy, and extends the last one.
-        self._log = (await self._ledger.guard()).log  # The log's key may have been replaced.
         before = self._chain.next_seq
-        if newest.size > before or (newest.size == before and self._incoming is not None):
-            await self._extend(newest, progress)
-        else:
-            self._check_unchanged(newest)
-            await self._check_missing()  # Copies of earlier versions may name erasures that do not exist.
+        for _ in range(_ROUNDS_MAX):
+            if not await self._catch_up(progress):
+                break
         return AuditReport(
             ledger=self._ledger.name,
             size=self._chain.next_seq,
             root=self._chain.tree.root(),
             revisions=self._chain.revisions,
-            withheld=self._chain.withheld,
+            withheld=self._chain.withheld + self._chain.erasures.awaited,
             unsigned_releases=self._chain.approvals.unsigned_releases,
             keys=0 if self._chain.history is None else self._chain.history.keys,
             seals=self._chain.seals,
@@ -168,6 +168,16 @@ class Auditor:
             checkpoints=self._checkpoints,
             new_blocks=self._chain.next_seq - before,
         )
+
+    async def _catch_up(self, progress: Progress | None) -> bool:
+        """Read up to the newest checkpoint. Returns whether later blocks have erased missing contents."""
+        newest = await self._ledger.checkpoint()  # Verified under the policy, and extends the last one.
+        self._log = (await self._ledger.guard()).log  # The log's key may have been replaced.
+        size = self._chain.next_seq
+        if newest.size > size or (newest.size == size and self._incoming is not None):
+            return await self._extend(newest, progress)
+        self._check_unchanged(newest)
+        return await self._check_missing()  # Copies of earlier versions may name erasures that do not exist.
 
     def _check_unchanged(self, newest: SignedCheckpoint) -> None:
         if newest.size < self._chain.next_seq:
@@ -184,7 +194,7 @@ class Auditor:
                 seen=newest.note,
             )
 
-    async def _extend(self, newest: SignedCheckpoint, progress: Progress | None) -> None:
+    async def _extend(self, newest: SignedCheckpoint, progress: Progress | None) -> bool:
         if self._incoming is None:
             self._incoming = self._copy.incoming()
         kept = self._ledger.checkpoints(self._chain.next_seq + 1)
@@ -193,7 +203,7 @@ class Auditor:
             async with aclosing(kept):
                 await self._read(signed, self._incoming, progress)
             try:
-                await self._check_missing()
+                has_late_erasures = await self._check_missing()
             except VerificationFailed as error:
                 raise Incomplete(str(error)) from error  # So that the blocks are kept as evidence.
         except VerificationError as error:
@@ -206,12 +216,17 @@ class Auditor:
             ) from error
         self._copy.accept(self._incoming, newest.note)
         self._incoming = None
+        return has_late_erasures
 
-    async def _check_missing(self) -> None:
-        """Prove the erasures after the last block of contents that are missing. Raises VerificationFailed."""
-        await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
-        await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
+    async def _check_missing(self) -> bool:
+        """Prove the erasures after the last block of contents that are missing.
+
+        Returns whether there are any. Raises VerificationFailed.
+        """
+        marked = await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
+        unmarked = await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
         self._chain.withheld_places = WithheldPlaces()
+        return bool(marked or unmarked)
 
     async def _read(self, signed: _Signed, incoming: Incoming, progress: Progress | None) -> None:
         end = signed.newest.size

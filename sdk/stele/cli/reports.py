@@ -41,7 +41,7 @@ from stele.verify.corrections import Corrections
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
-from stele.verify.withheld import WithheldPlaces
+from stele.verify.withheld import LateErasure, WithheldPlaces
 
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
@@ -276,7 +276,7 @@ def _journal(
                 yield line
                 bar.update(number, completed=number)
 
-        def check_withheld(places: WithheldPlaces, size: int) -> int:
+        def check_withheld(places: WithheldPlaces, size: int) -> list[LateErasure]:
             try:
                 return ledger.check_withheld(places, size)
             except VerificationFailed as error:
@@ -294,6 +294,7 @@ def _journal(
                 corrections=corrections,
                 made_at=made_at,
                 check_withheld=check_withheld,
+                export=ledger.export,
             )
 
         found = examined(())

@@ -22,7 +22,7 @@ from stele.client.times import time_text
 from stele.client.trust import parse_key
 from stele.spilled_puts import SpilledPuts
 from stele.verify.errors import Incomplete, Mismatch
-from stele.verify.export import ExportReport, verify_export
+from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.limits import CLOCKS_DIFFER_MAX, EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
@@ -168,18 +168,21 @@ def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) 
     lines = journal.export(0, checkpoint.size)
     first = next(lines, b"")
     head = ExportHead.parse(first)
+    verifier = ExportVerifier(key, replaced=SpilledPuts())
     with progress_bar("verifying", "blocks", total=head.to_seq) as bar:
-
-        def watched() -> Iterator[bytes]:
-            yield first
-            for number, line in enumerate(lines, start=1):
-                yield line
-                bar.update(number, completed=number)
-
-        report = verify_export(watched(), key, replaced=SpilledPuts())
+        verifier.feed(first)
+        for number, line in enumerate(lines, start=1):
+            verifier.feed(line)
+            bar.update(number, completed=number)
+    report = verifier.finish()
     if (report.size, report.root) != (checkpoint.size, checkpoint.root):
         raise Incomplete("size of the export", expected=checkpoint.size, found=report.size)
-    late = journal.check_withheld(report.withheld_places, report.size)
+    erasures = verifier.check_late(
+        journal.check_withheld(report.withheld_places, report.size), journal.export
+    )
+    # An erasure that is dated in the future may have ended a retention early.
+    latest = time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX)
+    late = sum(len(contents) for block, contents in erasures if block.header.at <= latest)
     signed_by = journal.trusted_signers(checkpoint.note)
     return replace(report, withheld=report.withheld - late, erased=report.erased + late, signed_by=signed_by)
 

@@ -38,7 +38,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash
 from stele.verify.note import open_note, split_note
 from stele.verify.shape import Information
-from stele.verify.withheld import WithheldPlaces
+from stele.verify.withheld import LateErasure, WithheldPlaces
 
 
 class Journal(Receipts):
@@ -59,16 +59,17 @@ class Journal(Receipts):
         )
         return block
 
-    async def check_withheld(self, places: WithheldPlaces, size: int) -> int:
+    async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
         """Demand an erasure for each content that the first `size` blocks lack and this principal may read.
 
-        Returns how many of them later blocks are proved to have erased. The others are unproved: the server
+        Returns those that later blocks are proved to have erased. They count as missing until these blocks
+        are checked against holds and retention: see `ExportVerifier.check_late`. Of the others, the server
         says that they may not be read, or that the ledger's import is unfinished. Raises VerificationFailed.
         """
         if not places.tables or (await self.info()).importing:
-            return 0
+            return []
         who = (await self._transport.call(Request("GET", "/v1/access/whoami"))).decode(Whoami)
-        proved = 0
+        late: list[LateErasure] = []
         for table in places.tables:
             if not _may_read(who, self.name, table):
                 continue
@@ -76,9 +77,9 @@ class Journal(Receipts):
                 # Unlike an export, a single block names erasures of any later time.
                 revisions = (await self._named_block(seq))["revisions"]
                 claims = [self._late_erasure(revisions[index], seq, size) for _, index in group]
-                await self.prove_erasures(claims)
-                proved += len(claims)
-        return proved
+                hashes = await self.prove_erasures(claims)
+                late += [LateErasure(seq, erased_by, hashes[erased_by]) for erased_by, *_ in claims]
+        return late
 
     @staticmethod
     def _late_erasure(revision: dict[str, Any], seq: int, size: int) -> tuple[int, str, str, list[int]]:
@@ -99,20 +100,25 @@ class Journal(Receipts):
         except NotFound as error:
             raise VerificationFailed(f"the server names block {seq}, and then denies it: {error}") from error
 
-    async def prove_erasures(self, claims: Iterable[tuple[int, str, str, list[int]]]) -> None:
+    async def prove_erasures(self, claims: Iterable[tuple[int, str, str, list[int]]]) -> dict[int, str]:
         """Check that blocks have erased the revisions that are shown as erased by them.
 
-        A claim is the block, the table's id, the key and its versions. Raises VerificationFailed.
+        A claim is the block, the table's id, the key and its versions. Returns the leaf hash of each block
+        in hex. This does not check holds or retention. Raises VerificationFailed.
         """
         known: dict[int, Information] = {}
+        hashes: dict[int, str] = {}
         for seq, table, key, versions in claims:
             if seq not in known:
-                known[seq] = msgspec.convert((await self._named_block(seq))["info"], Information)
+                block = await self._named_block(seq)
+                known[seq] = msgspec.convert(block["info"], Information)
+                hashes[seq] = leaf_hash(canonicalize(block["header"])).hex()
             erasure = known[seq].erasure
             if isinstance(erasure, UnsetType) or not all(
                 is_named(erasure, table, key, version) for version in versions
             ):
                 raise VerificationFailed(f"block {seq} has not erased {key!r} in {table}, as the server says")
+        return hashes
 
     async def blocks(
         self, from_seq: int = 0, *, limit: int | None = None, verify: bool | None = None

@@ -20,7 +20,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
-from stele.verify.withheld import WithheldPlaces
+from stele.verify.withheld import LateErasure, WithheldPlaces
 
 LISTED_MAX = 10_000
 """Events of one kind that a report lists. It states how many more there are."""
@@ -129,6 +129,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     timestamps: Timestamps | None = None
     """Only of the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
+    later_erasures: Listing = msgspec.field(default_factory=Listing)
+    """Erasures after the period, of contents that were written in it."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
     """Also those outside the period: the leader chooses their time."""
     changes: Listing = msgspec.field(default_factory=Listing)
@@ -205,14 +207,16 @@ def examine(
     recoveries_since: str = "",
     corrections: Corrections = (),
     made_at: str = "",
-    check_withheld: Callable[[WithheldPlaces, int], int] = lambda _places, _size: 0,
+    check_withheld: Callable[[WithheldPlaces, int], list[LateErasure]] = lambda _places, _size: [],
+    export: Callable[[int, int], Iterable[bytes]] = lambda _from_seq, _to_seq: (),
 ) -> JournalReport:
     """Verify an export under the log's key, and collect events of the period.
 
     `lines` must be in order. `coverage` finds the timestamps of the blocks. Recoveries before
     `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
     the period of blocks before them. `made_at` is the time of the report. `check_withheld` is as
-    `Ledger.check_withheld`, but raises VerificationError.
+    `Ledger.check_withheld`, but raises VerificationError. `export` is as `Ledger.export`; it reads the
+    blocks up to the erasures that this finds.
 
     Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
     timestamps.
@@ -225,6 +229,7 @@ def examine(
     signers: Counter[str] = Counter()
     tables: Counter[tuple[str, str]] = Counter()
     shown_erased: Counter[int] = Counter()
+    erasing_period: set[int] = set()
     changes = Changes(ledger)
     latest = now(CLOCKS_DIFFER_MAX)
     try:
@@ -248,6 +253,8 @@ def examine(
             for revision in block.revisions:
                 if isinstance(revision.erased, int):
                     shown_erased[revision.erased] += 1
+                    if is_of_period:
+                        erasing_period.add(revision.erased)
                 described = changes.describe(revision, block.header.seq)
                 for change in described if is_of_period else ():
                     place = block.header.seq, block.header.at, block.info.by
@@ -260,10 +267,12 @@ def examine(
                 found.recoveries.add(Event(*place, recovery.what, recovery.reason))
             _note_correction(found, block)
             if not is_of_period:
+                if block.header.seq in erasing_period:
+                    _note_erasure(found.later_erasures, block, changes, erased)
                 continue
             found.first_seq = block.header.seq if found.first_seq is None else found.first_seq
             found.last_seq = block.header.seq
-            _note_erasure(found, block, changes, erased)
+            _note_erasure(found.erasures, block, changes, erased)
             signers.update(_signers(block))
             if block.header.kind != "tx":
                 continue
@@ -289,7 +298,9 @@ def examine(
             found.fault = "the server withholds contents of this ledger, which everybody may read"
         else:
             try:
-                found.withheld -= check_withheld(result.withheld_places, result.size)
+                late = check_withheld(result.withheld_places, result.size)
+                for block, contents in verifier.check_late(late, export):
+                    _note_late_erasure(found, block, contents, changes, period)
             except VerificationError as error:
                 found.verdict, found.fault = "NOT VERIFIED", str(error)
     if coverage is not None:
@@ -327,8 +338,25 @@ def _shown(line: bytes) -> str:
     return f"block {block.header.seq}, {at} UTC, by {block.info.by}: {', '.join(documents)}"
 
 
-def _note_erasure(found: JournalReport, block: shape.Block, changes: Changes, shown: int) -> None:
-    """List an erasure. `shown` revisions of the journal name the block as the one that erased them."""
+def _note_late_erasure(
+    found: JournalReport, block: shape.Block, contents: list[int], changes: Changes, period: Period
+) -> None:
+    """Account for a checked erasure after the journal's end. `contents` has the block of each revision."""
+    # An erasure that is dated in the future may have ended a retention early.
+    if block.header.at <= now(CLOCKS_DIFFER_MAX):
+        found.withheld -= len(contents)
+    first, last = found.first_seq, found.last_seq
+    if period.holds(block.header.at):
+        _note_erasure(found.erasures, block, changes, None)
+    elif first is not None and last is not None and any(first <= seq <= last for seq in contents):
+        _note_erasure(found.later_erasures, block, changes, None)
+
+
+def _note_erasure(listing: Listing, block: shape.Block, changes: Changes, shown: int | None) -> None:
+    """List an erasure. `shown` revisions of the journal name the block as the one that erased them.
+
+    It is None for an erasure during the export, which may have read some contents before.
+    """
     header, info = block.header, block.info
     if isinstance(info.erasure, shape.Erasure):
         erased = info.erasure
@@ -336,10 +364,10 @@ def _note_erasure(found: JournalReport, block: shape.Block, changes: Changes, sh
         word = "version" if versions.isdecimal() else "versions"
         what = f"{word} {versions} of {erased.key!r} in {changes.named(erased.table)}"
         named = sum(last - first + 1 for first, last in erased.versions)
-        if shown < named:
+        if shown is not None and shown < named:
             what += f"; but the server shows only {shown} of these {named} as erased by this block"
         signers = [each.key for each in info.signed.signatures] if isinstance(info.signed, Signed) else []
-        found.erasures.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
+        listing.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
 
 
 def _note_correction(found: JournalReport, block: shape.Block) -> None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 
 import msgspec
 
@@ -21,10 +22,11 @@ from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.replaced_puts import ReplacedPuts
-from stele.verify.withheld import WithheldPlaces
+from stele.verify.withheld import LateErasure, WithheldPlaces
 
 _LEDGER_ID_SIZE_BYTES = 16
 _start_decoder = msgspec.json.Decoder(shape.ExportStart)
+_block_decoder = msgspec.json.Decoder(shape.Block)
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +177,36 @@ class ExportVerifier:
             raise Mismatch("root of the journal", expected=signed.root, found=root)
         signed_by = () if self._trust is None else _signers(start.checkpoint or "", self._trust)
         return _report(start, chain, root, signed, signed_by)
+
+    def check_late(
+        self, late: Sequence[LateErasure], export: Callable[[int, int], Iterable[bytes]]
+    ) -> list[tuple[shape.Block, list[int]]]:
+        """Check erasures after the export's end like all others. Call it once, after `finish`.
+
+        Holds and retentions may have changed since, so the chain is continued up to the last erasure, with
+        the lines of `export(from_seq, to_seq)`. Returns each erasure block with the `seq` of its entries in
+        `late`. Raises VerificationError.
+        """
+        if self._begun is None or not late:
+            return []
+        _, chain, _ = self._begun
+        contents: dict[int, list[int]] = {}
+        for each in late:
+            contents.setdefault(each.erased_by, []).append(each.seq)
+        hashes = {each.erased_by: each.block_hash for each in late}
+        end = max(hashes) + 1
+        found = []
+        for line in islice(export(chain.next_seq, end), 1, None):
+            seq = chain.next_seq
+            chain.append(line)
+            if seq in hashes:
+                # Each block names the hash of the one before, so this also proves the blocks in between.
+                if chain.previous != hashes[seq]:
+                    raise Mismatch(f"hash of block {seq}", expected=hashes[seq], found=chain.previous)
+                found.append((_block_decoder.decode(line), contents[seq]))
+        if chain.next_seq != end:
+            raise Incomplete("blocks up to the last erasure", expected=end, found=chain.next_seq)
+        return found
 
 
 def _parse_start(line: bytes, ledger_id: str | None) -> shape.ExportStart:

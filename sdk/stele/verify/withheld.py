@@ -4,6 +4,16 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator
+from typing import NamedTuple
+
+
+class LateErasure(NamedTuple):
+    """A withheld revision of block `seq`, which a block after the end of the export has erased."""
+
+    seq: int
+    erased_by: int
+    block_hash: str
+    """The proved leaf hash of block `erased_by`, in hex."""
 
 
 class WithheldPlaces:
