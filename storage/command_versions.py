@@ -102,6 +102,9 @@ UNIQUE_ID_VERSION = 8
 HELD_IMPORT_VERSION = 8
 """Once the log requires this version, imported blocks cannot drop or replace a table with holds."""
 
+QUOTA_ENDS_STREAM_VERSION = 8
+"""Once the log requires this version, no part of a bulk stream follows one that exceeded the quota."""
+
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")

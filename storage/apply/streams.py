@@ -15,6 +15,7 @@ from storage import keys, rows
 from storage.apply.forgetting import key_forgotten
 from storage.apply.transact import commit, key_reused
 from storage.apply.transition import Transition
+from storage.command_versions import QUOTA_ENDS_STREAM_VERSION
 from storage.commands import Load, Operation, StreamPart, Transact
 from storage.errors import TableDropped
 from storage.journal.blocks import decode_leaf
@@ -47,7 +48,10 @@ def load_lines(
         fresh = [index for index in fresh if index not in overtaken]
     table_ids = () if answer is None else answer.table_ids
     outcome = _replaced(command, table_ids) or commit(state, transition, command, fresh)
-    if isinstance(outcome, Refused) and outcome.reason == "overloaded":
+    is_final = transition.required_version >= QUOTA_ENDS_STREAM_VERSION
+    if isinstance(outcome, Refused) and (
+        outcome.reason == "overloaded" or (is_final and outcome.reason == "quota-exceeded")
+    ):
         return outcome  # Refuse the next parts, too: the sender resumes with this one.
     if isinstance(outcome, Committed) and not outcome.repeated:
         transition.record_commit(state, outcome)

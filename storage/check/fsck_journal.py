@@ -294,8 +294,8 @@ def check_journal(
     if tree.size:
         report.roots[name] = tree.root(tree.size).hex()
     _check_genesis(report, name, row, engine)
-    count_rows(engine, report, name, row.number, b"B", end.size, "blocks")
-    count_rows(engine, report, name, row.number, b"T", len(blocks.tiles), "tiles")
+    _count_rows(engine, report, name, row.number, b"B", end.size, "blocks")
+    _count_rows(engine, report, name, row.number, b"T", len(blocks.tiles), "tiles")
     return blocks.result
 
 
@@ -311,7 +311,7 @@ def _check_genesis(report: FsckReport, name: str, row: rows.LedgerRow, engine: E
         return
 
 
-def count_rows(
+def _count_rows(
     engine: Engine, report: FsckReport, name: str, number: int, kind: bytes, expected: int, what: str
 ) -> None:
     """Check that a ledger has as many rows of a kind as its journal makes."""

@@ -17,7 +17,7 @@ from storage import keys, rows
 from storage.apply.recovery import load_map
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_store
-from storage.check.fsck_journal import CheckedJournal, JournalCheck, count_rows
+from storage.check.fsck_journal import CheckedJournal, JournalCheck
 from storage.check.fsck_revisions import check_revisions
 from storage.engine import Engine
 from storage.errors import RulesViolated
@@ -49,14 +49,12 @@ def check_continued(
     received: Engine,
     found: LedgerState,
     progress: Progress,
-    *,
-    checks_documents: bool,
 ) -> None:
     """Check the ledger `found` in `received` against `own` in `disk`, and replace its state map.
 
     Compares each block and revision that this node has, and recomputes those that it has missed: all, if
-    `own` is None. `checks_documents`: also check the versions and current row of each document, which takes
-    several times longer than the comparison. Raises RulesViolated, InvariantBroken and StorageFailed.
+    `own` is None. Then checks the versions and the current row of each document. Raises RulesViolated,
+    InvariantBroken and StorageFailed.
     """
     report = _Refusal()
     known = CheckedJournal(new_tree(received, found.number))
@@ -68,10 +66,7 @@ def check_continued(
         state.continue_after(disk, own)
         journal.continue_after(known, own)
     journal.check_to_end(progress)
-    if checks_documents:
-        check_revisions(received, report, progress, found.name, found.number, journal.result)
-    else:
-        count_rows(received, report, found.name, found.number, b"D", journal.result.revisions, "revisions")
+    check_revisions(received, report, progress, found.name, found.number, journal.result)
 
 
 class _Refusal(FsckReport):

@@ -98,7 +98,7 @@ def _check_ledger(
         _Comparison(store, received, own, found).check()
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
-        check_continued(store.engine, own, received, found, progress, checks_documents=has_rules)
+        check_continued(store.engine, own, received, found, progress)
     if has_rules:
         _check_ledger_retention(store, received, own, found)
     if has_rules and not is_foreign:

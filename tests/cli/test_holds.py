@@ -84,15 +84,18 @@ def test_a_deletion_does_not_postpone_what_is_explained(
 
 def test_what_is_explained_of_a_dropped_table(stele: Stele, ledger: str) -> None:
     assert stele("document", "put", ledger, "t", "ada", '{"net":4200}').code == 0
-    assert stele("retention", "set", ledger, "t", "--keep-days", "10", "--yes").code == 0
+    assert (
+        stele("retention", "set", ledger, "t", "--keep-days", "0", "--erase-after-days", "10", "--yes").code
+        == 0
+    )
     explain = ("retention", "explain", ledger)
     present = stele(*explain, "t", "ada", "-o", "json").json
-    assert present["can_be_erased"].startswith("from ")
+    assert present["can_be_erased"].startswith("now")
     former = stele("table", "drop", ledger, "t", "-o", "json").json["id"]
     assert stele(*explain, former, "ada", "-o", "json").json == present
     assert stele("table", "create", ledger, "t").code == 0
     assert stele(*explain, former, "ada", "-o", "json").json == present
-    assert stele("retention", "show", ledger, former, "-o", "json").json["keep_days"] == 10
+    assert stele("retention", "show", ledger, former, "-o", "json").json["erase_after_days"] == 10
     assert stele("hold", "create", ledger, former, "--reason", "case 19").code == 0
     assert stele(*explain, former, "ada", "-o", "json").json["can_be_erased"].startswith("no: on hold")
     assert stele(*explain, "t", "ada").code != 0

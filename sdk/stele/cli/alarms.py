@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 
 from stele.cli.connection import Connection
@@ -12,9 +13,13 @@ from stele.client import ClusterStatus, MemberStatus, SteleError
 _TIMEOUT_S = 5.0
 
 
-async def member_alarms(connection: Connection, status: ClusterStatus) -> list[str]:
+def member_alarms(connection: Connection, status: ClusterStatus) -> list[str]:
     """The alarms of each member, or why they are unknown."""
+    with ThreadPoolExecutor(1) as thread:  # The caller's thread may have an event loop.
+        return thread.submit(asyncio.run, _member_alarms(connection, status)).result()
 
+
+async def _member_alarms(connection: Connection, status: ClusterStatus) -> list[str]:
     async def of(member: MemberStatus) -> list[str]:
         try:
             async with connection.open_one(member.http, timeout_s=_TIMEOUT_S) as client:

@@ -5,7 +5,6 @@ All commands are idempotent: repeat an interrupted one to complete it.
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from typing import Annotated
 
@@ -66,7 +65,7 @@ def cluster_status(
     if led == Exit.OK:
         # The warnings name the members that are down.
         up = [each for each in status.members if each.connected is not False]
-        for alarm in asyncio.run(member_alarms(session, msgspec.structs.replace(status, members=up))):
+        for alarm in member_alarms(session, msgspec.structs.replace(status, members=up)):
             complain(f"warning: {alarm}")
     for each in starting_members(session, status):
         complain(each)

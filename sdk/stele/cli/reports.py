@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import shlex
 from collections.abc import Callable, Sequence
@@ -236,7 +235,7 @@ def _examined(
         importing=journal.checked > 0 and client.ledger(ledger).info().importing,
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),
-        alarms=[*(each.detail for each in status.warnings), *asyncio.run(member_alarms(connection, status))],
+        alarms=[*(each.detail for each in status.warnings), *member_alarms(connection, status)],
         repeat=[
             f"stele {command} --endpoints {connection.endpoints} {trust}"
             for command in (f"verify {shlex.quote(ledger)}", f"audit {shlex.quote(ledger)} --copy FOLDER")

@@ -9,7 +9,8 @@ import pytest
 
 from storage import rows
 from storage.check import fsck
-from storage.commands import Load, StreamPart, Transact
+from storage.command_versions import LATEST_VERSION
+from storage.commands import Load, RequireVersion, SetLedger, StreamPart, Transact
 from storage.outcomes import Committed, Missing, Refused
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver, committed, refused
@@ -154,3 +155,10 @@ def test_lines_that_were_left_out_are_not_stored(driver: Driver) -> None:
     stored = driver.store.transaction(LEDGER, load.tx)
     assert stored is not None
     assert len(rows.encode(stored)) < 100
+
+
+def test_no_smaller_part_follows_one_that_exceeded_the_quota(driver: Driver) -> None:
+    driver.apply(RequireVersion(LATEST_VERSION), SetLedger(LEDGER, None, quota_size_bytes=5_000))
+    stream = Stream(driver)
+    outcomes = driver.apply(stream.part(1, "a"), stream.part(2, "b" * 5_000), stream.part(3, "c"))
+    assert [refused(each).reason for each in outcomes[1:]] == ["quota-exceeded", "stream-gap"]

@@ -441,3 +441,16 @@ def test_a_snapshot_does_not_bring_a_deleted_ledger_back(follower: Driver, tmp_p
     drop_ledger(follower)
     with pytest.raises(RulesViolated, match="lacks the deletion"):
         install(leader, follower)
+
+
+def test_a_snapshot_does_not_restart_the_versions_of_a_document_without_rules(
+    follower: Driver, tmp_path: Path
+) -> None:
+    leader = leader_of(follower, tmp_path)
+    batch = leader.store.engine.batch()
+    batch.delete(leader.store.machine.ledgers[LEDGER].tables["cars"].current_prefix + b"a")
+    leader.store.engine.write(batch)
+    leader.reopen()
+    committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
+    with pytest.raises(RulesViolated, match="version 0"):
+        install(leader, follower)
