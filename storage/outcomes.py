@@ -20,6 +20,7 @@ RefusalReason = Literal[
     "document-missing",
     "idempotency-key-reused",
     "idempotency-key-expired",
+    "malformed",
     "stream-gap",
     "transaction-id-used",
     "deletion-protected",

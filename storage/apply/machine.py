@@ -32,7 +32,14 @@ from storage.apply.seal import forget_unsealed, seal, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
 from storage.apply.transition import Dispute, Transition
-from storage.command_versions import LATEST_VERSION, STRICT_VERSION, UNIQUE_ID_VERSION, is_obsolete
+from storage.apply.well_formed import malformed
+from storage.command_versions import (
+    LATEST_VERSION,
+    STRICT_VERSION,
+    UNIQUE_ID_VERSION,
+    WELL_FORMED_VERSION,
+    is_obsolete,
+)
 from storage.commands import (
     BuildIndex,
     CloseTime,
@@ -214,6 +221,8 @@ class LedgerMachine:
                 work_ahead(state, keys_min)
 
     def _apply_command(self, transition: Transition, command: Command, index: int) -> Outcome:
+        if transition.required_version >= WELL_FORMED_VERSION and (refused := malformed(command)):
+            return refused
         if isinstance(command, CreateLedger):
             return self._create_ledger(transition, command)
         if isinstance(command, SeparateCopies):
@@ -293,6 +302,13 @@ class LedgerMachine:
         name = command.ledger
         if name in self.ledgers:
             return LedgerChanged(created=False)
+        # With another ledger's id, it would get signatures that are valid for that one.
+        ledger_id = command.id.hex()
+        if transition.required_version >= WELL_FORMED_VERSION and (
+            self.refusal_of_id(name, ledger_id, transition.dropped_ids)
+            or _has_id(self._dropped_ids(transition, name), ledger_id)
+        ):
+            return Refused("malformed", f"another ledger of this cluster has or had the id {ledger_id}")
         information = information_bytes(command.by, None)
         header = genesis_header_bytes(
             ledger=command.id,

@@ -6,6 +6,7 @@ otherwise send one without contents under retention or hold, or without the appr
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
@@ -13,8 +14,9 @@ import msgspec
 
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
-from stele.format.errors import FormatError, InvalidSignedWrite
+from stele.format.errors import FormatError, InvalidName, InvalidSignedWrite
 from stele.format.hold import Hold
+from stele.format.names import check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
@@ -71,11 +73,30 @@ def check_rules_kept(
     check_shared_rows(received, ledgers)
     # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
     known = {name: own for name, own in store.machine.ledgers.items() if not own.is_copy}
-    for name, own in known.items():
-        if name not in ledgers or ledgers[name].row.id != own.row.id:
-            _check_deletable(store, own)
+    for name, each in known.items():
+        if name not in ledgers or ledgers[name].row.id != each.row.id:
+            _check_deletable(store, each)
+    ids = Counter(each.row.id for each in ledgers.values())
     for name, found in ledgers.items():
+        _check_names(received, found)
+        own = store.machine.ledgers.get(name)
+        is_new = own is None or own.row.id != found.row.id
+        # Before that version, an import could have the id of another ledger.
+        if is_new and ids[found.row.id] > 1 and store.required_version >= STRICT_VERSION:
+            raise _lacking("an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
+
+
+def _check_names(received: Engine, found: LedgerState) -> None:
+    """Check a ledger's names as storage/apply/well_formed.py does: it could imitate another one's origin."""
+    try:
+        check_ledger_name(found.name)
+        for name in found.tables.keys() - {CATALOGUE_TABLE}:
+            check_table_name(name)
+    except InvalidName as error:
+        raise _lacking(f"a valid name ({error})", found) from error
+    if parse_header(stored_block(received, found.number, 0).header).name != found.name:
+        raise _lacking("a first block with its name", found)
 
 
 def _check_ledger(

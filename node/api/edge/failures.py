@@ -88,6 +88,7 @@ _REFUSALS = {
     "table-exists": "condition-failed",
     "revision-unknown": "not-found",
     "index-invalid": "invalid-field",
+    "malformed": "invalid-field",
     "transaction-id-used": "invalid-header",
 }
 """Refusals whose problem has a different name."""

@@ -454,3 +454,13 @@ def test_a_snapshot_does_not_restart_the_versions_of_a_document_without_rules(
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
     with pytest.raises(RulesViolated, match="version 0"):
         install(leader, follower)
+
+
+@pytest.mark.parametrize("name", ["other", f"{LEDGER}.00"])
+def test_a_snapshot_has_no_ledger_that_imitates_another(follower: Driver, tmp_path: Path, name: str) -> None:
+    follower.one(RequireVersion(STRICT_VERSION))
+    leader = leader_of(follower, tmp_path)
+    ledger_id = leader.store.machine.ledgers[LEDGER].row.id if name == "other" else bytes(16)
+    leader.one(CreateLedger(name, ledger_id, b"t" * 16, leader.tick(), "tester", True))
+    with pytest.raises(RulesViolated, match=r"an id of its own|a valid name"):
+        install(leader, follower)

@@ -1,0 +1,102 @@
+"""Check the form of commands on every replica.
+
+The API lets no malformed command through, but a compromised leader can propose any. With a write to the
+catalogue, or a name that imitates an id, it could get around the rules of a table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stele.format.errors import InvalidName
+from stele.format.names import (
+    OWN_LEDGERS,
+    check_document_key,
+    check_document_keys,
+    check_ledger_name,
+    check_table_name,
+)
+from storage.apply.catalogue import CatalogueChange
+from storage.commands import (
+    BuildIndex,
+    Command,
+    CorrectTime,
+    CreateLedger,
+    DropLedger,
+    Erase,
+    Import,
+    Operation,
+    Replay,
+    RequestApproval,
+    Seal,
+    Transact,
+)
+from storage.outcomes import Refused
+from storage.rows import SALT_SIZE_BYTES
+
+_ID_SIZE_BYTES = 16
+
+
+class _Malformed(Exception):
+    """A command that no honest leader proposes."""
+
+
+def malformed(command: Command) -> Refused | None:
+    """The refusal of a command with an invalid name, key, id or salt; None for any other."""
+    try:
+        _check(command)
+    except (_Malformed, InvalidName) as error:
+        return Refused("malformed", f"the leader has proposed an invalid command: {error}")
+    return None
+
+
+def _check(command: Command) -> None:
+    if isinstance(command, Transact):
+        _check_ids(command.tx)
+        _check_operations(command.operations)
+    elif isinstance(command, CatalogueChange):
+        _check_ids(command.tx)
+        check_table_name(command.table)
+        if len(command.salt) != SALT_SIZE_BYTES:
+            raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
+    elif isinstance(command, Erase):
+        _check_ids(command.tx)
+        check_table_name(command.table.partition("@")[0])
+        check_document_key(command.key)
+    elif isinstance(command, RequestApproval):
+        if command.wanted.ledger != command.ledger:
+            raise _Malformed("it asks for approvals of a change in another ledger")
+        if isinstance(command.wanted, Transact) and len(command.wanted.operations) != 1:
+            raise _Malformed("a request for approvals has one operation")
+        _check(command.wanted)
+    elif isinstance(command, Replay):
+        for each in command.transactions:
+            _check_ids(each.tx)
+            _check_operations(each.operations)
+    elif isinstance(command, CreateLedger):
+        _check_ids(command.tx, command.id)
+        check_ledger_name(command.ledger)
+    elif isinstance(command, Import | DropLedger):
+        if check_ledger_name(command.ledger) in OWN_LEDGERS:
+            raise _Malformed(f"ledger {command.ledger!r} belongs to the cluster")
+    elif isinstance(command, Seal | CorrectTime):
+        _check_ids(command.tx)
+    elif isinstance(command, BuildIndex):
+        check_table_name(command.table)
+
+
+def _check_ids(*ids: bytes) -> None:
+    for each in ids:
+        if len(each) != _ID_SIZE_BYTES:
+            raise _Malformed(f"an id has {_ID_SIZE_BYTES} bytes")
+
+
+def _check_operations(operations: Sequence[Operation]) -> None:
+    table = None
+    for each in operations:
+        if each.table != table:
+            table = check_table_name(each.table)
+        if len(each.salt) != SALT_SIZE_BYTES or (each.op == "put") != bool(each.payload):
+            raise _Malformed(f"an operation has {SALT_SIZE_BYTES} bytes of salt, and only a put has content")
+    if operations:
+        check_document_keys([each.key for each in operations])
