@@ -207,6 +207,9 @@ class Node:
             await self.services.console_api.close()
             store.close()
             raise
+        if replica.membership.recovered_at:
+            # New nodes must begin after the recovery's entry: they refuse a snapshot that changes a copy_id.
+            replica.compact_to(replica.membership.recovered_at + 1)
         self._show_metrics()
         replica.on_leadership(self.services.sealing.leadership)
         replica.on_leadership(lambda leads: _log.info("leadership", leads=leads))

@@ -138,7 +138,7 @@ def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:
         raise _lacking("the end of the import", own)
     if found.is_copy:
         raise _lacking("the origin of the import", own)
-    # Only the end of an import and a recovery change it, and no node with data stays in a recovered cluster.
+    # Only the end of an import and a recovery change it, and new nodes begin after a recovery (node/app.py).
     # With the id of a test copy, signatures that were given there would count here.
     if found.row.copy_id != own.row.copy_id and not own.row.importing:
         raise _lacking("the copy_id that this node has", own)

@@ -438,3 +438,15 @@ def test_a_consumer_is_not_told_to_keep_blocks_that_the_recovered_node_had_not_c
                 next(cars.changes(after=position))
             assert lost.value.kept_seq == kept_seq
     restored.stop()
+
+
+def test_new_nodes_do_not_replay_the_log_from_before_a_recovery(stopped: ServedNode) -> None:
+    """One that did, and then needed a snapshot, would take the new copy ids for an attack."""
+    folder = stopped.directory / "restored"
+    shutil.copytree(stopped.config.data_dir / "store", folder / "store")
+    restored = ServedNode(stopped.directory, {"node_id": "n3", "data_dir": folder})
+    recover(restored.config, "a fire", lambda: None)
+    restored.start()
+    replica = restored.node.services.replica
+    wait_until(lambda: replica.status().first_index > replica.membership.recovered_at + 1, 30, "it compacts")
+    restored.stop()
