@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import sqlite3
+from contextlib import nullcontext
 
 import pytest
 
@@ -20,6 +21,7 @@ from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.saved_chain import restored
 from stele.verify.withheld import LateErasure
 from tests.cli.test_reports import ALWAYS
+from tests.storage.apply.signing import signers
 from tests.verify.journal import LEDGER, START_US, VERIFIER, Journal, Write, to_line
 from tests.verify.test_saved_chain import replayed
 
@@ -152,3 +154,20 @@ def test_a_full_disk_is_no_fault_of_the_journal(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(sqlite3, "connect", full)
     with pytest.raises(OSError, match="TMPDIR"):
         verify_export(erased(0, "erased").export(), VERIFIER, replaced=SpilledPuts())
+
+
+@pytest.mark.parametrize(("erase_after_days", "has_expired"), [(None, False), (30, False), (9, True)])
+def test_an_erasure_without_approvals_needs_an_expiry(
+    erase_after_days: int | None, has_expired: bool
+) -> None:
+    journal = Journal(start_us=START_US - 10 * DAY_US)
+    table = journal.create_table("t")
+    journal.append([Write(table, "ada", {"n": 0})])
+    entry = {**KEPT, "retention": {"keep_days": 0, "erase_after_days": erase_after_days}}
+    journal.append([Write(CATALOGUE, "t", entry)])
+    rule = {"operation": "erase", "required": 1, "approvers": [signers("ada")[0].verifier_key()]}
+    journal.append([Write(CATALOGUE, "t", {**entry, "approvals": {"since": journal.size, "rules": [rule]}})])
+    journal.start_us = START_US
+    journal.erase(table, "ada", 0)
+    with nullcontext() if has_expired else pytest.raises(Unapproved, match="the erasure of 'ada'"):
+        verify_export(journal.export(), VERIFIER)

@@ -233,6 +233,19 @@ class ApprovalHistory:
                 f"{format_time(written_at_us)} must be kept for {days} days"
             )
 
+    def check_erasure_approved(
+        self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str], written_at_us: int | None
+    ) -> None:
+        """Raise Unapproved if the block lacks approvals, and contents of that time cannot have expired."""
+        table = self.tables.get(erasure.table.partition("@")[0])
+        if table is None or table.id != erasure.table or table.entry.approvals is None:
+            return
+        rule, retention = table.entry.approvals.rule("erase"), table.entry.retention
+        days = None if retention is None else retention.erase_after_days
+        may_have_expired = days is not None and parse_time(header.at) >= (written_at_us or 0) + days * _DAY_US
+        if rule is not None and not may_have_expired:
+            _check(rule, f"the erasure of {erasure.key!r} in block {header.seq}", signers)
+
     def check_erasable(self, erasure: shape.Erasure, seq: int) -> None:
         """Raise VerificationError if block `seq` erases contents on hold, or of a table that never was."""
         if self._is_whole and erasure.table not in self.keep_days:

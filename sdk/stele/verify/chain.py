@@ -104,9 +104,9 @@ class Chain:
         self._check_header(block.header)
         _expect(seq, "info", sha256(information).hexdigest(), block.header.info)
         self.erasures.check_block(block, seq)
-        signers_of_erasure(self.ledger, block.info, block.header.at)
+        signers = signers_of_erasure(self.ledger, block.info, block.header.at)
         if isinstance(block.info.erasure, shape.Erasure):
-            self._check_erasure(block.info.erasure, block.header)
+            self._check_erasure(block.info.erasure, block.header, signers)
         self.corrections = after(self.corrections, block, self.last_at)
         # The block's own three members have a colon each.
         colons = 3 + header.count(b":") + information.count(b":") + self._check_revisions(block)
@@ -120,8 +120,8 @@ class Chain:
         self.next_seq = seq + 1
         self.revisions += len(block.revisions)
 
-    def _check_erasure(self, erasure: shape.Erasure, header: shape.Header) -> None:
-        """Check an erasure against the holds and the retention of its table."""
+    def _check_erasure(self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str]) -> None:
+        """Check an erasure against the holds, the retention and the approval rules of its table."""
         self.approvals.check_erasable(erasure, header.seq)
         marked_at = self.erasures.newest_put_at.pop(header.seq, None)
         if self.history is not None:
@@ -131,6 +131,10 @@ class Chain:
             written_at_us = None if marked_at is None else parse_time(marked_at)
         if written_at_us is not None:
             self.approvals.check_not_retained(erasure, header, written_at_us)
+        # After a correction of the time, earlier versions let contents expire before their own age.
+        self.approvals.check_erasure_approved(
+            erasure, header, signers, None if self.corrections else written_at_us
+        )
 
     def _check_header(self, header: shape.Header) -> None:
         seq = self.next_seq
