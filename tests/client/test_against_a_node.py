@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import itertools
 import json
 import threading
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import msgspec
 import pytest
 
+from node.limits import SESSIONS_PER_PRINCIPAL_MAX
 from stele.client import (
     BlockingClient,
     BulkLine,
@@ -32,6 +35,7 @@ from stele.client import (
     Read,
     Rollback,
     SteleError,
+    Transaction,
     TrustPolicy,
     Unavailable,
     Unchanged,
@@ -252,6 +256,21 @@ async def test_bulk_refuses_line_by_line_and_resumes(client: Client, ledger: str
     assert (await here.info()).size == size
     with pytest.raises(NotFound):
         await client.ledger("nothing").bulk(BulkLine(key="a", data={}) for _ in range(100_000))
+
+
+async def test_a_burst_of_transactions_stays_below_the_limit_of_the_node(client: Client, ledger: str) -> None:
+    here, running, most = client.ledger(ledger), set[int](), 0
+
+    async def write(number: int, transaction: Transaction) -> None:
+        nonlocal most
+        running.add(number)
+        most = max(most, len(running))
+        await transaction.put("cars", f"k{number}", {})
+        running.remove(number)
+
+    await asyncio.gather(*(here.transact(partial(write, number)) for number in range(700)))
+    assert most < SESSIONS_PER_PRINCIPAL_MAX // 2
+    assert await here.query("SELECT VALUE COUNT(*) FROM cars") == [700]
 
 
 async def test_a_bulk_load_ends_at_the_quota_and_loads_the_rest_later(client: Client, ledger: str) -> None:

@@ -69,6 +69,9 @@ CONNECTIONS_MAX = 256
 WINDOW_REQUESTS_MAX = 224
 """Requests in progress. The other connections are for streams and probes."""
 
+TRANSACTIONS_OPEN_MAX = 200
+"""Calls of `transact` that run at once. A node lets a principal open 500."""
+
 WINDOW_REQUESTS_MIN = 32
 """One principal's share of the connections of a node with the lowest limit of open files."""
 

@@ -44,6 +44,7 @@ class Transactions(SignedWrites):
         Transactions are serializable: `work` reads one state of the ledger, and the commit fails if anything
         it has read has changed meanwhile. After such a conflict or a change of leader, `work` runs again from
         the start, until the client's timeout is over. It should therefore have no other side effects.
+        A client runs 200 at once; further ones wait.
 
             async def transfer(transaction):
                 payer, payee = [await transaction.get("accounts", name) for name in ("x", "y")]
@@ -58,12 +59,13 @@ class Transactions(SignedWrites):
         """
         reruns = Reruns(self._transport.timeout_s)
         while True:
-            transaction = await self.begin()
-            try:
-                async with transaction:
-                    return await work(transaction)
-            except SteleError as error:
-                wait_s = reruns.wait_s(transaction.failure, error)
+            async with self._transport.transaction_turn():
+                transaction = await self.begin()
+                try:
+                    async with transaction:
+                        return await work(transaction)
+                except SteleError as error:
+                    wait_s = reruns.wait_s(transaction.failure, error)
             await asyncio.sleep(wait_s)
 
     async def begin(self) -> Transaction:

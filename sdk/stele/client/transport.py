@@ -23,7 +23,7 @@ from stele.client import retry
 from stele.client.answer import Answer, read_body
 from stele.client.connections import Connections, sent_once
 from stele.client.errors import OutcomeUnknown, ServerFailed, SteleError, Unavailable, error_of, parse_problem
-from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S
+from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S, TRANSACTIONS_OPEN_MAX
 from stele.client.models import ClusterStatus
 from stele.client.route import Route
 from stele.client.silence import SilenceWatch
@@ -174,6 +174,7 @@ class Transport:
         self._connections = Connections(headers, tls)
         self._watch: SilenceWatch | None = None
         self._window = Window()
+        self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
 
     async def close(self) -> None:
         watch, self._watch = self._watch, None
@@ -195,7 +196,29 @@ class Transport:
         if self._watch is None or self._watch.session is not session:
             self._watch = SilenceWatch(session, self.route)
             self._window = Window()  # Requests of a former event loop or process never leave theirs.
+            self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
         return self._watch
+
+    @asynccontextmanager
+    async def transaction_turn(self) -> AsyncIterator[None]:
+        """Context manager: wait until another transaction may be open. Raises Unavailable at the timeout.
+
+        Otherwise, requests to begin thousands of them would delay the open ones until they expire.
+        """
+        self._watched()
+        turns = self._transactions
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                await turns.acquire()
+        except TimeoutError as error:
+            raise Unavailable(
+                "the transaction was not begun, because it waited for this client's other transactions until "
+                "its deadline: start fewer at once, or raise timeout_s"
+            ) from error
+        try:
+            yield
+        finally:
+            turns.release()
 
     def _turn(self, call: _Call) -> AbstractAsyncContextManager[None]:
         """Context manager: wait until an attempt may be sent. A write that may have happened goes first."""
