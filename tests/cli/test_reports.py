@@ -336,6 +336,38 @@ def test_a_report_has_what_happened_while_the_clock_was_ahead(
         node.stop()
 
 
+def test_erasures_inside_a_retention_by_the_corrected_time_are_named(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path).start()
+    name, at = node.ledger("early"), ("--endpoints", node.url)
+    audit = "audit", name, "--copy", tmp_path / "copy"
+    report = "report", "create", name, "--begin", "2026-01-01", "--file", tmp_path / "report"
+    try:
+        for table in ("kept", "free"):
+            assert stele("table", "create", name, table, *at).code == 0
+            assert stele("document", "put", name, table, "k", "{}", *at).code == 0
+        assert stele("retention", "set", name, "kept", "--keep-days", "30", "--yes", *at).code == 0
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
+            # The node would notice that only the time of its entries is ahead.
+            patch.setattr("storage.apply.erasure.contents_kept", lambda *_: None)
+            for table in ("kept", "free"):
+                erasure = {"table": table, "key": "k", "versions": "all", "reason": "early"}
+                assert node.ask("POST", f"/v1/ledgers/{name}/erasures", erasure).status < 300
+            assert stele("verify", name, *at).code == 0  # Waits for a seal.
+        assert "corrected time" not in stele(*audit, *at).err  # The next audit resumes after the erasures.
+        assert stele("ledger", "correct-time", name, "--reason", "ahead", *at).code == 0
+        results = [stele(*command, *at) for command in (("verify", name), report, audit)]
+    finally:
+        node.stop()
+    seq = json.loads((tmp_path / "report.json").read_text())["journal"]["erasures"]["events"][0]["seq"]
+    for done in results:
+        assert (done.code, f"retention had ended, in block {seq}." in done.err) == (0, True), done.err
+    first_page = (tmp_path / "report.html").read_text().partition("What was verified")[0]
+    assert f"retention had ended</strong>, in block {seq}." in first_page
+
+
 def test_a_backdated_correction_removes_nothing_from_a_report(
     stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

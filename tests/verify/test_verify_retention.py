@@ -12,6 +12,7 @@ from stele.format.times import format_time
 from stele.report.findings import Period, examine
 from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
+from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Unapproved
 from stele.verify.export import verify_export
 from stele.verify.history import CATALOGUE
@@ -75,6 +76,13 @@ def test_an_audit_that_goes_on_knows_the_times(version: int) -> None:
     else:
         with pytest.raises(Unapproved, match="kept for 9 days"):
             chain.append(to_line(journal.blocks[-1]))
+
+
+def test_only_a_later_correction_into_the_retention_makes_an_erasure_early() -> None:
+    ended = EndedRetentions()
+    for seq, ended_at_us in ((3, START_US), (4, START_US + 1), (6, START_US + 1)):
+        ended.add(seq, ended_at_us)
+    assert ended.early(((5, format_time(START_US)),)) == (4,)
 
 
 def test_a_report_names_the_fault() -> None:

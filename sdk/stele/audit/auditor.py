@@ -36,7 +36,7 @@ class AuditReport:
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
     content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
     was copied.
-    `unsigned_releases` as in `stele.verify.export.ExportReport`.
+    `unsigned_releases` and `early_erasures` as in `stele.verify.export.ExportReport`.
     """
 
     ledger: str
@@ -45,6 +45,7 @@ class AuditReport:
     revisions: int
     withheld: int
     unsigned_releases: int
+    early_erasures: tuple[int, ...]
     keys: int
     seals: int
     state_root: bytes | None
@@ -162,6 +163,7 @@ class Auditor:
             revisions=self._chain.revisions,
             withheld=self._chain.withheld + self._chain.erasures.awaited,
             unsigned_releases=self._chain.approvals.unsigned_releases,
+            early_erasures=self._chain.early_erasures,
             keys=0 if self._chain.history is None else self._chain.history.keys,
             seals=self._chain.seals,
             state_root=self._chain.state_root,

@@ -12,7 +12,7 @@ from stele.audit.journal_copy import CopyDamaged, CopyHead, JournalCopy
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
-from stele.cli.verification import except_withheld
+from stele.cli.verification import except_withheld, warn_of_early_erasures
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
@@ -85,8 +85,9 @@ async def _audit(name: str, directory: Path, how: _How, session: Session) -> Non
 
 async def _follow_on(auditor: Auditor, output: Output, interval_s: float | None) -> None:
     keep_at_s = 0.0
+    warned: set[int] = set()
     while True:
-        await _follow(auditor, output, once=interval_s is None)
+        await _follow(auditor, output, warned, once=interval_s is None)
         if monotonic() >= keep_at_s:
             auditor.keep()
             keep_at_s = monotonic() + KEEP_S
@@ -95,7 +96,7 @@ async def _follow_on(auditor: Auditor, output: Output, interval_s: float | None)
         await asyncio.sleep(interval_s)
 
 
-async def _follow(auditor: Auditor, output: Output, *, once: bool) -> None:
+async def _follow(auditor: Auditor, output: Output, warned: set[int], *, once: bool) -> None:
     try:
         report = await auditor.follow_once()
     except (Unavailable, ServerFailed) as error:
@@ -103,6 +104,8 @@ async def _follow(auditor: Auditor, output: Output, *, once: bool) -> None:
             raise
         complain(f"the cluster does not answer, trying again: {error}")
         return
+    warn_of_early_erasures([seq for seq in report.early_erasures if seq not in warned])
+    warned.update(report.early_erasures)
     if once or report.new_blocks:
         output.printer().item(_item(report))
 

@@ -20,7 +20,7 @@ from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact
-from stele.cli.verification import except_withheld, present_checkpoint
+from stele.cli.verification import except_withheld, present_checkpoint, warn_of_early_erasures
 from stele.client import (
     BlockingClient,
     Forbidden,
@@ -117,6 +117,7 @@ def create_report(
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
+    warn_of_early_erasures(report.journal.early_erasures)
     if report.is_verified:
         if report.journal.withheld:
             complain(f"{except_withheld('verified', report.journal.withheld)}: see the report")

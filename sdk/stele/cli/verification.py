@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,6 +20,7 @@ from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unava
 from stele.client.export import ExportHead
 from stele.client.times import time_text
 from stele.client.trust import parse_key
+from stele.report.changes import named_blocks
 from stele.spilled_puts import SpilledPuts
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
@@ -108,6 +109,7 @@ def verify(
         complain(f"warning: blocks are dated up to {report.last_at}, so retentions may have ended early")
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
+    warn_of_early_erasures(report.early_erasures)
     if _unseen(report):
         complain(
             f"warning: the contents of {_unseen(report)} revisions are missing without a proved erasure, so "
@@ -115,6 +117,15 @@ def verify(
             "role reader, after any import of it is finished"
         )
     session.printer().item(_report_item(report))
+
+
+def warn_of_early_erasures(blocks: Sequence[int]) -> None:
+    """Warn of erasures that were inside a retention by the corrected time. Wrong clocks can cause them."""
+    if blocks:
+        complain(
+            "warning: by the corrected time, contents were erased before their retention had ended, in "
+            f"{named_blocks(blocks)}. Ask the operator why the clocks were ahead"
+        )
 
 
 def except_withheld(result: str, withheld: int) -> str:

@@ -17,6 +17,8 @@ from stele.verify.errors import VerificationError
 from stele.verify.history import CATALOGUE
 from stele.verify.key_history import KeyHistory, KeyStatement
 
+_NAMED_BLOCKS_MAX = 20
+
 
 class Change(NamedTuple):
     """What a revision changes, the reason if one was given, and the keys that have signed the change."""
@@ -187,6 +189,13 @@ class Changes:
         if key is not None and isinstance(key.data, msgspec.Raw):
             what += f"; {self._newest_statement}, without a signature of the former key"
         return Change(what, reason)
+
+
+def named_blocks(blocks: Sequence[int]) -> str:
+    """Name the first blocks, and count the others."""
+    named = blocks[:_NAMED_BLOCKS_MAX]
+    more = f" and {len(blocks) - len(named)} more" if len(blocks) > len(named) else ""
+    return f"{'block' if len(blocks) == 1 else 'blocks'} {', '.join(map(str, named))}{more}"
 
 
 def listed(keys: Iterable[str]) -> str:

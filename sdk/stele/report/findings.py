@@ -113,6 +113,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     withheld: int = 0
     corrections: Corrections = ()
     """Block and time of all corrections of the time, also outside the period."""
+    early_erasures: tuple[int, ...] = ()
+    """Erasure blocks that were inside a retention by the corrected time, also outside the period."""
     ahead: int = 0
     """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
     first_seq: int | None = None
@@ -292,7 +294,7 @@ def examine(
         found.size, found.withheld = result.size, result.withheld
         found.root = "" if result.root is None else result.root.hex()
         found.state_root = "" if result.state_root is None else result.state_root.hex()
-        found.signed_by = [log.name]
+        found.signed_by, found.early_erasures = [log.name], result.early_erasures
         if ledger == "$system" and (result.withheld or result.erased):
             found.verdict, found.checked = "NOT VERIFIED", 0
             found.fault = "the server withholds contents of this ledger, which everybody may read"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from stele.format.visible import make_visible
+from stele.report.changes import named_blocks
 from stele.report.findings import Report
 
 _pages = Environment(
@@ -45,4 +46,10 @@ def _folded(command: str) -> str:
     return command.replace(" --", " \\\n  --")
 
 
-_pages.filters |= {"moment": _moment, "second": _second, "duration": _duration, "folded": _folded}
+_pages.filters |= {
+    "moment": _moment,
+    "second": _second,
+    "duration": _duration,
+    "folded": _folded,
+    "named_blocks": named_blocks,
+}

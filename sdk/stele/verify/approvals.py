@@ -24,6 +24,7 @@ from stele.format.signed_write import (
 from stele.format.times import format_time, parse_time
 from stele.verify import shape
 from stele.verify.catalogue import Table, check_change, parse_table
+from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
 from stele.verify.history import CATALOGUE
 
@@ -146,6 +147,7 @@ class ApprovalHistory:
         """By name. Tables whose entry was not seen are absent."""
         self.keep_days: dict[str, int] = {}
         """By id, for every table that was seen, also if another one has its name now."""
+        self.ended_retentions = EndedRetentions()
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""
 
@@ -227,11 +229,15 @@ class ApprovalHistory:
     def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at_us: int) -> None:
         """Raise Unapproved if the block erases content of that time before its retention has ended."""
         days = self.keep_days.get(erasure.table)
-        if days and parse_time(header.at) < written_at_us + days * _DAY_US:
+        if not days:
+            return
+        ends_at_us = written_at_us + days * _DAY_US
+        if parse_time(header.at) < ends_at_us:
             raise Unapproved(
                 f"block {header.seq} erases document {erasure.key!r} at {header.at}, whose content of "
                 f"{format_time(written_at_us)} must be kept for {days} days"
             )
+        self.ended_retentions.add(header.seq, ends_at_us)
 
     def check_erasure_approved(
         self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str], written_at_us: int | None

@@ -82,6 +82,11 @@ class Chain:
         """The leaf hash of the last block in hex; None if it was not read."""
         return self._previous
 
+    @property
+    def early_erasures(self) -> tuple[int, ...]:
+        """The erasure blocks that were inside a retention by the corrected time."""
+        return self.approvals.ended_retentions.early(self.corrections)
+
     def restore(
         self, tree: TreeBuilder, previous: str, first_at: str, last_at: str, corrections: Corrections
     ) -> None:

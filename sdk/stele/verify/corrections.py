@@ -6,16 +6,46 @@ corrections, so a proof, which contains a seal, cannot hide one.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from array import array
+from collections.abc import Iterator, Sequence
 from typing import TypeAlias
 
 from msgspec import UnsetType
 
+from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
 
 Corrections: TypeAlias = tuple[tuple[int, str], ...]
 """Block and time of each correction, as in block headers. Both ascend."""
+
+
+class EndedRetentions:
+    """The block of each erasure in a table with a retention, and the time at which that retention ended.
+
+    None can be forgotten, because a correction may go back to any time. Each takes 16 bytes.
+    """
+
+    def __init__(self) -> None:
+        self._numbers = array("q")
+
+    def add(self, seq: int, ended_at_us: int) -> None:
+        self._numbers.extend((seq, ended_at_us))
+
+    def __iter__(self) -> Iterator[tuple[int, int]]:
+        numbers = iter(self._numbers)
+        return zip(numbers, numbers, strict=True)
+
+    def early(self, corrections: Corrections) -> tuple[int, ...]:
+        """The erasure blocks that a later correction has moved inside the retention."""
+        if not corrections:
+            return ()
+        times = [(seq, parse_time(at)) for seq, at in corrections]
+        return tuple(
+            seq
+            for seq, ended_at_us in self
+            if any(seq < corrected and at_us < ended_at_us for corrected, at_us in times)
+        )
 
 
 def named_corrections(header: shape.Header, what: str) -> Corrections:

@@ -43,7 +43,8 @@ class ExportReport:
     `unsigned_releases` counts released holds whose signatures earlier versions did not record.
     `keys` counts documents ever written, None without the history check. `state_root` is that of the newest
     of its `seals`; `state_checked` says whether all were recomputed. Times are those of the blocks.
-    `corrections` are the blocks that have set the time back.
+    `corrections` are the blocks that have set the time back. `early_erasures` are the erasure blocks that
+    were inside a retention by the corrected time.
     """
 
     ledger: str
@@ -66,6 +67,7 @@ class ExportReport:
     checkpoint: Checkpoint | None
     signed_by: tuple[str, ...]
     corrections: Corrections = ()
+    early_erasures: tuple[int, ...] = ()
     withheld_places: WithheldPlaces = field(default_factory=WithheldPlaces, compare=False, repr=False)
 
 
@@ -284,5 +286,6 @@ def _report(
         checkpoint=checkpoint,
         signed_by=signed_by,
         corrections=chain.corrections,
+        early_erasures=chain.early_erasures,
         withheld_places=chain.withheld_places,
     )

@@ -3,15 +3,16 @@
 The state is that before the last block read, which is a seal. After restoring it, the seal is read again:
 the tree's root must then be the one in a signed checkpoint, the seal's state root must match the saved
 buckets, and every key's newest version its row in the map. The signed checkpoint thus authenticates the saved
-state, except the ids of tables, their approval rules and holds, the times of puts, and the pending erasures,
-which the journal does not summarize.
+state, except the ids of tables, their approval rules and holds, the times of puts, the ended retentions and
+the pending erasures, which the journal does not summarize.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
+from typing import TypeVar
 
 import msgspec
 
@@ -65,13 +66,15 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 8
+_VERSION = 9
+_Row = TypeVar("_Row")
 _Key = tuple[str, str, int, int, int | None]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_version = msgspec.msgpack.Decoder(_Version).decode
 _decode_head = msgspec.msgpack.Decoder(_Head).decode
 _decode_keys = msgspec.msgpack.Decoder(list[_Key]).decode
 _decode_puts = msgspec.msgpack.Decoder(list[ReplacedPut]).decode
+_decode_ended = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
 _decode_buckets = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -118,7 +121,8 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         erasures.newest_put_at,
     )
     digest = hashlib.sha256()
-    for frame in _frames(head, chain.history.newest(), chain.state.buckets(), iter(chain.history.replaced)):
+    puts, ended = iter(chain.history.replaced), iter(chain.approvals.ended_retentions)
+    for frame in _frames(head, chain.history.newest(), chain.state.buckets(), puts, ended):
         digest.update(frame)
         yield frame
     yield digest.digest()
@@ -160,15 +164,14 @@ def restored(
         if (head.ledger, head.name) != (ledger, name):
             raise Mismatch("journal of the replay that was kept", expected=ledger, found=head.ledger)
         history.restore(head.tables)
-        while keys := _decode_keys(following()):
-            for key in keys:
-                history.restore_key(*key)
-        while buckets := _decode_buckets(following()):
-            for bucket in buckets:
-                state.restore(bucket)
-        while puts := _decode_puts(following()):
-            for put in puts:
-                history.replaced.add(put)
+        for key in _section(following, _decode_keys):
+            history.restore_key(*key)
+        for bucket in _section(following, _decode_buckets):
+            state.restore(bucket)
+        for put in _section(following, _decode_puts):
+            history.replaced.add(put)
+        for ended in _section(following, _decode_ended):
+            chain.approvals.ended_retentions.add(*ended)
     except msgspec.MsgspecError as error:
         raise Malformed(f"the replay that was kept cannot be read: {error}") from None
     if next(waiting, b"") != digest.digest():
@@ -176,6 +179,11 @@ def restored(
     _take_up(chain, head)
     _compare(chain)
     return chain, head.mark
+
+
+def _section(following: Callable[[], bytes], decode: Callable[[bytes], list[_Row]]) -> Iterator[_Row]:
+    while rows := decode(following()):
+        yield from rows
 
 
 def _take_up(chain: Chain, head: _Head) -> None:
