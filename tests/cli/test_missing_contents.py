@@ -110,6 +110,11 @@ def test_an_erasure_during_a_verification_must_keep_the_rules(
     if rule != "none":
         said = Path("shop.html").read_text() if command.startswith("report") else done.err
         assert ("kept for 9 days" if rule == "retention" else "which is on hold") in said
+    elif command.startswith("audit"):
+        assert "except" not in done.out
+        monkeypatch.setattr(Ledger, "export", export)
+        for options in ([], ["--from-start"]):
+            assert alone(*command.split(), *options, "-o", "json").json["result"] == "holds"
 
 
 def test_a_file_that_lacks_contents_is_no_plain_success(alone: Stele, node: ServedNode) -> None:

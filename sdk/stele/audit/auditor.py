@@ -20,7 +20,7 @@ from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, Unsigned, VerificationError
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
-from stele.verify.withheld import WithheldPlaces
+from stele.verify.withheld import LateErasure, WithheldPlaces
 
 Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
@@ -35,7 +35,7 @@ class AuditReport:
 
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
     content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
-    was copied.
+    was copied, by a block that the copy has not reached yet.
     `unsigned_releases` and `early_erasures` as in `stele.verify.export.ExportReport`.
     """
 
@@ -156,12 +156,13 @@ class Auditor:
         for _ in range(_ROUNDS_MAX):
             if not await self._catch_up(progress):
                 break
+        erased_late = sum(seq < self._chain.next_seq for seq in self._copy.late_erasures())
         return AuditReport(
             ledger=self._ledger.name,
             size=self._chain.next_seq,
             root=self._chain.tree.root(),
             revisions=self._chain.revisions,
-            withheld=self._chain.withheld + self._chain.erasures.awaited,
+            withheld=self._chain.withheld + self._chain.erasures.awaited - erased_late,
             unsigned_releases=self._chain.approvals.unsigned_releases,
             early_erasures=self._chain.early_erasures,
             keys=0 if self._chain.history is None else self._chain.history.keys,
@@ -179,7 +180,8 @@ class Auditor:
         if newest.size > size or (newest.size == size and self._incoming is not None):
             return await self._extend(newest, progress)
         self._check_unchanged(newest)
-        return await self._check_missing()  # Copies of earlier versions may name erasures that do not exist.
+        await self._check_missing()  # Copies of earlier versions may name erasures that do not exist.
+        return self._chain.erasures.awaited > 0
 
     def _check_unchanged(self, newest: SignedCheckpoint) -> None:
         if newest.size < self._chain.next_seq:
@@ -205,7 +207,7 @@ class Auditor:
             async with aclosing(kept):
                 await self._read(signed, self._incoming, progress)
             try:
-                has_late_erasures = await self._check_missing()
+                late = await self._check_missing()
             except VerificationFailed as error:
                 raise Incomplete(str(error)) from error  # So that the blocks are kept as evidence.
         except VerificationError as error:
@@ -216,19 +218,19 @@ class Auditor:
                 remembered=self._copy.note(),
                 seen=note,
             ) from error
-        self._copy.accept(self._incoming, newest.note)
+        self._copy.accept(self._incoming, newest.note, [each.erased_by for each in late])
         self._incoming = None
-        return has_late_erasures
+        return bool(late) or self._chain.erasures.awaited > 0
 
-    async def _check_missing(self) -> bool:
+    async def _check_missing(self) -> list[LateErasure]:
         """Prove the erasures after the last block of contents that are missing.
 
-        Returns whether there are any. Raises VerificationFailed.
+        Returns those that the blocks do not name. Raises VerificationFailed.
         """
-        marked = await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
+        await self._ledger.prove_erasures(self._chain.erasures.awaited_claims())
         unmarked = await self._ledger.check_withheld(self._chain.withheld_places, self._chain.next_seq)
         self._chain.withheld_places = WithheldPlaces()
-        return bool(marked or unmarked)
+        return unmarked
 
     async def _read(self, signed: _Signed, incoming: Incoming, progress: Progress | None) -> None:
         end = signed.newest.size

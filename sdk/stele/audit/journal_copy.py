@@ -2,8 +2,9 @@
 
 `journal.ndjson` has a line that names the ledger, then one block per line, as exported. Blocks are added only
 after they were checked against a signed checkpoint, which is then saved in `checkpoint.note`. `replay.state`
-is the saved state of the verification, which shortens the next one. Data that contradicts a checkpoint is
-kept in the same directory as evidence. New files have mode 0600, because blocks can have contents.
+is the saved state of the verification, which shortens the next one. `late-erasures.json` names the proved
+erasure block of each content that was erased while it was copied. Data that contradicts a checkpoint is kept
+in the same directory as evidence. New files have mode 0600, because blocks can have contents.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -49,12 +50,14 @@ class JournalCopy:
         self._incoming = directory / "incoming.ndjson"
         self._note = directory / "checkpoint.note"
         self._replay = directory / "replay.state"
+        self._late = directory / "late-erasures.json"
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock = (directory / "lock").open("ab")
             fcntl.flock(self._lock.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             self._incoming.unlink(missing_ok=True)
             if not self._journal.exists():
+                self._late.unlink(missing_ok=True)
                 write_private(self._journal, msgspec.json.encode(head) + b"\n")
             self._begin_bytes = self._check_head(head)
             self._cut_torn_line()
@@ -77,6 +80,17 @@ class JournalCopy:
             return None
         except (OSError, UnicodeDecodeError) as error:
             raise CopyDamaged(f"cannot read {self._note}: {error}") from error
+
+    def late_erasures(self) -> list[int]:
+        """The erasure block of each content that was erased while it was copied."""
+        try:
+            return msgspec.json.decode(self._late.read_bytes(), type=list[int])
+        except FileNotFoundError:
+            return []
+        except (OSError, msgspec.DecodeError) as error:
+            raise CopyDamaged(
+                f"cannot read {self._late}: {error}; delete it to count these contents as withheld"
+            ) from error
 
     def blocks(self, offset_bytes: int | None = None) -> Iterator[bytes]:
         """The blocks of the copy, in order. `offset_bytes` must be the start of a block."""
@@ -133,8 +147,8 @@ class JournalCopy:
         """A file for new blocks until they are checked against a checkpoint."""
         return Incoming(self._incoming)
 
-    def accept(self, incoming: Incoming, note: str) -> None:
-        """Append verified blocks, and save the checkpoint that covers them."""
+    def accept(self, incoming: Incoming, note: str, late_erasures: Sequence[int] = ()) -> None:
+        """Append verified blocks, and save the checkpoint that covers them, and their late erasures."""
         incoming.close()
         try:
             with self._incoming.open("rb") as source, self._journal.open("ab") as file:
@@ -143,6 +157,9 @@ class JournalCopy:
                 file.flush()
                 os.fsync(file.fileno())
             write_private(self._note, note.encode())
+            # Written last, so that a crash cannot make the count of withheld contents too low.
+            if late_erasures:
+                write_private(self._late, msgspec.json.encode([*self.late_erasures(), *late_erasures]))
             self._incoming.unlink()
         except OSError as error:
             raise CopyDamaged(f"cannot write {self.directory}: {error.strerror or error}") from error
