@@ -69,7 +69,7 @@ class AwsCredentials:
         if not is_signed(signature, secret, method, target, headers, body, self._clock_us() / 1_000_000):
             raise WrongSignature(
                 "the signature does not match: check the secret access key, the clock, and that no proxy "
-                "changes the header Host"
+                "changes the header Host. After a rotation of the log key, run `stele token aws` again"
             )
         return self._registry.principal(name)
 

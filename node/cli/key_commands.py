@@ -89,7 +89,10 @@ def add_log_key(settings: Config, *, config: ConfigFile = None, uri: Uri = None)
 
 @keys_app.command
 def rotate_log(settings: Config, *, config: ConfigFile = None) -> int:
-    """Switch the log to its new key. The current key and the new one sign the change."""
+    """Switch the log to its new key. The current key and the new one sign the change.
+
+    This changes the secrets of QLDB drivers: run `stele token aws` again for each.
+    """
     return _run(lambda: key_rotation.rotate_log(settings))
 
 
