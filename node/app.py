@@ -437,7 +437,8 @@ class Node:
     def _make_replica(self, store: Store, machine: AnnouncingMachine, tls: MutualTls | None) -> Replica:
         data_dir = self.config.data_dir
         source = Source(StoreSnapshots(store.engine, data_dir), self._on_fatal)
-        sink = Sink(ReceivedSnapshot(data_dir), self._snapshot_received, self._on_fatal)
+        received = ReceivedSnapshot(data_dir, lambda: bool(store.machine.ledgers))
+        sink = Sink(received, self._snapshot_received, self._on_fatal)
         self._snapshots = source, sink
         return Replica(
             _replica_config(self.config),

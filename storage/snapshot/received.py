@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
@@ -40,7 +40,9 @@ class ReceivedSnapshot:
     `check` finds that out. All methods wait for the disk. Call them on one thread at a time.
     """
 
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(self, data_dir: Path, has_data: Callable[[], bool] = lambda: False) -> None:
+        """`has_data`: whether this node has ledgers, and so needs room to copy the missed rows."""
+        self._has_data = has_data
         self._data_dir = data_dir
         self._path = data_dir / directory.RECEIVED
         self._name: _Name | None = None
@@ -77,11 +79,21 @@ class ReceivedSnapshot:
         name = _Name(digest, size_bytes)
         if self._name != name:
             self.discard()
-            directory.check_room(self._data_dir, size_bytes)
+            directory.check_room(self._data_dir, size_bytes + self._missed_size_bytes(size_bytes))
             (self._path / _FILES).mkdir(parents=True)
             (self._path / _NAME).write_bytes(msgspec.msgpack.encode(name))
             self._name, self._created = name, True
         return self._offset
+
+    def _missed_size_bytes(self, size_bytes: int) -> int:
+        """About how much `complete` adds to this node's database, for a snapshot of this size."""
+        if not self._has_data():
+            return 0
+        own_size_bytes = 0
+        for file in (self._data_dir / directory.STORE).glob("*.sst"):
+            with suppress(FileNotFoundError):  # A compaction has just deleted it.
+                own_size_bytes += file.stat().st_size
+        return max(0, size_bytes - own_size_bytes)
 
     def write(self, data: bytes) -> None:
         """Appends data. Raises SnapshotInvalid, DiskSpaceShort, OSError, and then deletes everything."""

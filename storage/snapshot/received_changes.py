@@ -12,7 +12,7 @@ from pathlib import Path
 from storage import directory, keys, rows
 from storage.check.findings import Progress
 from storage.engine import Engine
-from storage.errors import RulesViolated
+from storage.errors import DiskSpaceShort, RulesViolated
 from storage.index.definition import Progress as IndexProgress
 from storage.index.definition import encode_progress
 
@@ -38,7 +38,7 @@ def write_changes(own: Engine, sent: Engine, copy: Engine, data_dir: Path, progr
             batch.delete(key)
         size_bytes += len(key) + len(row or b"")
         if size_bytes >= _BATCH_SIZE_BYTES:
-            directory.check_room(data_dir, size_bytes)
+            _check_room(data_dir, size_bytes)
             copy.write(batch)
             batch, size_bytes = copy.batch(), 0
             progress("rows", done, max(done, total))
@@ -50,6 +50,16 @@ def write_changes(own: Engine, sent: Engine, copy: Engine, data_dir: Path, progr
     for key in (keys.FORMAT, keys.APPLIED_INDEX):  # `check_received` has read them from `sent`.
         if copy.get(key) != sent.get(key):
             raise RulesViolated(f"the leader's snapshot has two values of the row {key.decode()}")
+
+
+def _check_room(data_dir: Path, size_bytes: int) -> None:
+    try:
+        directory.check_room(data_dir, size_bytes)
+    except DiskSpaceShort as error:
+        raise DiskSpaceShort(
+            f"{data_dir} has no room for the missed rows beside the snapshot: enlarge the "
+            "disk, or run `steled repair --force`, after which the node trusts the leader's files"
+        ) from error
 
 
 def _ledger_names(engine: Engine) -> dict[int, str]:

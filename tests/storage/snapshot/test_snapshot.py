@@ -344,3 +344,14 @@ def test_a_directory_has_one_owner_even_before_its_store_is_open(tmp_path: Path)
         Store.open(tmp_path)
     lock.release()
     Store.open(tmp_path).close()
+
+
+def test_a_node_with_data_needs_room_for_what_it_has_missed_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    size_bytes = 600 << 20
+    free_bytes = limits.SNAPSHOT_DISK_FREE_SIZE_BYTES_MIN + size_bytes * 3 // 2
+    monkeypatch.setattr(directory, "free_size_bytes", lambda path: free_bytes)
+    with pytest.raises(DiskSpaceShort):
+        ReceivedSnapshot(tmp_path, lambda: True).offset(bytes(32), size_bytes)
+    assert ReceivedSnapshot(tmp_path).offset(bytes(32), size_bytes) == 0
