@@ -32,6 +32,7 @@ def recover_cluster(
     config: ConfigFile = None,
     reset_log_key: Annotated[bool, Parameter(negative="")] = False,
     discard_future_entries: Annotated[bool, Parameter(negative="")] = False,
+    discard_unapplied_entries: Annotated[bool, Parameter(negative="")] = False,
     unchecked_ledger: Annotated[tuple[str, ...], Parameter(negative="")] = (),
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
@@ -47,6 +48,9 @@ def recover_cluster(
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
+    discard_unapplied_entries
+        Discard all log entries that this node has not applied. Only if the node stops at one of them at every
+        start: otherwise they may be acknowledged writes.
     discard_future_entries
         If a compromised leader has dated an erasure ahead to end a retention early: discard that log entry,
         and all later ones. The journal records this.
@@ -58,7 +62,12 @@ def recover_cluster(
         with show_progress() as show:
             check = partial(_first_fault, settings, show, unchecked_ledger)
             done = recover(
-                settings, reason, check, reset_log_key=reset_log_key, discard_future=discard_future_entries
+                settings,
+                reason,
+                check,
+                reset_log_key=reset_log_key,
+                discard_future=discard_future_entries,
+                discard_unapplied=discard_unapplied_entries,
             )
     except (
         NotRecovered,

@@ -73,13 +73,15 @@ def recover(
     *,
     reset_log_key: bool = False,
     discard_future: bool = False,
+    discard_unapplied: bool = False,
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
     `check` verifies a copy before it is used, and returns the first damage found. `reset_log_key`: if
     log_key_file lacks the log's key, continue with the new key there. `discard_future`: end the log before
-    the first unapplied entry that is dated ahead of this clock. Raises NotRecovered, StorageError,
-    ConsensusError, SigningKeyInvalid, HardwareKeyError and OSError.
+    the first unapplied entry that is dated ahead of this clock. `discard_unapplied`: end it before the
+    first unapplied entry, which may stop every node. Raises NotRecovered, StorageError, ConsensusError,
+    SigningKeyInvalid, HardwareKeyError and OSError.
     """
     if not reason.strip():
         raise NotRecovered("reason: say why the recovery is necessary; the journal records it")
@@ -97,8 +99,12 @@ def recover(
         members = _members_of(config, store)
         others = _other_members(config, store)
         _check_cluster(config, store)
-        log_key = check_log_key(config, store, reset=reset_log_key)
-        future = _first_future_entry(config, store)
+        log_key = check_log_key(config, store, reset=reset_log_key, discards_unapplied=discard_unapplied)
+        future = None if discard_unapplied else _first_future_entry(config, store)
+        discard_from = None if future is None else future.number
+        if discard_unapplied:
+            unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
+            discard_from = next((index for index, _ in unapplied), None)
         if future is not None and not discard_future:
             raise NotRecovered(
                 f"log entry {future.number} is dated {format_time(future.at_us)}, ahead of this clock, and "
@@ -108,7 +114,7 @@ def recover(
             )
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
-        if is_recovered and log_key is None and future is None:
+        if is_recovered and log_key is None and discard_from is None:
             return Recovery(True, ())
         is_copy = not _holds_own_key(config, store)
         if not is_recovered and is_copy:
@@ -130,10 +136,13 @@ def recover(
         lost = [each.id for each in others]
         if future is not None:
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
-        unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
-        unapplied_us = min((decode_group(payload).at for _, payload in unapplied), default=None)
+        unapplied_us = None
+        if not discard_unapplied:
+            unapplied = payloads_after(store.raft_rows, store.machine.applied_index)
+            unapplied_us = min((decode_group(payload).at for _, payload in unapplied), default=None)
+        elif discard_from is not None:
+            reason += f" (unapplied log entries were discarded, from index {discard_from} on)"
         note = _note(own, lost, reason, log_key, unapplied_us)
-        discard_from = None if future is None else future.number
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
     finally:
         store.close()

@@ -22,14 +22,14 @@ from storage.commands import Transact, decode_group
 from storage.store import Store
 
 
-def check_log_key(config: Config, store: Store, *, reset: bool) -> str | None:
+def check_log_key(config: Config, store: Store, *, reset: bool, discards_unapplied: bool) -> str | None:
     """Check that this node can sign for the log in the store of a stopped node.
 
     Returns None if log_key_file has the log's key; with `reset`, a key in hardware must also sign. Otherwise,
     with `reset`, returns a signed statement that makes the new key that it names the log's. Raises
     SigningKeyInvalid, HardwareKeyError, ConsensusError and OSError.
     """
-    history = _history(store)
+    history = RecordedKeys(store).history() if discards_unapplied else _history(store)
     take_up_named_keys(config, history)
     held = LogKeys(config.log_key_path)
     present = held.present(history)

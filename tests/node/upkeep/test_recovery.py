@@ -37,7 +37,7 @@ from stele.files import write_private
 from stele.report.findings import now
 from storage import keys
 from storage.check import fsck
-from storage.commands import Operation, Transact, encode_group
+from storage.commands import CloseTime, Operation, Transact, encode_group
 from storage.errors import NotAStore, RestoreUnfinished
 from storage.retention import DAY_US
 from storage.store import Store
@@ -450,3 +450,15 @@ def test_new_nodes_do_not_replay_the_log_from_before_a_recovery(stopped: ServedN
     replica = restored.node.services.replica
     wait_until(lambda: replica.status().first_index > replica.membership.recovered_at + 1, 30, "it compacts")
     restored.stop()
+
+
+@pytest.mark.parametrize("entry", [b"no group", encode_group([CloseTime("cars", 2**62)], 1)])
+def test_entries_that_stop_every_node_can_be_discarded(stopped: ServedNode, entry: bytes) -> None:
+    store = Store.open(stopped.config.data_dir)
+    make_only_voter(store.raft_rows, members_of(store.raft_rows).members[0], entry)
+    store.close()
+    node = ServedNode(stopped.directory)
+    recover(node.config, "an attack", lambda: None, discard_unapplied=True)
+    node.start()
+    assert node.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/k", {}).status == 201
+    node.stop()
