@@ -105,9 +105,6 @@ HELD_IMPORT_VERSION = 8
 QUOTA_ENDS_STREAM_VERSION = 8
 """Once the log requires this version, no part of a bulk stream follows one that exceeded the quota."""
 
-WELL_FORMED_VERSION = 8
-"""Once the log requires this version, replicas check names, keys and ids (storage/apply/well_formed.py)."""
-
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")

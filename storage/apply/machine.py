@@ -37,7 +37,6 @@ from storage.command_versions import (
     LATEST_VERSION,
     STRICT_VERSION,
     UNIQUE_ID_VERSION,
-    WELL_FORMED_VERSION,
     is_obsolete,
 )
 from storage.commands import (
@@ -221,7 +220,7 @@ class LedgerMachine:
                 work_ahead(state, keys_min)
 
     def _apply_command(self, transition: Transition, command: Command, index: int) -> Outcome:
-        if transition.required_version >= WELL_FORMED_VERSION and (refused := malformed(command)):
+        if refused := malformed(command):
             return refused
         if isinstance(command, CreateLedger):
             return self._create_ledger(transition, command)
@@ -304,10 +303,8 @@ class LedgerMachine:
             return LedgerChanged(created=False)
         # With another ledger's id, it would get signatures that are valid for that one.
         ledger_id = command.id.hex()
-        if transition.required_version >= WELL_FORMED_VERSION and (
-            self.refusal_of_id(name, ledger_id, transition.dropped_ids)
-            or _has_id(self._dropped_ids(transition, name), ledger_id)
-        ):
+        is_used = _has_id(self._dropped_ids(transition, name), ledger_id)
+        if is_used or self.refusal_of_id(name, ledger_id, transition.dropped_ids):
             return Refused("malformed", f"another ledger of this cluster has or had the id {ledger_id}")
         information = information_bytes(command.by, None)
         header = genesis_header_bytes(

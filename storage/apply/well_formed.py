@@ -1,7 +1,8 @@
 """Check the form of commands on every replica.
 
 The API lets no malformed command through, but a compromised leader can propose any. With a write to the
-catalogue, or a name that imitates an id, it could get around the rules of a table.
+catalogue, or a name that imitates an id, it could get around the rules of a table. No version has proposed
+such commands, so these checks do not wait for a protocol version, which one node can hold back.
 """
 
 from __future__ import annotations
@@ -54,6 +55,8 @@ def _check(command: Command) -> None:
     if isinstance(command, Transact):
         _check_ids(command.tx)
         _check_operations(command.operations)
+        if command.operations:
+            check_document_keys([each.key for each in command.operations])
     elif isinstance(command, CatalogueChange):
         _check_ids(command.tx)
         check_table_name(command.table)
@@ -61,8 +64,7 @@ def _check(command: Command) -> None:
             raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
     elif isinstance(command, Erase):
         _check_ids(command.tx)
-        check_table_name(command.table.partition("@")[0])
-        check_document_key(command.key)
+        check_document_key(command.key)  # `find_table` checks the table.
     elif isinstance(command, RequestApproval):
         if command.wanted.ledger != command.ledger:
             raise _Malformed("it asks for approvals of a change in another ledger")
@@ -72,7 +74,7 @@ def _check(command: Command) -> None:
     elif isinstance(command, Replay):
         for each in command.transactions:
             _check_ids(each.tx)
-            _check_operations(each.operations)
+            _check_operations(each.operations)  # `replay` checks the keys.
     elif isinstance(command, CreateLedger):
         _check_ids(command.tx, command.id)
         check_ledger_name(command.ledger)
@@ -98,5 +100,3 @@ def _check_operations(operations: Sequence[Operation]) -> None:
             table = check_table_name(each.table)
         if len(each.salt) != SALT_SIZE_BYTES or (each.op == "put") != bool(each.payload):
             raise _Malformed(f"an operation has {SALT_SIZE_BYTES} bytes of salt, and only a put has content")
-    if operations:
-        check_document_keys([each.key for each in operations])

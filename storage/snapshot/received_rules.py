@@ -113,8 +113,8 @@ def _check_ledger(
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
     if not is_foreign:
         # A ledger that this node lacks was created after the last entry that it has applied.
-        records_releases = own is not None or store.required_version >= STRICT_VERSION
-        check_tables(received, own, found, records_releases=records_releases)
+        is_strict = store.required_version >= STRICT_VERSION
+        check_tables(received, own, found, records_releases=own is not None or is_strict, is_strict=is_strict)
     if has_rules and own is not None:
         _Comparison(store, received, own, found).check()
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.

@@ -73,20 +73,21 @@ def approval_rules(table: TableState | CatalogueEntry) -> tuple[ApprovalRule, ..
 
 
 def check_tables(
-    received: Engine, own: LedgerState | None, found: LedgerState, *, records_releases: bool
+    received: Engine, own: LedgerState | None, found: LedgerState, *, records_releases: bool, is_strict: bool
 ) -> None:
     """Check the changes that lead from the tables of `own` to those of `found`. Raises RulesViolated.
 
     `own` is None if this node lacks the ledger. `records_releases`: releases of holds must have their
-    signatures, which versions before 5 did not record.
+    signatures, which versions before 5 did not record. `is_strict`: a new rule needs all approvers.
     """
     known = {} if own is None else own.tables
     for name in sorted({*known, *found.tables} - {CATALOGUE_TABLE}):
         present = _present(known[name]) if name in known else None
         for change in changes_of(received, found.number, name, 0 if own is None else own.size):
             try:
+                _check_numbers(present, change)
                 if present is not None:
-                    _check_change(found.row.id.hex(), name, present, change, records_releases)
+                    _check_change(found.row.id.hex(), name, present, change, records_releases, is_strict)
             except (FormatError, RuleInvalid) as error:
                 raise RulesViolated(
                     f"the leader's snapshot lacks a valid change of table {name!r} in block {change.seq}, of "
@@ -118,8 +119,31 @@ def _rules(change: TableChange) -> tuple[object, ...]:
     return change.number, entry.state, entry.retention, entry.holds, entry.approvals
 
 
+def _check_numbers(present: TableChange | None, change: TableChange) -> None:
+    """Check that new holds and rules have the number of their block. Raises RuleInvalid.
+
+    Signatures name that number: with an earlier one, those of an earlier release or removal would be valid.
+    """
+    after = change.entry
+    holds, approvals = ((), None) if present is None else (present.entry.holds, present.entry.approvals)
+    placed = [each for each in after.holds if each not in holds]
+    if (
+        len(placed) > 1
+        or len(set(after.holds)) < len(after.holds)
+        or any(each.id != change.seq for each in placed)
+    ):
+        raise RuleInvalid("a new hold does not have the number of its block")
+    if after.approvals is None:
+        if approvals is not None and change.number != change.seq:
+            raise RuleInvalid("it lacks approvals of a change of the rules")
+    elif after.approvals.since != change.seq and (
+        after.approvals != approvals or change.number == change.seq
+    ):
+        raise RuleInvalid("new approval rules do not have the number of their block")
+
+
 def _check_change(
-    ledger: str, name: str, present: TableChange, change: TableChange, records_releases: bool
+    ledger: str, name: str, present: TableChange, change: TableChange, records_releases: bool, is_strict: bool
 ) -> None:
     """Raises RuleInvalid and FormatError."""
     before, after, table = present.entry, change.entry, table_id(name, change.number)
@@ -137,16 +161,12 @@ def _check_change(
             is_signed = check_recorded(ledger, table, hold, after.released_by, after.released_in)
             if records_releases and not is_signed:
                 raise RuleInvalid(f"it lacks the signatures that release hold {hold.id}")
-    if (
-        approval_rules(before)
-        and after.approvals != before.approvals
-        and (
-            after.approvals is None
-            or after.approvals.since != change.seq
-            or disagreeing(ledger, table, before.approvals, after.approvals, change.at_us) is not None
-        )
-    ):
-        raise RuleInvalid("it lacks approvals of a change of the rules")
+    if approval_rules(before) and after.approvals is not None and after.approvals != before.approvals:
+        operations = {each.operation for each in approval_rules(before)}
+        is_added = is_strict and any(each.operation not in operations for each in after.approvals.rules)
+        demanded = approval_rules(before) if is_added else None
+        if disagreeing(ledger, table, before.approvals, after.approvals, change.at_us, demanded) is not None:
+            raise RuleInvalid("it lacks approvals of a change of the rules")
 
 
 def _expiry_days(entry: CatalogueEntry) -> int | None:

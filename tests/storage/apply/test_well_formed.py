@@ -7,7 +7,6 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     Command,
     CreateLedger,
@@ -15,7 +14,6 @@ from storage.commands import (
     Erase,
     Load,
     RequestApprovalOnce,
-    RequireVersion,
     SetLedger,
     Transact,
 )
@@ -54,7 +52,6 @@ FORGED: dict[str, Callable[[Driver], Command]] = {
 
 @pytest.mark.parametrize("forged", FORGED)
 def test_a_malformed_command_changes_nothing(driver: Driver, forged: str) -> None:
-    driver.one(RequireVersion(LATEST_VERSION))
     size = driver.store.journal(LEDGER).size
     assert refused(driver.one(FORGED[forged](driver))).reason == "malformed"
     assert (list(driver.store.machine.ledgers), driver.store.journal(LEDGER).size) == ([LEDGER], size)
@@ -62,6 +59,6 @@ def test_a_malformed_command_changes_nothing(driver: Driver, forged: str) -> Non
 
 def test_no_new_ledger_has_the_id_of_a_deleted_one(driver: Driver) -> None:
     again = ledger(driver, LEDGER, own_id(driver))
-    driver.apply(RequireVersion(LATEST_VERSION), SetLedger(LEDGER, False), DropLedger(LEDGER))
+    driver.apply(SetLedger(LEDGER, False), DropLedger(LEDGER))
     assert refused(driver.one(again)).reason == "malformed"
     assert driver.one(replace(again, id=bytes(16))) == LedgerChanged(created=True)

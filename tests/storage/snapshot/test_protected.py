@@ -9,6 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from stele.format.hold import Hold
+from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
 from storage import keys, rows
 from storage.check import fsck
@@ -27,6 +29,7 @@ from storage.commands import (
     RequestApprovalOnce,
     RequireVersion,
     Seal,
+    SetApprovals,
     SetLedger,
     SetRetention,
     SignApproval,
@@ -457,10 +460,38 @@ def test_a_snapshot_does_not_restart_the_versions_of_a_document_without_rules(
 
 
 @pytest.mark.parametrize("name", ["other", f"{LEDGER}.00"])
-def test_a_snapshot_has_no_ledger_that_imitates_another(follower: Driver, tmp_path: Path, name: str) -> None:
+def test_a_snapshot_has_no_ledger_that_imitates_another(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     follower.one(RequireVersion(STRICT_VERSION))
     leader = leader_of(follower, tmp_path)
     ledger_id = leader.store.machine.ledgers[LEDGER].row.id if name == "other" else bytes(16)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine._has_id", lambda ids, wanted: False)
     leader.one(CreateLedger(name, ledger_id, b"t" * 16, leader.tick(), "tester", True))
     with pytest.raises(RulesViolated, match=r"an id of its own|a valid name"):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize("forged", ["hold", "rules"])
+def test_a_snapshot_gives_nothing_the_number_of_an_earlier_block(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forged: str
+) -> None:
+    """The signatures that ended an earlier hold or rule with that number would be valid again."""
+    leader = leader_of(follower, tmp_path)
+    monkeypatch.setattr("storage.apply.catalogue.Hold", lambda _, *rest: Hold(1, *rest))
+    monkeypatch.setattr("storage.apply.approved.Approvals", lambda _, *rest: Approvals(1, *rest))
+    (hold if forged == "hold" else require)(leader)
+    with pytest.raises(RulesViolated, match=r"the number of (its|their) block"):
+        install(leader, follower)
+
+
+def test_a_snapshot_adds_no_rule_without_the_approvers(follower: Driver, tmp_path: Path) -> None:
+    set_rules(follower, rule("put", 1, [ADA]))
+    leader = leader_of(follower, tmp_path)
+    follower.one(RequireVersion(STRICT_VERSION))
+    rules = rule("put", 1, [ADA]), rule("delete", 1, [BEN])
+    committed(leader.one(SetApprovals(LEDGER, "cars", rules, None, *stamps(leader))))
+    leader.one(RequireVersion(STRICT_VERSION))
+    with pytest.raises(RulesViolated, match="lacks approvals of a change"):
         install(leader, follower)
