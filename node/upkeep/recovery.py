@@ -132,6 +132,8 @@ def recover(
     try:
         if is_copy:
             store.checkpoints.forget_cosigner_keys()
+        # No leader will ever replace it, and erasures wait while it exists.
+        directory.remove(config.data_dir / directory.RECEIVED)
         member = Member(id=own.id, zone=own.zone, host=own.raft_host, port=own.raft_port, http=own.http_url)
         lost = [each.id for each in others]
         if future is not None:

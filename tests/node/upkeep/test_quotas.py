@@ -78,7 +78,7 @@ def test_a_write_is_not_refused_for_good_while_its_first_attempt_may_commit(node
     limit(node, base, size_bytes(node, base) + 100)
 
     def write(number: int, payload: bytes) -> Transact:
-        put = Operation("put", "cars", "a", payload, bytes(16))
+        put = Operation("put", "cars", "a", payload, bytes(32))
         return Transact("races", bytes([number]) * 16, 0, "tester", (put,), idempotency_key="once")
 
     async def race() -> None:

@@ -462,3 +462,13 @@ def test_entries_that_stop_every_node_can_be_discarded(stopped: ServedNode, entr
     node.start()
     assert node.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/k", {}).status == 201
     node.stop()
+
+
+def test_a_received_snapshot_does_not_outlast_a_recovery(stopped: ServedNode) -> None:
+    folder = stopped.directory / "restored"
+    for name in ("store", "received/files"):
+        shutil.copytree(stopped.config.data_dir / "store", folder / name)
+    recover(
+        ServedNode(stopped.directory, {"node_id": "n3", "data_dir": folder}).config, "a fire", lambda: None
+    )
+    assert not (folder / "received").exists()
