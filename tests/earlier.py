@@ -17,6 +17,7 @@ COMMITS = {
     4: "d8af142594f4d7b33ec3d05fbce4b688ee4d8e47",
     5: "992eaff666f9f83077783955e104ee9c523c876b",
     6: "ac53cdfba2cca07b03ba43bcd56c690ff1de8216",
+    7: "932c5ad7f9f3f11410450c0f2d5c79a42c2529f9",
 }
 """By version of the protocol, the last released commit that spoke no newer one.
 
