@@ -139,6 +139,23 @@ def test_an_approver_reads_and_confirms_what_is_signed(
     assert stele("approval", "sign", ledger, removal, *ada, "--yes").code == 0
 
 
+def test_an_approver_is_not_shown_changes_of_another_version(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ada = ("--sign-as", "ada", "--key-file", tmp_path / "ada.pem")
+    key = stele("approval", "key", *ada, "-o", "json").json["key"]
+    for amount in (1, 2):
+        assert stele("document", "put", ledger, "t", "k", f'{{"amount":{amount}}}').code == 0
+    assert stele("approval", "require", ledger, "t", "put", "--approver", key).code == 0
+    request = stele("approval", "put", ledger, "t", "k", '{"amount":3}', "-o", "json").json["id"]
+    get = BlockingLedger.get
+    monkeypatch.setattr(BlockingLedger, "get", lambda own, table, key: get(own, table, key, version=0))
+    monkeypatch.setattr("sys.stdin", _Terminal("y\n"))
+    refused = stele("approval", "sign", ledger, request, *ada)
+    assert (refused.code != 0, "nothing was signed" in refused.err) == (True, True)
+    assert stele("approval", "show", ledger, request, "-o", "json").json["missing"] == 1
+
+
 def test_an_approver_sees_invisible_characters(
     stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ import msgspec
 
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import Session
-from stele.client import Approval, BlockingLedger, NotFound
+from stele.client import Approval, BlockingLedger, Conflict, NotFound
 
 _MEMBERS = ("op", "table", "key", "version", "versions", "reason", "by", "expires")
 _encode = msgspec.json.Encoder(order="sorted").encode
@@ -18,7 +18,7 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 def is_confirmed(session: Session, ledger: BlockingLedger, request: Approval, name: str) -> bool:
     """Show a request on standard error, and ask on the terminal whether `name` signs it.
 
-    Raises UsageError without a terminal.
+    Raises UsageError without a terminal, and Conflict for a request that is not for the next version.
     """
     return is_agreed(
         _review(session, ledger, request),
@@ -50,6 +50,12 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
             what = "no present document"
         else:
             what = f"version {found.version}"
+            # The document could reach that version while the approver reads changes of an earlier one.
+            if request.op != "erase" and request.version != found.version + 1:
+                raise Conflict(
+                    f"the request is for version {request.version}, and the document is at version "
+                    f"{found.version}: nothing was signed; ask for approvals again"
+                )
             is_kept = request.op == "erase" and not any(
                 first <= found.version <= last for first, last in request.versions
             )
