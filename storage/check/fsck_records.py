@@ -110,10 +110,12 @@ def _check_ring(engine: Engine, report: FsckReport, name: str, number: int) -> N
         # The walk over the journal has already reported that its end is unreadable.
         return
     prefix = keys.of_ledger(b"R", number)
-    # An entry may lack its outcome: two refusals can have one id, and the older one has taken it along.
-    stored = [
-        int.from_bytes(key[len(prefix) :], "big") for key, _ in engine.scan(prefix, keys.end_of(prefix))
-    ]
+    stored: list[int] = []
+    for key, tx in engine.scan(prefix, keys.end_of(prefix)):
+        stored.append(int.from_bytes(key[len(prefix) :], "big"))
+        # Two refusals can have one id. Evicting the older one from the ring deletes the outcome of both.
+        if not end.refusals_from and engine.get(keys.unwritten(number, tx)) is None:
+            report.add(where, f"refusal {stored[-1]} names a transaction that is not kept")
     first, last = (stored[0], stored[-1] + 1) if stored else (end.refusals_to, end.refusals_to)
     if (first, last) != (end.refusals_from, end.refusals_to) or last - first != len(stored):
         report.add(

@@ -82,6 +82,18 @@ def test_a_deletion_does_not_postpone_what_is_explained(
     assert explained.json["can_be_erased"].startswith("now"), explained.json
 
 
+def test_a_dropped_table_keeps_its_retention_and_its_name(stele: Stele, ledger: str) -> None:
+    assert stele("document", "put", ledger, "t", "ada", '{"net":4200}').code == 0
+    assert stele("retention", "set", ledger, "t", "--keep-days", "10", "--yes").code == 0
+    explain = ("retention", "explain", ledger)
+    present = stele(*explain, "t", "ada", "-o", "json").json
+    assert present["can_be_erased"].startswith("from ")
+    former = stele("table", "drop", ledger, "t", "-o", "json").json["id"]
+    assert stele("table", "create", ledger, "t").code == 4
+    assert stele(*explain, former, "ada", "-o", "json").json == present
+    assert stele("retention", "show", ledger, former, "-o", "json").json["keep_days"] == 10
+
+
 def test_what_is_explained_of_a_dropped_table(stele: Stele, ledger: str) -> None:
     assert stele("document", "put", ledger, "t", "ada", '{"net":4200}').code == 0
     assert (

@@ -1,4 +1,4 @@
-"""Erasures are checked against the retention by what is hashed, whatever the server shows of the contents."""
+"""Verifiers check erasures against the retention, even if the server shows or withholds the contents."""
 
 from __future__ import annotations
 

@@ -136,7 +136,7 @@ class ApprovalHistory:
     """Tracks the approval rules, holds and retention of all tables, and checks blocks against them."""
 
     def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = (), first_seq: int = 0) -> None:
-        """`signers`: signatures that the reader demands, whatever the rules.
+        """`signers`: signatures that the reader demands in addition to the tables' rules.
 
         If `first_seq` is not 0, the first entry of each older table is taken on trust, with its signatures.
         """

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from storage import keys
 from storage.check import fsck
 from storage.command_versions import UNIQUE_ID_VERSION
 from storage.commands import RequestApprovalOnce, RequireVersion
@@ -49,3 +50,16 @@ def test_blocks_with_one_id_from_an_earlier_version_are_no_damage(tmp_path: Path
         committed(each)
     driver.store.close()
     assert fsck.check(tmp_path).findings == []
+
+
+def test_fsck_finds_a_refusal_without_its_outcome(tmp_path: Path) -> None:
+    driver = Driver(tmp_path)
+    driver.create("cars")
+    command = driver.transact(driver.put("boats", "a", {}))
+    refused(driver.one(command))
+    batch = driver.store.engine.batch()
+    batch.delete(keys.unwritten(driver.store.machine.ledgers[LEDGER].number, command.tx))
+    driver.store.engine.write(batch)
+    driver.store.close()
+    (finding,) = fsck.check(tmp_path).findings
+    assert "is not kept" in str(finding)
