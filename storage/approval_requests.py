@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import NamedTuple
 
 import msgspec
@@ -11,6 +12,8 @@ from storage.commands import ChangeApprovals, Erase, SetApprovals, Transact
 
 Wanted = Transact | Erase | SetApprovals | ChangeApprovals
 """Here a transaction has exactly one operation, and an erasure lists its versions."""
+
+_NONCE_PREFIX_LENGTH = 12
 
 
 class _Statement(msgspec.Struct, frozen=True):
@@ -102,3 +105,12 @@ def demanded(approvals: Approvals | None, wanted: Wanted) -> tuple[ApprovalRule,
 
 encode_request = msgspec.msgpack.Encoder().encode
 decode_request = msgspec.msgpack.Decoder(ApprovalRequest).decode
+
+
+def nonce_prefix(copy_id: str | None) -> str:
+    """The first digits of the nonces of all requests in one copy of a ledger.
+
+    A snapshot has no trace of a request that was carried out. Only this prefix tells its signatures from
+    those of another copy, or of a part of a transaction.
+    """
+    return hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()[:_NONCE_PREFIX_LENGTH]

@@ -83,7 +83,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 8
+LATEST_VERSION = 9
 """The version whose commands and fields this code knows."""
 
 STRICT_VERSION = 6
@@ -104,6 +104,12 @@ HELD_IMPORT_VERSION = 8
 
 QUOTA_ENDS_STREAM_VERSION = 8
 """Once the log requires this version, no part of a bulk stream follows one that exceeded the quota."""
+
+MARKED_REQUEST_VERSION = 9
+"""Once the log requires this version, the nonce of a new request shows that it is one, and of which copy."""
+
+LATEST_TIME_VERSION = 9
+"""Once the log requires this version, a ledger's retention counts from the latest time of its blocks."""
 
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 

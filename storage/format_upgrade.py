@@ -13,14 +13,14 @@ from storage import keys, rows
 from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken
 
-STORE_FORMAT = b"stele-store-10"
+STORE_FORMAT = b"stele-store-11"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
 version is reported as such, and not as damaged."""
 
 UNCOUNTED_FORMAT = b"stele-store-7"
 """Does not count what ledgers and tables hold."""
 
-PREVIOUS_FORMATS = UNCOUNTED_FORMAT, b"stele-store-8", b"stele-store-9"
+PREVIOUS_FORMATS = UNCOUNTED_FORMAT, b"stele-store-8", b"stele-store-9", b"stele-store-10"
 """The newer ones lack only fields that are optional."""
 
 Progress = Callable[[int, int], None]

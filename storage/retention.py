@@ -17,6 +17,7 @@ from stele.format.hold import Hold, release_key
 from stele.format.signed_write import Approvals
 from storage import limits
 from storage.command_versions import STRICT_VERSION
+from storage.rows import LedgerRow
 
 DAY_US = 86_400 * 1_000_000
 
@@ -135,6 +136,14 @@ def kept_until_us(retention: Retention | None, holds: Iterable[Hold], key: str, 
         return hold
     # A block's time may be a little ahead of the clock, so it is compared only if there is a retention.
     return at_us + retention.keep_days * DAY_US if retention is not None and retention.keep_days else 0
+
+
+def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
+    """Until when a ledger cannot be deleted, given the time of its newest block; 0: it is not kept."""
+    if not row.keep_days:
+        return 0
+    # An imported journal may have set its time back by thousands of years, and again.
+    return min(max(last_at_us, row.corrected_from) + row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
 
 
 def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:

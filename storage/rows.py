@@ -179,8 +179,9 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
 
     While it is `importing`, only imports add blocks. `awaits` is the newest block that erased contents which
     were imported without them. `quota_size_bytes` limits the contents of its revisions; 0 is no limit.
-    The ledger cannot be deleted for `keep_days` after its newest block: the longest retention that one of its
-    tables ever had, plus the days by which corrections have set its time back since.
+    The ledger cannot be deleted for `keep_days` after its latest block: the longest retention that one of its
+    tables ever had. `corrected_from` is the latest time that a correction has set back, in microseconds since
+    the epoch. Corrections before LATEST_TIME_VERSION have prolonged `keep_days` instead.
     The expired idempotency keys of its first `forgotten_size` blocks have no rows any more. The last of them
     expired at `forgotten_until`, in microseconds since the epoch.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
@@ -199,6 +200,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     forgotten_until: int = 0
     copy_id: str | None = None
     awaited: int = 0
+    corrected_from: int = 0
 
 
 class Sealed(msgspec.Struct, array_like=True, frozen=True):

@@ -18,6 +18,7 @@ COMMITS = {
     5: "992eaff666f9f83077783955e104ee9c523c876b",
     6: "ac53cdfba2cca07b03ba43bcd56c690ff1de8216",
     7: "932c5ad7f9f3f11410450c0f2d5c79a42c2529f9",
+    8: "5e1b887b619adf217b5c7df38042055588208b8e",
 }
 """By version of the protocol, the last released commit that spoke no newer one.
 

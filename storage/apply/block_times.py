@@ -9,6 +9,7 @@ from stele.format.times import format_time
 from storage import keys, limits, rows
 from storage.apply.transact import append_record
 from storage.apply.transition import Transition
+from storage.command_versions import LATEST_TIME_VERSION
 from storage.commands import CloseTime, CorrectTime
 from storage.ledger_state import LedgerState
 from storage.outcomes import Committed, LedgerChanged, Refused
@@ -60,11 +61,15 @@ def correct_time(state: LedgerState, transition: Transition, command: CorrectTim
 
 
 def keep_longer(state: LedgerState, transition: Transition, at: int) -> None:
-    """Extends the retention of a ledger whose time a correction sets back to `at`.
+    """Keeps a ledger as long as before, although a correction sets its time back to `at`.
 
-    A compromised leader may set it back to 1971; this must not permit an earlier deletion.
+    A compromised leader may set it back to 1971, also before the ledger gets a retention.
     """
-    keep_days = prolonged_days(state.row.keep_days, state.last_at, at)
-    if keep_days != state.row.keep_days:
-        state.row = msgspec.structs.replace(state.row, keep_days=keep_days)
-        transition.put(keys.ledger_row(state.name), rows.encode(state.row))
+    if transition.required_version >= LATEST_TIME_VERSION:
+        row = msgspec.structs.replace(state.row, corrected_from=max(state.row.corrected_from, state.last_at))
+    else:
+        keep_days = prolonged_days(state.row.keep_days, state.last_at, at)
+        row = msgspec.structs.replace(state.row, keep_days=keep_days)
+    if row != state.row:
+        state.row = row
+        transition.put(keys.ledger_row(state.name), rows.encode(row))

@@ -35,9 +35,11 @@ from storage.approval_requests import (
     decode_request,
     demanded,
     encode_request,
+    nonce_prefix,
     pending,
     table_of,
 )
+from storage.command_versions import MARKED_REQUEST_VERSION
 from storage.commands import (
     EndApproval,
     Erase,
@@ -69,7 +71,9 @@ def change_request(
     entry.
     """
     if isinstance(command, RequestApproval):
-        nonce = _nonce(state, command, index) if isinstance(command, RequestApprovalOnce) else None
+        nonce = (
+            _nonce(state, transition, command, index) if isinstance(command, RequestApprovalOnce) else None
+        )
         return _request(state, transition, command, nonce)
     request = _found(state, transition, command.request)
     if request is None:
@@ -79,7 +83,7 @@ def change_request(
     return _sign(state, transition, command, request)
 
 
-def _nonce(state: LedgerState, command: RequestApproval, index: int) -> str:
+def _nonce(state: LedgerState, transition: Transition, command: RequestApproval, index: int) -> str:
     """A value that no other request has.
 
     Not one with the same id after this one has ended, because of the index, nor one in another copy of the
@@ -87,7 +91,8 @@ def _nonce(state: LedgerState, command: RequestApproval, index: int) -> str:
     """
     copy = (state.row.copy_id or "").encode()
     made = hashlib.sha256(copy + state.head + command.wanted.tx + index.to_bytes(8))
-    return made.hexdigest()[:_NONCE_LENGTH]
+    prefix = nonce_prefix(state.row.copy_id) if transition.required_version >= MARKED_REQUEST_VERSION else ""
+    return (prefix + made.hexdigest())[:_NONCE_LENGTH]
 
 
 def _request(

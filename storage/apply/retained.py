@@ -8,7 +8,7 @@ import msgspec
 
 from stele.format.hold import Hold
 from stele.format.times import format_time
-from storage import keys, limits, rows
+from storage import keys, rows
 from storage.apply.approved import rules_in_force
 from storage.apply.transition import Transition
 from storage.command_versions import IMPORT_DELETION_VERSION
@@ -22,7 +22,7 @@ from storage.ledger_state import (
     table_changed,
 )
 from storage.outcomes import Refused
-from storage.retention import DAY_US, Retention, holds_on, kept_until_us
+from storage.retention import Retention, holds_on, kept_until_us, ledger_kept_until_us
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -94,14 +94,13 @@ def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
             hold = table.holds[0]
             detail = f"table {table.name!r} has holds, such as {hold.id} ({hold.reason}): release them first"
             return Refused("held", detail)
-    if not state.row.keep_days:
+    kept_us = ledger_kept_until_us(state.row, state.last_at)
+    if not kept_us:
         return None
-    # An imported journal may have set its time back by thousands of years, and again.
-    kept_us = min(state.last_at + state.row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
     if transition.at < kept_us:
         detail = (
             f"ledger {state.name!r} is kept until {format_time(kept_us)}: its longest retention, of "
-            f"{state.row.keep_days} days, counts from its last block. Erase documents instead, once their "
+            f"{state.row.keep_days} days, counts from its latest block. Erase documents instead, once their "
             "own retention has ended"
         )
         return Refused("retained", detail)

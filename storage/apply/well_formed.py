@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from stele.format.canonical import is_json_object
 from stele.format.errors import InvalidName
 from stele.format.names import (
     OWN_LEDGERS,
@@ -26,6 +27,7 @@ from storage.commands import (
     DropLedger,
     Erase,
     Import,
+    Load,
     Operation,
     Replay,
     RequestApproval,
@@ -55,6 +57,9 @@ def _check(command: Command) -> None:
     if isinstance(command, Transact):
         _check_ids(command.tx)
         _check_operations(command.operations)
+        # Only a load matches the signatures with the lines that are left after its duplicates.
+        if command.signed and command.stream is not None and not isinstance(command, Load):
+            raise _Malformed("signed lines of a stream belong to a bulk load")
         if command.operations:
             check_document_keys([each.key for each in command.operations])
     elif isinstance(command, CatalogueChange):
@@ -100,3 +105,5 @@ def _check_operations(operations: Sequence[Operation]) -> None:
             table = check_table_name(each.table)
         if len(each.salt) != SALT_SIZE_BYTES or (each.op == "put") != bool(each.payload):
             raise _Malformed(f"an operation has {SALT_SIZE_BYTES} bytes of salt, and only a put has content")
+        if each.payload and not is_json_object(each.payload):
+            raise _Malformed(f"the content of document {each.key!r} is not a JSON object")

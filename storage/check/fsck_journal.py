@@ -9,6 +9,7 @@ from typing import Protocol
 import msgspec
 
 from stele.format.block import Header, parse_header
+from stele.format.canonical import is_json_object
 from stele.format.erasure import parse_erasure
 from stele.format.errors import FormatError
 from stele.format.merkle import leaf_hash, root_of_leaves
@@ -263,6 +264,8 @@ class JournalCheck:
             versions[leaf.version] = revision.erased_by
         elif hashlib.sha256(revision.salt + revision.payload).hexdigest() != leaf.commitment:
             self.report.add(where, "salt and payload are not what its leaf commits to")
+        elif revision.payload and not is_json_object(revision.payload):
+            self.report.add(where, "its content is not a JSON object")
         op = rows.OP_NUMBERS.get(leaf.op, 0xFF)
         tx = bytes.fromhex(header.tx)
         salt = revision.salt.rjust(32, b"\0")

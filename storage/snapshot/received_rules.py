@@ -26,9 +26,9 @@ from stele.format.signed_write import (
     signers_of,
     write_statement,
 )
-from storage import keys, limits, rows
+from storage import keys, rows
 from storage.check.findings import Progress
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION, STRICT_VERSION
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf, table_number
@@ -42,9 +42,10 @@ from storage.ledger_state import (
     table_changed,
     table_id,
 )
-from storage.retention import DAY_US, Retention, holds_on, kept_until_us, prolonged_days
+from storage.retention import DAY_US, Retention, holds_on, kept_until_us, ledger_kept_until_us
 from storage.snapshot.received_journal import check_continued, check_shared_rows
 from storage.snapshot.received_rows import paired_rows
+from storage.snapshot.received_signatures import check_signatures
 from storage.snapshot.received_tables import (
     TableChange,
     approval_rules,
@@ -120,8 +121,9 @@ def _check_ledger(
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
         check_continued(store.engine, own, received, found, progress)
-    if has_rules:
-        _check_ledger_retention(store, received, own, found)
+    _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
+    if store.required_version >= MARKED_REQUEST_VERSION and not is_foreign:
+        check_signatures(received, own, found)
     if has_rules and not is_foreign:
         for seq in _new_erasures(received, own, found):
             _check_erasure(store, received, found, seq)
@@ -167,26 +169,34 @@ def _keep_days(entry: CatalogueEntry) -> int:
 
 
 def _check_ledger_retention(
-    store: Store, received: Engine, own: LedgerState | None, found: LedgerState
+    store: Store, received: Engine, own: LedgerState | None, found: LedgerState, *, is_foreign: bool
 ) -> None:
-    """Check `LedgerRow.keep_days`, which prevents the ledger's deletion, against the journal."""
-    keep_days, last_at, since_seq = (0, 0, 0) if own is None else (own.row.keep_days, own.last_at, own.size)
-    is_corrected = any(seq >= since_seq for seq, _ in found.corrections)
-    # Before that version, a correction may not have prolonged the retention.
-    if is_corrected and store.required_version >= STRICT_VERSION:
+    """Check the fields of `LedgerRow` that prevent the ledger's deletion against the journal."""
+    row = msgspec.structs.replace(found.row, keep_days=0, corrected_from=0) if own is None else own.row
+    last_at, since_seq = (0, 0) if own is None else (own.last_at, own.size)
+    kept_us, corrected_from = ledger_kept_until_us(row, last_at), row.corrected_from
+    if any(seq >= since_seq for seq, _ in found.corrections):
         for seq, block in stored_blocks(received, found.number, since_seq, found.size):
             header = parse_header(block.header)
             if header.kind == "correction":
-                keep_days = prolonged_days(keep_days, last_at, header.at_us)
+                kept_us = max(kept_us, ledger_kept_until_us(row, last_at))
+                # An import may have begun before that version.
+                if store.required_version >= LATEST_TIME_VERSION and not is_foreign:
+                    corrected_from = max(corrected_from, last_at)
             for leaf in map(decode_leaf, block.leaves):
                 if table_number(leaf.table) == CATALOGUE_NUMBER:
-                    entry = _decode_entry(_change(received, found, leaf.key, seq).payload)
-                    keep_days = max(keep_days, _keep_days(entry))
+                    days = _keep_days(_decode_entry(_change(received, found, leaf.key, seq).payload))
+                    row = msgspec.structs.replace(row, keep_days=max(row.keep_days, days))
             last_at = header.at_us
-    for entry in _catalogue_entries(received, found):
-        keep_days = max(keep_days, _keep_days(entry))
-    if found.row.keep_days < keep_days:
+    keep_days = max([row.keep_days, *map(_keep_days, _catalogue_entries(received, found))])
+    # Before that version, a correction may not have prolonged the retention.
+    is_shortened = store.required_version >= STRICT_VERSION and (
+        ledger_kept_until_us(found.row, found.last_at) < kept_us
+    )
+    if found.row.keep_days < keep_days or is_shortened:
         raise _lacking(f"the retention of {keep_days} days", found)
+    if found.row.corrected_from < corrected_from:
+        raise _lacking("the time before a correction, from which a retention counts", found)
 
 
 def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
@@ -212,7 +222,7 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
             f"ledger {own.name!r}"
         )
     if own.row.keep_days:
-        store.machine.check_time(min(own.last_at + own.row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX))
+        store.machine.check_time(ledger_kept_until_us(own.row, own.last_at))
 
 
 def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:

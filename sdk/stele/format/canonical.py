@@ -65,6 +65,7 @@ def _spell(number: object) -> msgspec.Raw:
 
 
 _plain_decode = msgspec.json.Decoder(dict[str, _Plain2] | list[_Plain2]).decode
+_decode_raw = msgspec.json.Decoder(msgspec.Raw).decode
 _fast_encoder = msgspec.json.Encoder(order="sorted", enc_hook=_spell)
 _fast_encode = _fast_encoder.encode
 _fast_encode_lines = _fast_encoder.encode_lines
@@ -114,6 +115,18 @@ def parse_object(
     if not isinstance(value, dict):
         raise CanonicalError("", "not-an-object", f"must be a JSON object, not {_kind(value)}")
     return value, canonical
+
+
+def is_json_object(data: bytes) -> bool:
+    """Whether the text is one JSON object, so that it can be embedded in another.
+
+    Unlike `parse`, this is quick for all input, and checks neither limits nor the canonical form.
+    """
+    try:
+        _decode_raw(data)
+    except (msgspec.DecodeError, RecursionError):
+        return False
+    return data[:1] == b"{"
 
 
 def canonicalize(value: object) -> bytes:

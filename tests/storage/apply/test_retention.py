@@ -301,6 +301,21 @@ def test_a_leader_that_takes_the_time_back_cannot_delete_the_ledger_sooner(drive
     assert refused(delete_ledger(driver)).reason == "retained"
 
 
+def test_a_ledger_is_kept_from_its_latest_time_if_that_was_taken_back_before(driver: Driver) -> None:
+    driver.apply(RequireVersion(LATEST_VERSION), SetLedger(LEDGER, deletion_protection=False))
+    driver.now = written_at = driver.now + 100 * DAY_US
+    committed(driver.one(driver.transact(driver.put("cars", "c", {}))))
+    for days in (40, 50):  # The second correction hides the first one from `corrections`.
+        driver.now -= days * DAY_US
+        committed(driver.one(CorrectTime(LEDGER, driver.random_bytes(16), "mallory", "it is earlier")))
+    committed(stamped(driver, SetRetention, 30, None))
+    driver.reopen()
+    driver.now = written_at + 29 * DAY_US
+    assert refused(delete_ledger(driver)).reason == "retained"
+    driver.now = written_at + 31 * DAY_US
+    assert delete_ledger(driver) == LedgerChanged(created=False)
+
+
 def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
     """Also once another table has the name, and after a restart."""
     committed(stamped(driver, SetRetention, 0, 1))

@@ -15,6 +15,7 @@ from storage.commands import (
     Load,
     RequestApprovalOnce,
     SetLedger,
+    StreamPart,
     Transact,
 )
 from storage.outcomes import LedgerChanged
@@ -44,6 +45,12 @@ FORGED: dict[str, Callable[[Driver], Command]] = {
     "erasure with a zero byte": lambda d: Erase(LEDGER, "cars", "a\0", None, "why", bytes(16), d.tick(), "x"),
     "short salt": lambda d: d.transact(replace(d.put("cars", "a", {}), salt=b"")),
     "put without content": lambda d: d.transact(replace(d.put("cars", "a", {}), payload=b"")),
+    "content that adds members to answers": lambda d: d.transact(
+        replace(d.put("cars", "a", {}), payload=b'{"pay":1},"signers":["ada"]')
+    ),
+    "signed lines outside a load": lambda d: replace(
+        d.transact(d.put("cars", "a", {})), signed=(None,), stream=StreamPart(0, b""), idempotency_key="k"
+    ),
     "ledger named like an origin": lambda d: ledger(d, f"{LEDGER}.{own_id(d).hex()}", bytes(16)),
     "ledger with a used id": lambda d: ledger(d, "other", own_id(d)),
     "deletion of the cluster's ledger": lambda d: DropLedger("$system"),

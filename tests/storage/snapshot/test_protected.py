@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 import msgspec
@@ -14,9 +15,10 @@ from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
 from storage import keys, rows
 from storage.check import fsck
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import LATEST_VERSION, STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
+    CorrectTime,
     CreateLedger,
     CreateTable,
     DropLedger,
@@ -494,4 +496,32 @@ def test_a_snapshot_adds_no_rule_without_the_approvers(follower: Driver, tmp_pat
     committed(leader.one(SetApprovals(LEDGER, "cars", rules, None, *stamps(leader))))
     leader.one(RequireVersion(STRICT_VERSION))
     with pytest.raises(RulesViolated, match="lacks approvals of a change"):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+@pytest.mark.parametrize("version", [STRICT_VERSION, LATEST_VERSION])
+def test_a_correction_in_a_snapshot_does_not_let_the_ledger_go_sooner(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int, is_honest: bool
+) -> None:
+    follower.one(RequireVersion(version))
+    if version == STRICT_VERSION:  # Later versions also protect a retention that is yet to be set.
+        keep(follower)
+    leader = leader_of(follower, tmp_path)
+    if not is_honest:
+        monkeypatch.setattr("storage.apply.block_times.keep_longer", lambda *_: None)
+    for upgraded in (version, LATEST_VERSION):
+        leader.one(RequireVersion(upgraded))
+        leader.now -= 50 * DAY_US
+        committed(leader.one(CorrectTime(LEDGER, leader.random_bytes(16), "mallory", "it is earlier")))
+    with nullcontext() if is_honest else pytest.raises(RulesViolated, match="retention"):
+        install(leader, follower)
+
+
+def test_a_snapshot_does_not_renumber_a_ledger(tmp_path: Path) -> None:
+    follower, leader = Driver(tmp_path / "follower"), Driver(tmp_path / "leader")
+    leader.one(CreateLedger("other", b"o" * 16, b"t" * 16, leader.now, "tester", True))
+    for each in (follower, leader):
+        each.one(CreateLedger(LEDGER, b"l" * 16, b"t" * 16, each.now, "tester", True))
+    with pytest.raises(RulesViolated, match="lacks the blocks that this node has"):
         install(leader, follower)

@@ -1,0 +1,100 @@
+"""Check the signatures in the blocks that this node has missed, as storage/apply/approved.py does.
+
+A valid signature is not enough: it may have been given for another copy of the ledger, or only together
+with those of other writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from stele.format.block import parse_header
+from stele.format.erasure import parse_erasure, signatures_of_erasure
+from stele.format.errors import FormatError, InvalidSignedWrite
+from stele.format.signed_write import (
+    Signed,
+    erasure_statement,
+    signers_of,
+    transaction_nonce,
+    write_statement,
+)
+from storage import rows
+from storage.approval_requests import nonce_prefix
+from storage.engine import Engine
+from storage.errors import RulesViolated
+from storage.journal.blocks import Leaf, decode_leaf
+from storage.ledger_state import LedgerState, stored_blocks
+from storage.snapshot.received_tables import changes_of
+
+
+def check_signatures(received: Engine, own: LedgerState | None, found: LedgerState) -> None:
+    """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
+
+    The log must have required MARKED_REQUEST_VERSION before them.
+    """
+    signatures = _Signatures(own, found)
+    seq = first_seq = 0 if own is None else own.size
+    try:
+        for seq, block in stored_blocks(received, found.number, first_seq, found.size):  # noqa: B007
+            signatures.check_block(block)
+        for name in found.tables:
+            for change in changes_of(received, found.number, name, first_seq):
+                seq, entry = change.seq, change.entry
+                if entry.released_by and entry.released_in != found.row.copy_id:
+                    raise InvalidSignedWrite("they release a hold in another copy of the ledger")
+                if entry.approvals is not None and entry.approvals.since == seq and entry.approvals.signed:
+                    signatures.check_nonce(entry.approvals.signed)
+    except (FormatError, msgspec.MsgspecError) as error:
+        raise RulesViolated(
+            f"the leader's snapshot lacks valid signatures in block {seq}, of ledger {found.name!r}: {error}"
+        ) from error
+
+
+class _Signatures:
+    """Checks the signatures of writes and erasures. Its methods raise FormatError."""
+
+    def __init__(self, own: LedgerState | None, found: LedgerState) -> None:
+        self._ledger = found.row.id.hex()
+        self._copy_id = found.row.copy_id
+        # Requests from before MARKED_REQUEST_VERSION lack the prefix.
+        self._waiting = set() if own is None else {each.nonce for each in own.approval_requests.values()}
+
+    def check_block(self, block: rows.StoredBlock) -> None:
+        if not block.leaves:
+            self._check_erasure(block)
+            return
+        writes = [(leaf, leaf.signed) for leaf in map(decode_leaf, block.leaves) if leaf.signed is not None]
+        if writes:
+            self._check_writes(writes, parse_header(block.header).at_us)
+
+    def check_nonce(self, signed: Signed) -> None:
+        """Check that signatures are for this copy of the ledger, or for one of its requests."""
+        is_of_request = (signed.nonce or "").startswith(nonce_prefix(self._copy_id))
+        if not (is_of_request or signed.nonce == self._copy_id or signed.nonce in self._waiting):
+            raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
+
+    def _check_writes(self, writes: Sequence[tuple[Leaf, Signed]], at_us: int) -> None:
+        together = transaction_nonce([self._statement(leaf, None, self._copy_id) for leaf, _ in writes])
+        for leaf, signed in writes:
+            if signed.nonce != together:
+                self.check_nonce(signed)
+            signers_of(self._statement(leaf, signed.expires, signed.nonce), signed, at_us)
+
+    def _statement(self, leaf: Leaf, expires: str | None, nonce: str | None) -> bytes:
+        return write_statement(
+            self._ledger, leaf.table, leaf.key, leaf.version, leaf.op, leaf.commitment, expires, nonce
+        )
+
+    def _check_erasure(self, block: rows.StoredBlock) -> None:
+        header = parse_header(block.header)
+        signed = signatures_of_erasure(block.information) if header.kind == "erasure" else None
+        if signed is None:
+            return
+        self.check_nonce(signed)
+        made = parse_erasure(block.information)
+        statement = erasure_statement(
+            self._ledger, made.table, made.key, made.versions, made.reason, signed.expires, signed.nonce
+        )
+        signers_of(statement, signed, header.at_us)
