@@ -8,6 +8,8 @@ Raft log makes every earlier apply batch durable too.
 
 from __future__ import annotations
 
+import os
+import re
 import stat
 import threading
 import time
@@ -45,6 +47,7 @@ _FILES_POLL_S = 0.02
 _LEVEL_FACTOR = 10
 """How much larger each level is than the one above it: RocksDB's default."""
 _FIRST_MANIFEST = "MANIFEST-000001"
+_LOGGED_KEY = re.compile(rb"(?<=')[0-9A-F]+(?=' seq:)")
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
 
 
@@ -82,6 +85,10 @@ def _options(write_buffer_size_bytes: int, cache: Cache) -> Options:
     options.set_max_compaction_bytes(limits.COMPACTION_SIZE_BYTES_MAX)
     options.set_compression_type(DBCompressionType.lz4())
     options.set_level_compaction_dynamic_level_bytes(True)
+    # The MANIFEST names the first and last key of each file, and keys of indexes have contents. So replace it
+    # at each change, instead of appending to it.
+    options.set_max_manifest_file_size(1)
+    options.set_manifest_preallocation_size(0)
     options.set_keep_log_file_num(4)
     options.set_max_log_file_size(4 << 20)
     table = BlockBasedOptions()
@@ -231,6 +238,7 @@ class Engine:
         self.flush()
         self._compact(ranges)
         self._check_rewritten(old_files, ranges)
+        old_files += self._replace_manifest()
         deadline = time.monotonic() + limits.ERASURE_FILES_TIMEOUT_S
         while left := self._left_over(old_files):
             if time.monotonic() > deadline:
@@ -240,8 +248,18 @@ class Engine:
             if any(name.endswith(".log") for name in left):
                 # A row that came between the flushes of the two families keeps the write-ahead log.
                 self.flush()
+        _blank_logged_keys(self._path)
         with self._copying:
             pass  # Wait for a checkpoint in progress: it gets the name by which it is found only at the end.
+
+    def _replace_manifest(self) -> list[Path]:
+        """Flushes a change without effect, and returns the former MANIFEST, which names the old files."""
+        former = list(self._path.glob("MANIFEST-*"))
+        batch = Batch()
+        batch.delete(b"")
+        self.write(batch)
+        self.flush()
+        return former
 
     def stop_rewriting(self, *, at_once: bool = False) -> None:
         """Makes `rewrite` fail with `FilesRemain`: before its next compaction, or `at_once`.
@@ -337,6 +355,22 @@ def check_table_file(file: Path) -> None:
             failed = Exception(reason.replace(f"{folder}/", "") or "it is unreadable")
         if failed is not None:
             raise failure(f"cannot read {file.name}", failed) from failed
+
+
+def _blank_logged_keys(path: Path) -> None:
+    """Overwrites the keys at which RocksDB has split compactions, in its info log. Raises StorageFailed."""
+    try:
+        _blank_keys_in(path / "LOG")
+        for file in path.glob("LOG.old.*"):  # Listed afterwards: the log may have been rotated meanwhile.
+            _blank_keys_in(file)
+    except OSError as error:
+        raise failure("cannot clear the info log", error) from error
+
+
+def _blank_keys_in(file: Path) -> None:
+    with suppress(FileNotFoundError), file.open("r+b", buffering=0) as log:
+        for found in _LOGGED_KEY.finditer(log.read()):
+            os.pwrite(log.fileno(), b"-" * len(found[0]), found.start())
 
 
 def _make_private(path: Path) -> None:

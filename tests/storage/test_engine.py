@@ -227,6 +227,35 @@ def test_ranges_near_to_each_other_are_rewritten_together(
     engine.close()
 
 
+def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keys of indexes have contents. RocksDB notes those at the ends of its files, also in hex."""
+
+    def small_files(*arguments: Any) -> Options:
+        options = _options(*arguments)
+        options.set_target_file_size_base(1 << 10)
+        options.set_max_compaction_bytes(100_000)
+        return options
+
+    def files_with_a_key() -> set[str]:
+        forms = b"@example.com", b"@example.com".hex().upper().encode()
+        return {f.name[:3] for f in tmp_path.iterdir() if any(each in f.read_bytes() for each in forms)}
+
+    monkeypatch.setattr(engine_module, "_options", small_files)
+    engine = Engine(tmp_path)
+    emails = [b"%02d@example.com" % n for n in range(80)]
+    puts, deletes = Batch(), Batch()
+    for email in emails:
+        puts.put(email, random.Random(email).randbytes(20_000))
+        deletes.delete(email)
+    for batch in (puts, Batch(), deletes):
+        assert batch is puts or "MAN" in files_with_a_key()
+        engine.write(batch)
+        engine.rewrite([keys.EVERYTHING])
+    assert files_with_a_key() == set()
+    assert b"will stop at '" in (tmp_path / "LOG").read_bytes(), "a compaction was split"
+    engine.close()
+
+
 def test_a_rewrite_does_not_need_space_for_a_second_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

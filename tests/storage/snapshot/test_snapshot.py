@@ -259,12 +259,14 @@ def test_damage_is_not_passed_on(leader: Driver) -> None:
 
 def test_a_manifest_that_seems_to_end_early_is_noticed(leader: Driver) -> None:
     leader.store.engine.flush()
-    (manifest,) = leader.path.glob("store/MANIFEST-*")
-    next_record = manifest.stat().st_size
     leader.one(leader.transact(leader.put("cars", "later", {})))
     leader.store.engine.flush()
+    manifest = max(leader.path.glob("store/MANIFEST-*"))
+    data, starts = manifest.read_bytes(), [0]
+    while starts[-1] < len(data):
+        starts.append(starts[-1] + 7 + int.from_bytes(data[starts[-1] + 4 : starts[-1] + 6], "little"))
     with manifest.open("r+b") as opened:
-        opened.seek(next_record + 5)  # The high byte of its length.
+        opened.seek(starts[-2] + 5)  # The high byte of the last record's length.
         opened.write(b"\x10")
     with pytest.raises(StoreDamaged, match="MANIFEST"):
         made(leader)
