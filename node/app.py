@@ -78,6 +78,7 @@ from node.trust.keys.named_keys import take_up_named_keys
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping
 from node.trust.witnessing import Witnessing, read_witnesses
+from node.upkeep.backdating import Backdating
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.erasing import Erasing
@@ -319,6 +320,7 @@ class Node:
         config = self.config
         accepted_until_us = config.erasures_accepted_until_us
         store.machine.check_time = partial(check_time, accepted_until_us=accepted_until_us)
+        store.machine.earliest_at = Backdating(store, config.blocks_accepted_from_us).earliest_us
         machine = AnnouncingMachine(store.machine)
         replica = self._make_replica(store, machine, tls)
         metrics, stamps = Metrics(), Stamps()

@@ -188,6 +188,9 @@ class Config:
     accept_erasures_until
         Apply committed erasures that rely on a time up to this one, such as 2026-11-23T13:00:00Z, although
         this node's clock has not reached it. Needed only after the clocks of a majority were ahead together.
+    accept_blocks_from
+        Apply committed blocks from this time on, such as 1970-01-01T00:00:00Z, although they are more than a
+        week older than earlier ones. Needed only after the clocks of a majority were wrong together.
     disk_reserve_mib
         MiB of free space that are kept on the disk of data_dir. With less, this node accepts no writes as
         leader, and transfers the leadership if another node has room. Reads and deletions continue.
@@ -246,6 +249,7 @@ class Config:
     clock_drift_max_ppm: int = limits.CLOCK_DRIFT_MAX_PPM
     clock_offset_max_s: float = limits.CLOCK_OFFSET_S_MAX
     accept_erasures_until: str = ""
+    accept_blocks_from: str = ""
     disk_reserve_mib: int = limits.DISK_RESERVE_MIB
     scrub_rows_per_s: int = limits.SCRUB_ROWS_PER_S
     log_level: LogLevel = "info"
@@ -281,10 +285,8 @@ class Config:
         _check_range("clock_drift_max_ppm", self.clock_drift_max_ppm, 0, 500_000)
         # Two clocks that pass are less than half a minute apart: storage/limits.py, TIME_AHEAD_US.
         _check_range("clock_offset_max_s", self.clock_offset_max_s, 0.1, 10)
-        try:
-            _ = self.erasures_accepted_until_us
-        except InvalidTime as error:
-            raise ConfigInvalid(f"accept_erasures_until: {error}") from None
+        _check_time("accept_erasures_until", self.accept_erasures_until)
+        _check_time("accept_blocks_from", self.accept_blocks_from)
         _check_range("disk_reserve_mib", self.disk_reserve_mib, limits.DISK_RESERVE_MIB_MIN, 1 << 20)
         _check_range("scrub_rows_per_s", self.scrub_rows_per_s, 0, 1_000_000)
         if not self.peers and not self.join:
@@ -324,6 +326,11 @@ class Config:
     def erasures_accepted_until_us(self) -> int:
         """`accept_erasures_until` in microseconds since the epoch, 0 without it."""
         return parse_time(self.accept_erasures_until) if self.accept_erasures_until else 0
+
+    @property
+    def blocks_accepted_from_us(self) -> int | None:
+        """`accept_blocks_from` in microseconds since the epoch."""
+        return parse_time(self.accept_blocks_from) if self.accept_blocks_from else None
 
     @property
     def own_http_url(self) -> str:
@@ -455,6 +462,14 @@ def check_http_url(field: str, text: str) -> None:
     found = _HTTP_URL.fullmatch(text)
     if found is None or len(text) > ADDRESS_LENGTH_MAX or not 1 <= int(found["port"] or 80) <= 65_535:
         raise ConfigInvalid(f"{field}: {text!r} is not an http URL without a path")
+
+
+def _check_time(name: str, text: str) -> None:
+    try:
+        if text:
+            parse_time(text)
+    except InvalidTime as error:
+        raise ConfigInvalid(f"{name}: {error}") from None
 
 
 def _check_port(field: str, value: int) -> None:

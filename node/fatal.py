@@ -20,6 +20,7 @@ from consensus.errors import LeftBehind, LogCorrupt
 from node import limits
 from node.stderr_queue import drain_stderr
 from storage.errors import (
+    BlockBackdated,
     ClockBehind,
     DiskSpaceShort,
     InvariantBroken,
@@ -85,7 +86,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 f"destroy the data in {data_dir}, and add this host as a new node. Otherwise, or if the "
                 "recovery was a mistake, stop the other node, destroy its data, and start this one again",
             )
-        if isinstance(cause, ClockBehind):
+        if isinstance(cause, ClockBehind | BlockBackdated):
             return Ending(
                 cause,
                 limits.RETRY_EXIT_CODE,

@@ -258,6 +258,10 @@ FORGET_INTERVAL_S = 600.0
 """How often the leader looks for requests to forget."""
 FORGET_PAUSE_S = 0.05
 """The pause between two commands that forget requests, so that they take a tenth of a node's time at most."""
+BACKDATED_S_MAX = 7 * 86_400
+"""How much older than an earlier entry a block may be. Beyond it, a replica whose clock disagrees stops."""
+PASSED_TIME_STEP_S = 3_600
+"""A replica stores the time of its latest entry whenever that has advanced by this much."""
 TIME_TRUSTED_AHEAD_S = 60.0
 """How far the time that an erasure relies on may be ahead of a replica's clock. Beyond it, the replica
 stops."""

@@ -63,6 +63,18 @@ class ClockBehind(StorageError):
     """This node's clock is far behind a time that an erasure relies on. Nothing is damaged."""
 
 
+class BlockBackdated(StorageError):
+    """A new block is far older than an entry before it, whose time this node's clock has confirmed."""
+
+    def __init__(self, ledger: str, seq: int, at: str) -> None:
+        super().__init__(
+            f"block {seq} of ledger {ledger!r} is dated back to {at}, which would shorten a retention. If "
+            "the clocks of a majority were wrong, set accept_blocks_from to the earliest time that is in "
+            'question: see docs/year.md, "All clocks were wrong". Otherwise the leader was compromised: see '
+            'docs/retention.md, "After an attack"'
+        )
+
+
 class SnapshotInvalid(StorageError):
     """A snapshot does not match its digest, or is malformed. It is deleted."""
 

@@ -43,6 +43,7 @@ COSIGNER = b"Mcosigner"
 MEMBERS_VERSION = b"Mmembers-version"
 FORMAT = b"Mformat"
 NEXT_LEDGER = b"Mnext-ledger"
+PASSED_TIME = b"Mpassed-time"
 REQUIRED_VERSION = b"Mrequired-version"
 
 LEDGERS = b"L"

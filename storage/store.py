@@ -192,6 +192,20 @@ class Store:
         batch.put(keys.MEMBERS_VERSION, rows.U64.pack(version))
         self.engine.write(batch)
 
+    @property
+    def passed_time_us(self) -> int:
+        """An entry's time that this node's clock has confirmed, in microseconds since the epoch; or 0.
+
+        The row is this node's own, and need not survive a power cut.
+        """
+        return int.from_bytes(self.engine.get(keys.PASSED_TIME) or b"", "big")
+
+    @passed_time_us.setter
+    def passed_time_us(self, at_us: int) -> None:
+        batch = Batch()
+        batch.put(keys.PASSED_TIME, rows.U64.pack(at_us))
+        self.engine.write(batch)
+
     def has_all_tables(self, ledger: str) -> bool:
         """Whether the ledger exists, and can have no table with a new name."""
         state = self.machine.ledgers.get(ledger)

@@ -100,6 +100,8 @@ class LedgerMachine:
         """The protocol version that all nodes must speak according to the log."""
         self.check_time: Callable[[int], None] = lambda at_us: None
         """As in `Transition`. Set by the node."""
+        self.earliest_at: Callable[[int], int] = lambda entry_at_us: 0
+        """Notes the next entry's time (0: none), and returns `Transition.earliest_at`. Set by the node."""
         self.changed: tuple[LedgerState, ...] = ()
         """The ledgers that the last entry changed."""
         self.disputes: tuple[Dispute, ...] = ()
@@ -129,6 +131,7 @@ class LedgerMachine:
         self._write_back.write(self.disk)
         transition = Transition(self.disk, self._current_rows, group.at)
         transition.check_time, transition.required_version = self.check_time, self.required_version
+        transition.earliest_at = self.earliest_at(group.at)
         outcomes = [self._apply_command(transition, command, index) for command in group.commands]
         transition.finish()
         transition.put(keys.APPLIED_INDEX, rows.U64.pack(index))

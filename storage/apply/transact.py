@@ -18,6 +18,7 @@ from stele.format.block import header_bytes, information_bytes, leaf_end, leaf_w
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.merkle import EMPTY_ROOT, leaf_hash, root_of_leaves
 from stele.format.signed_write import encode_signed
+from stele.format.times import format_time
 from storage import keys, limits, rows
 from storage.apply.approved import lines_refused, write_refusal
 from storage.apply.changes import TooManyChanges
@@ -25,7 +26,7 @@ from storage.apply.forgetting import key_forgotten
 from storage.apply.transition import Transition
 from storage.command_versions import STRICT_VERSION
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact
-from storage.errors import InvariantBroken, TableDropped
+from storage.errors import BlockBackdated, InvariantBroken, TableDropped
 from storage.index.writes import changes_of, forbidden_lines, write_changes
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
@@ -562,7 +563,9 @@ def extend_journal(
     block: rows.StoredBlock,
     at: int,
 ) -> None:
-    """Appends a block with this header to the journal, and its hash to the tree."""
+    """Appends a block with this header to the journal, and its hash to the tree. Raises BlockBackdated."""
+    if at < transition.earliest_at and not state.row.importing:
+        raise BlockBackdated(state.name, state.size, format_time(at))
     number = state.number
     transition.blocks[keys.block(number, state.size)] = row = rows.encode(block)
     state.blocks_size_bytes += len(row)

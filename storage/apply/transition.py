@@ -75,6 +75,8 @@ class Transition:
         self._tables: dict[tuple[int, int], TableState] = {}
         self.check_time: Callable[[int], None] = lambda at_us: None
         """Raises if this replica's clock is far behind a time on which something irreversible relies."""
+        self.earliest_at = 0
+        """This replica stops at a new block with an earlier time, unless that is imported."""
         self.required_version = 0
         """The protocol version that all nodes must speak according to the log."""
         self._replaced_tables: dict[tuple[int, int], rows.TableUse] = {}

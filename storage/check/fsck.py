@@ -183,6 +183,7 @@ def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numb
         keys.FORMAT,
         keys.MEMBERS_VERSION,
         keys.NEXT_LEDGER,
+        keys.PASSED_TIME,
         keys.REQUIRED_VERSION,
     }
     for key, _ in found:

@@ -60,7 +60,7 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
     permanent. The newest checkpoint of each ledger must be one of the received journal's tree: otherwise this
     node has signed another history. Raises InvariantBroken and StorageFailed, and as `check_rules_kept`.
     """
-    _copy_cosigner(store.engine, received)
+    _copy_own_values(store.engine, received)
     ledgers = load_ledgers(received, WriteBack())
     _carry_deleted_ids(store, received, ledgers)
     check_rules_kept(store, received, ledgers, progress)
@@ -120,13 +120,14 @@ def _ids(row: bytes) -> list[bytes]:
     return [row[start : start + _ID_SIZE_BYTES] for start in range(0, len(row), _ID_SIZE_BYTES)]
 
 
-def _copy_cosigner(source: Engine, received: Engine) -> None:
+def _copy_own_values(source: Engine, received: Engine) -> None:
     batch = received.batch()
-    cosigner = source.get(keys.COSIGNER)
-    if cosigner is None:
-        batch.delete(keys.COSIGNER)
-    else:
-        batch.put(keys.COSIGNER, cosigner)
+    for key in (keys.COSIGNER, keys.PASSED_TIME):
+        value = source.get(key)
+        if value is None:
+            batch.delete(key)
+        else:
+            batch.put(key, value)
     received.write(batch)
 
 

@@ -30,7 +30,7 @@ from storage import keys, rows
 from storage.check.findings import Progress
 from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION, STRICT_VERSION
 from storage.engine import Engine
-from storage.errors import RulesViolated
+from storage.errors import BlockBackdated, RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
@@ -63,7 +63,8 @@ def check_rules_kept(
 ) -> None:
     """Compare the ledgers of `store` with those in `received`, which are `ledgers`.
 
-    Raises RulesViolated, and what `LedgerMachine.check_time` raises if only the time could permit a loss.
+    Raises RulesViolated, BlockBackdated, and what `LedgerMachine.check_time` raises if only
+    the time could permit a loss.
     """
     required = int.from_bytes(received.get(keys.REQUIRED_VERSION) or b"", "big")
     if required < store.required_version:
@@ -122,11 +123,22 @@ def _check_ledger(
     if store.machine.ledgers:
         check_continued(store.engine, own, received, found, progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
+    if not is_foreign and not (own is not None and own.row.importing):
+        _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
     if store.required_version >= MARKED_REQUEST_VERSION and not is_foreign:
         check_signatures(received, own, found)
     if has_rules and not is_foreign:
         for seq in _new_erasures(received, own, found):
             _check_erasure(store, received, found, seq)
+
+
+def _check_times(received: Engine, first_seq: int, found: LedgerState, earliest_at_us: int) -> None:
+    """Raise BlockBackdated for a missed block before that time. Only a correction sets the time back."""
+    for seq in (first_seq, *(seq for seq, _ in found.corrections)):
+        if first_seq <= seq < found.size:
+            header = parse_header(stored_block(received, found.number, seq).header)
+            if header.at_us < earliest_at_us:
+                raise BlockBackdated(found.name, seq, header.at)
 
 
 def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:

@@ -3,6 +3,7 @@ API tokens count as before."""
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -213,3 +215,35 @@ def is_corrected(client: BlockingClient) -> bool:
     except (Invalid, Unavailable):
         return False  # The nodes have not compared their clocks again.
     return True
+
+
+def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_them(
+    timed: Timed, client: BlockingClient
+) -> None:
+    """To a node with the right time, wrong clocks of the majority look like a compromised leader."""
+    ledger = client.ledger(LEDGER)
+    ledger.set_retention(TABLE, keep_days=30)
+    seq = ledger.put(TABLE, "a", {"n": 1}).seq
+    wait_until(lambda: applied_size(timed.urls["n2"]) > seq, 60, "n2 has the write")
+    for node_id in ("n0", "n1"):
+        timed.clocks[node_id].set(-40 * 86_400)
+    wait_until(lambda: is_corrected(client), 60, "the ledger's time is set back")
+    assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE
+    assert "set accept_blocks_from" in timed.log("n2")
+    seq = ledger.put(TABLE, "b", {"n": 2}).seq
+    for clock in timed.clocks.values():
+        clock.set(0)
+    timed.start("n2")
+    assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE, "a restart does not make it forget"
+    timed.start("n2", "--accept-blocks-from", f"{datetime.now(UTC) - timedelta(days=41):%FT%TZ}")
+    wait_until(lambda: applied_size(timed.urls["n2"]) > seq, 60, "n2 has caught up")
+
+
+def applied_size(url: str) -> int:
+    """The blocks of the ledger on one node; 0 while that does not answer."""
+    headers = {"Authorization": f"Bearer {TOKEN}"}
+    try:
+        with urlopen(Request(f"{url}/v1/ledgers/{LEDGER}?consistency=snapshot", headers=headers)) as answer:
+            return int(json.load(answer)["size"])
+    except OSError:
+        return 0
