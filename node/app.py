@@ -394,7 +394,7 @@ class Node:
             stamps=stamps,
             scrubbing=Scrubbing(store, signing.checkpoints, rows_per_s=config.scrub_rows_per_s),
             witnessing=witnessing,
-            timestamping=Timestamping(config, store, replica, committer, signing.checkpoints, stamps),
+            timestamping=Timestamping(config, store, replica, committer, signing, witnessing, stamps),
             upgrading=upgrading,
             erasing=Erasing(store, replica, committer, stamps),
             indexing=Indexing(store, replica, committer),

@@ -268,6 +268,8 @@ TIMESTAMP_RETRY_S = 30.0
 TIMESTAMP_TIMEOUT_S = 20.0
 TIMESTAMP_OFFSET_S_MAX = 600.0
 """How far the time of a new timestamp, with its accuracy, may be from the leader's clock."""
+TIMESTAMPED_PER_PAGE_MAX = 100
+"""Checkpoints in a page of timestamps. A token with its note takes tens of kilobytes."""
 
 WITNESS_INTERVAL_S = 60.0
 WITNESS_PAUSE_S = 0.02

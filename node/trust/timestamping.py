@@ -1,14 +1,19 @@
 """Timestamps checkpoints with an outside authority (RFC 3161).
 
 The leader requests a timestamp for every ledger that has grown, and records it in the ledger $timestamps, so
-that all nodes and backups have it.
+that all nodes and backups have it. A timestamp covers the signed note: anybody can have a text stamped, and
+sign it later with stolen keys.
 """
 
 from __future__ import annotations
 
 import asyncio
 import base64
+import heapq
+from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import groupby, islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,37 +30,50 @@ from node.config import Config, ConfigInvalid
 from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import TIMESTAMPS_LEDGER, WRITTEN_BY, make_table
 from node.stamps import Stamps
-from node.trust.checkpoints import Checkpoints, LogKeyMissing, Tree
+from node.trust.checkpoints import NO_DEMAND, Demand, LogKeyMissing
+from node.trust.quorum import CosignerQuorum
+from node.trust.signing import Signing
 from node.trust.timestamp_reply import in_der_order
+from node.trust.witnessing import Witnessing
 from stele.client.route import without_password
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
 from stele.pem import plain_pem
 from stele.text import NotText
-from stele.verify.errors import InvalidTimestamp
+from stele.verify.checkpoint import parse_checkpoint_text
+from stele.verify.errors import InvalidTimestamp, MalformedNote
+from stele.verify.note import parse_signature_line
 from stele.verify.timestamp import TOKEN_SIZE_BYTES_MAX, parse_authorities, verify_timestamp
 from storage.commands import Operation, Transact
 from storage.errors import LedgerReplaced, LedgerUnknown
 from storage.outcomes import Refused
 from storage.store import LedgerInfo, Store
 
-TIMESTAMPS_TABLE = "timestamps"
+SIGNED_TABLE = "signed"
+TEXTS_TABLE = "timestamps"
+"""Earlier versions write and read only this table, and take its tokens for those of a checkpoint's text."""
 _SIZE_DIGITS = 16
+_ROWS_PER_SCAN = 8
 
 _log = structlog.get_logger("node.timestamping")
 
 
 class Timestamp(NamedTuple):
-    """A TimeStampResp (DER) for the checkpoint of `size` blocks with this root."""
+    """A TimeStampResp (DER) for the checkpoint of `size` blocks with this root.
+
+    It covers `note`, the signed checkpoint. Those of earlier versions have none, and cover only the text.
+    """
 
     size: int
     root: bytes
     token: bytes
+    note: str | None
 
 
 class _Recorded(msgspec.Struct, frozen=True):
     root: str
     token: str
+    note: str | None = None
 
 
 class Timestamps:
@@ -65,21 +83,36 @@ class Timestamps:
         self._store = store
 
     def from_size(self, ledger_id: bytes, size: int, limit: int) -> list[Timestamp]:
-        """Timestamps of checkpoints of `size` blocks or more, smallest first."""
+        """All timestamps of the first `limit` stamped checkpoints of `size` blocks or more.
+
+        Smallest first; those of one checkpoint in the order in which they were made.
+        """
+        tables = [self._of_table(table, ledger_id, size) for table in (TEXTS_TABLE, SIGNED_TABLE)]
+        by_size = groupby(heapq.merge(*tables, key=lambda each: each.size), lambda each: each.size)
+        return [each for _, found in islice(by_size, limit) for each in found]
+
+    def _of_table(self, table: str, ledger_id: bytes, size: int) -> Iterator[Timestamp]:
         if self._store.ledger(TIMESTAMPS_LEDGER) is None:
-            return []
+            return
         view = self._store.view(TIMESTAMPS_LEDGER)
-        if view.table(TIMESTAMPS_TABLE) is None:
-            return []
+        if view.table(table) is None:
+            return
         prefix = f"{ledger_id.hex()}-"
-        after = f"{prefix}{size - 1:0{_SIZE_DIGITS}}" if size else ""
-        found = view.scan(TIMESTAMPS_TABLE, prefix, after, limit).revisions
-        return [_timestamp(each.key, each.payload) for each in found]
+        after = f"{prefix}{size - 1:0{_SIZE_DIGITS}}~" if size else ""
+        while found := view.scan(table, prefix, after, _ROWS_PER_SCAN).revisions:
+            yield from (_timestamp(each.key, each.payload) for each in found)
+            after = found[-1].key
 
 
 def _timestamp(key: str, payload: bytes) -> Timestamp:
     recorded = msgspec.json.decode(payload, type=_Recorded)
-    return Timestamp(int(key[-_SIZE_DIGITS:]), bytes.fromhex(recorded.root), base64.b64decode(recorded.token))
+    size = int(key.split("-")[1])
+    return Timestamp(size, bytes.fromhex(recorded.root), base64.b64decode(recorded.token), recorded.note)
+
+
+def _signers(note: str) -> set[tuple[str, bytes]]:
+    """The names and ids of the keys in a note, however many. Raises MalformedNote."""
+    return {parse_signature_line(line)[:2] for line in note.partition("\n\n")[2].splitlines()}
 
 
 def _reason(error: Exception) -> str:
@@ -120,7 +153,8 @@ class Timestamping:
         store: Store,
         replica: Replica,
         committer: Committer,
-        checkpoints: Checkpoints,
+        signing: Signing,
+        witnessing: Witnessing,
         stamps: Stamps,
     ) -> None:
         """Raises ConfigInvalid."""
@@ -130,7 +164,8 @@ class Timestamping:
         self._store = store
         self._replica = replica
         self._committer = committer
-        self._checkpoints = checkpoints
+        self._signing = signing
+        self._witnessing = witnessing
         self._stamps = stamps
         self._trouble = ""
 
@@ -159,37 +194,69 @@ class Timestamping:
     async def _round(self, session: aiohttp.ClientSession) -> str:
         """Timestamp all ledgers that have grown; return the error, if any."""
         try:
-            for info in self._store.ledgers():
+            unstamped = await self._unstamped()
+            if unstamped:
+                self._witnessing.wanted(self._witnessing.key_ids)
+            # All ledgers share one wait, so that a cosigner that is down delays a round only once.
+            until_s = asyncio.get_running_loop().time() + limits.COSIGNATURES_TIMEOUT_S
+            for info, size in unstamped:
                 try:
-                    tree = self._unstamped(info)
+                    note = await self._best_note(info, size, until_s)
                 except (LedgerUnknown, LedgerReplaced):
                     continue  # Deleted while others were being timestamped.
-                if tree is None:
+                if note is None:
                     continue
-                refused = await self._record(tree, await self._token(session, tree.text))
+                refused = await self._record(info, note, await self._token(session, note))
                 if refused is not None:
                     return refused.detail
         except (aiohttp.ClientError, TimeoutError, UnicodeError, InvalidTimestamp) as error:
             return f"{without_password(self._url)}: {_reason(error)}"
-        except (NotLeader, CommitError, LogKeyMissing) as error:
+        except (NotLeader, CommitError, LogKeyMissing, MalformedNote) as error:
             return str(error)
         return ""
 
-    def _unstamped(self, info: LedgerInfo) -> Tree | None:
-        """The newest sealed tree of a ledger; None if it has a timestamp.
+    async def _unstamped(self) -> list[tuple[LedgerInfo, int]]:
+        """The ledgers and sizes of the newest checkpoints whose signatures no timestamp covers.
 
-        Raises LedgerUnknown and LedgerReplaced.
+        A checkpoint gets more signatures when a cosigner returns, or a key is rotated. Raises LogKeyMissing.
         """
-        self._store.check_identity(info.name, info.id)
-        sealed = self._store.sealed(info.name)
-        if info.name in OWN_LEDGERS or sealed is None:
-            return None
-        if Timestamps(self._store).from_size(info.id, sealed.size, 1):
-            return None
-        return self._checkpoints.tree(info, sealed.size)
+        found: list[tuple[LedgerInfo, int]] = []
+        for info in self._store.ledgers():
+            with suppress(LedgerUnknown, LedgerReplaced):
+                self._store.check_identity(info.name, info.id)
+                sealed = self._store.sealed(info.name)
+                if info.name in OWN_LEDGERS or sealed is None:
+                    continue
+                signers = _signers(await self._signing.checkpoint(info.name, sealed))
+                stamped = Timestamps(self._store).from_size(info.id, sealed.size, 1)
+                if not any(each.note and signers <= _signers(each.note) for each in stamped):
+                    found.append((info, sealed.size))
+            await asyncio.sleep(0)
+        return found
 
-    async def _token(self, session: aiohttp.ClientSession, text: str) -> bytes:
-        request = TimestampRequestBuilder().data(text.encode()).build()
+    async def _best_note(self, info: LedgerInfo, size: int, until_s: float) -> str | None:
+        """A checkpoint of `size` blocks or more that all have cosigned, or at `until_s` the most.
+
+        The newest one of a busy ledger has no cosignatures yet. Raises LedgerUnknown and LedgerReplaced.
+        """
+        timeout_s = until_s - asyncio.get_running_loop().time()
+        note = await self._signing.cosigned(
+            info.name, info.id, self._all_cosigners(), size, timeout_s, ask=lambda _: None
+        )
+        if note is not None:
+            return note
+        self._store.check_identity(info.name, info.id)
+        listed = self._signing.checkpoints.listed(info.name, size, limits.CHECKPOINTS_LIMIT_MAX)
+        return max((each for _, each in reversed(listed)), key=lambda each: each.count("\n"), default=None)
+
+    def _all_cosigners(self) -> Demand:
+        replicas = self._signing.keys.history().replicas
+        voters = [key.key_id for each in self._replica.membership.voter_ids for key in replicas.get(each, ())]
+        key_ids = {*voters, *self._witnessing.key_ids}
+        return Demand(0, CosignerQuorum((*key_ids, (len(key_ids), len(key_ids))))) if key_ids else NO_DEMAND
+
+    async def _token(self, session: aiohttp.ClientSession, note: str) -> bytes:
+        request = TimestampRequestBuilder().data(note.encode()).build()
         headers = {"Content-Type": "application/timestamp-query"}
         async with session.post(
             self._url, data=request.as_bytes(), headers=headers, allow_redirects=False
@@ -200,19 +267,20 @@ class Timestamping:
             while len(token) <= TOKEN_SIZE_BYTES_MAX and (part := await answer.content.readany()):
                 token += part
         token = in_der_order(token)
-        _check_time(verify_timestamp(token, text, self._authorities, nonce=request.nonce))
+        _check_time(verify_timestamp(token, note, self._authorities, nonce=request.nonce))
         return token
 
-    async def _record(self, tree: Tree, token: bytes) -> Refused | None:
+    async def _record(self, info: LedgerInfo, note: str, token: bytes) -> Refused | None:
         refused = await make_table(
-            self._store, self._committer, self._stamps, TIMESTAMPS_LEDGER, TIMESTAMPS_TABLE
+            self._store, self._committer, self._stamps, TIMESTAMPS_LEDGER, SIGNED_TABLE
         )
         if refused is not None:
             return refused
-        key = f"{tree.info.id.hex()}-{tree.size:0{_SIZE_DIGITS}}"
-        payload = canonicalize({"root": tree.root.hex(), "token": base64.b64encode(token).decode()})
-        at = self._stamps.now_us()
-        operation = Operation("put", TIMESTAMPS_TABLE, key, payload, self._stamps.salt())
+        checkpoint, at = parse_checkpoint_text(note[: note.index("\n\n") + 1]), self._stamps.now_us()
+        key = f"{info.id.hex()}-{checkpoint.size:0{_SIZE_DIGITS}}-{at}"
+        encoded = base64.b64encode(token).decode()
+        payload = canonicalize({"root": checkpoint.root.hex(), "note": note, "token": encoded})
+        operation = Operation("put", SIGNED_TABLE, key, payload, self._stamps.salt())
         tx = self._stamps.transaction_id(at)
         outcome = await self._committer.submit(Transact(TIMESTAMPS_LEDGER, tx, at, WRITTEN_BY, (operation,)))
         return outcome if isinstance(outcome, Refused) else None

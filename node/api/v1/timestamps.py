@@ -36,8 +36,24 @@ class TimestampAnswer(msgspec.Struct, frozen=True):
     token: str
 
 
+class SignedTimestampAnswer(msgspec.Struct, frozen=True):
+    """The timestamp of a signed checkpoint of `size` blocks with `root`.
+
+    `token` is the authority's answer (TimeStampResp of RFC 3161, in base64). It covers exactly `note`: the
+    checkpoint with the signatures that it had then.
+    """
+
+    size: schemas.Count
+    root: schemas.Hash
+    token: str
+    note: str
+
+
 class TimestampsAnswer(msgspec.Struct, frozen=True):
+    """All timestamps of the checkpoints in the page. `timestamps` has those that earlier versions made."""
+
     timestamps: list[TimestampAnswer]
+    signed: list[SignedTimestampAnswer]
 
 
 @ROUTES("GET", "", "Timestamps, smallest checkpoint first.", permission="verify", problems=("block-unknown",))
@@ -46,15 +62,17 @@ async def list_timestamps(
 ) -> WholeAnswer[TimestampsAnswer]:
     """List the timestamps of a ledger's checkpoints.
 
-    The cluster requests them if the setting `timestamp_url` names an authority.
+    The cluster requests them if the setting `timestamp_url` names an authority. The next page begins after
+    the largest size in this one; an empty page is the last.
     """
     journal = await views.journal(call, query)
-    found = timestamps.from_size(journal.ledger_id, query.from_size, query.limit)
-    return answer_struct(
-        TimestampsAnswer(
-            [
-                TimestampAnswer(each.size, each.root.hex(), base64.b64encode(each.token).decode())
-                for each in found
-            ]
-        )
-    )
+    limit = min(query.limit, limits.TIMESTAMPED_PER_PAGE_MAX)
+    # Older clients know only the first list, and would take a token of the second for a forged one.
+    page = TimestampsAnswer([], [])
+    for each in timestamps.from_size(journal.ledger_id, query.from_size, limit):
+        members = each.size, each.root.hex(), base64.b64encode(each.token).decode()
+        if each.note is None:
+            page.timestamps.append(TimestampAnswer(*members))
+        else:
+            page.signed.append(SignedTimestampAnswer(*members, each.note))
+    return answer_struct(page)

@@ -18,9 +18,10 @@ from stele.cli.sources import read_whole
 from stele.files import write_whole
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners
+from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.corrections import named_corrections
 from stele.verify.entry import Fact
-from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned
+from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned, VerificationError
 from stele.verify.limits import CLOCKS_DIFFER_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
@@ -28,6 +29,8 @@ from stele.verify.proof_shape import Seal
 from stele.verify.receipt import Receipt, ReceiptReport, parse_receipt, verify_receipt
 
 receipt_app = App(name="receipt", help="Receipts: proofs in one file that anybody can check offline.")
+
+_OF_EARLIER_VERSION = "the timestamp is of an earlier version of Stele, and covers no signature"
 
 
 @receipt_app.command(name="get")
@@ -89,7 +92,13 @@ def get_block_receipt(
 
 @receipt_app.command(name="timestamp")
 def timestamp_receipt(
-    ledger: str, path: str, /, *, timestamp_ca_file: Path | None = None, connection: Connection = CONNECTION
+    ledger: str,
+    path: str,
+    /,
+    *,
+    timestamp_ca_file: Path | None = None,
+    accept_text_timestamp: Flag = False,
+    connection: Connection = CONNECTION,
 ) -> None:
     """Add the timestamp of an outside authority to a receipt.
 
@@ -102,16 +111,21 @@ def timestamp_receipt(
         The receipt's file, which is replaced. A timestamp that it has already is kept.
     timestamp_ca_file
         PEM file of the authorities whose timestamps are accepted. Without it, the signature is not checked.
+    accept_text_timestamp
+        Take the first timestamp, even if it does not cover the signatures that the policy demands.
     """
     authorities = read_authorities(timestamp_ca_file)
     text = read_whole(path, RECEIPT_SIZE_BYTES_MAX)
     with connection.open(first_use=True) as client:
         connection.trusted_key(client, ledger)
-        stamped = client.ledger(ledger).timestamped(text, authorities)
+        stamped = client.ledger(ledger).timestamped(text, authorities, accept_text=accept_text_timestamp)
     if stamped == text:
         complain(f"{path} has a timestamp already, and is unchanged")
     else:
         write_whole(Path(path), stamped)
+    timestamp = parse_receipt(stamped).timestamp
+    if timestamp is not UNSET and timestamp.note is UNSET:
+        complain(f"warning: {_OF_EARLIER_VERSION}, so stele verify --before needs --accept-text-timestamp")
 
 
 def read_authorities(path: Path | None) -> list[Certificate]:
@@ -134,11 +148,14 @@ def verify_receipt_file(
     before: datetime | None = None,
     signers: Sequence[str] = (),
     required: int | None = None,
+    *,
+    accept_text: bool = False,
 ) -> dict[str, Any]:
     """Verify a receipt in a file under a policy, and return what it proves.
 
-    `before`: the receipt must have existed by then. `signers` (verifier keys): each revision must have the
-    signatures of `required` of them, by default all. Raises InputError and VerificationError.
+    `before`: the receipt must have existed by then, and unless `accept_text`, the signatures that the policy
+    demands. `signers` (verifier keys): each revision must have the signatures of `required` of them, by
+    default all. Raises InputError and VerificationError.
     """
     text = read_whole(path, RECEIPT_SIZE_BYTES_MAX)
     try:
@@ -162,8 +179,27 @@ def verify_receipt_file(
         raise InvalidTimestamp(
             "when the receipt existed", expected=f"before {before.isoformat()}", found=found
         )
+    if before is not None and report.signed_at is None:
+        _refuse_text_timestamp(report, policy, is_accepted=accept_text)
     _point_out_later_time(report)
     return _item(report, policy)
+
+
+def _refuse_text_timestamp(report: ReceiptReport, policy: TrustPolicy, *, is_accepted: bool) -> None:
+    """Raise InvalidTimestamp for a timestamp without the policy's signatures; if accepted, only warn."""
+    timestamp, why = report.receipt.timestamp, _OF_EARLIER_VERSION
+    if timestamp is not UNSET and timestamp.note is not UNSET:
+        try:
+            parse_checkpoint(timestamp.note, policy.for_origin(report.receipt.ledger))
+        except VerificationError as error:
+            why = f"the signatures that the timestamp covers do not meet the policy ({error})"
+    why += ": it proves that the checkpoint's text existed, but stolen keys may have signed that text later"
+    if not is_accepted:
+        raise InvalidTimestamp(
+            f"{why}. Compare the checkpoint with one that an auditor or a witness kept at the time, and give "
+            "--accept-text-timestamp to accept it"
+        )
+    complain(f"warning: {why}")
 
 
 def _point_out_later_time(report: ReceiptReport) -> None:
@@ -210,6 +246,7 @@ def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
     item |= {"checkpoint_size": checkpoint.size, "signed_by": ", ".join(signers)}
     if report.existed_at is not None:
         item["existed_at"] = report.existed_at.isoformat()
+        item["signed_at"] = "not proved" if report.signed_at is None else report.signed_at.isoformat()
     elif receipt.timestamp is not UNSET:
         item["existed_at"] = "not checked: name the authority with --timestamp-ca-file"
     return item

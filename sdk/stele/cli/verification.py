@@ -11,7 +11,7 @@ from typing import Annotated, Any
 import msgspec
 from cyclopts import Parameter
 
-from stele.cli.connection import SESSION, Connection, InputArgument, KeyText, Session, read_policy
+from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import Bar, progress_bar
 from stele.cli.receipts import read_authorities, verify_receipt_file
@@ -38,6 +38,7 @@ def verify(
     ledger: str | None = None,
     timestamp_ca_file: Path | None = None,
     before: str | None = None,
+    accept_text_timestamp: Flag = False,
     signer: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     signers_required: int | None = None,
     session: Session = SESSION,
@@ -64,8 +65,11 @@ def verify(
     timestamp_ca_file
         PEM file of the authority whose timestamps are accepted (see stele receipt timestamp).
     before
-        The receipt must have existed before this time (RFC 3339), according to its timestamp. Use it when the
-        keys were stolen at that time.
+        The receipt and the signatures that the policy demands must have existed before this time (RFC 3339),
+        according to its timestamp. Use it when the keys were stolen at that time.
+    accept_text_timestamp
+        With --before, accept a timestamp that does not cover these signatures, as those of earlier versions.
+        A history that was forged before the theft, and signed after it, then passes.
     signer
         Verifier key of an author or approver who must have signed the receipt's contents. May be repeated.
     signers_required
@@ -73,6 +77,8 @@ def verify(
     """
     if before is not None and timestamp_ca_file is None:
         raise UsageError("--before needs --timestamp-ca-file: only an outside authority proves a time")
+    if accept_text_timestamp and before is None:
+        raise UsageError("--accept-text-timestamp is for --before")
     key = key or session.verifier_key
     if key is not None and session.policy is not None:
         raise UsageError("give either --policy or --key: a policy names the log's key")
@@ -93,7 +99,9 @@ def verify(
             raise UsageError("a receipt is checked against --policy FILE or --key")
         authorities = read_authorities(timestamp_ca_file)
         latest = None if before is None else datetime.fromisoformat(time_text(before))
-        found = verify_receipt_file(what, policy, authorities, latest, signer, signers_required)
+        found = verify_receipt_file(
+            what, policy, authorities, latest, signer, signers_required, accept_text=accept_text_timestamp
+        )
         _check_ledger(found["ledger"], ledger, policy)
         session.printer().item(found)
         return

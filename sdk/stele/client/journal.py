@@ -21,8 +21,6 @@ from stele.client.models import (
     Inclusion,
     KeptCheckpoint,
     QldbImported,
-    Timestamp,
-    TimestampList,
     TransactionStatus,
     Whoami,
 )
@@ -228,21 +226,6 @@ class Journal(Receipts):
             for checkpoint in page.checkpoints:
                 yield checkpoint
             start = following_page(start, page.next)
-
-    async def timestamps(self, from_size: int = 0) -> AsyncGenerator[Timestamp, None]:
-        """All timestamps of the ledger's checkpoints, from a size on.
-
-        Smallest first; unverified.
-        """
-        while True:
-            found = await self._get("/timestamps", TimestampList, {"from_size": str(from_size)})
-            for stamp in found.timestamps:
-                if stamp.size < from_size:
-                    raise ServerFailed("the server shows timestamps in the wrong order")
-                yield stamp
-                from_size = stamp.size + 1
-            if not found.timestamps:
-                return
 
     async def admit(self, note: str) -> SignedCheckpoint:
         """Check a signed checkpoint from any source, and remember it.

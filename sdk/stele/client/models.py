@@ -464,16 +464,19 @@ class Consistency(msgspec.Struct, frozen=True, rename={"from_size": "from", "to_
 class Timestamp(msgspec.Struct, frozen=True):
     """A timestamp authority's response for the checkpoint of `size` blocks.
 
-    Format: RFC 3161, DER.
+    Format: RFC 3161, DER. It covers `note`, the checkpoint with the signatures that it had then. Timestamps
+    of earlier versions have no `note`, and cover only the checkpoint's text.
     """
 
     size: int
     root: str
     token: bytes
+    note: str | None = None
 
 
 class TimestampList(msgspec.Struct, frozen=True):
     timestamps: list[Timestamp]
+    signed: list[Timestamp] = []
 
 
 class MemberInfo(msgspec.Struct, frozen=True):

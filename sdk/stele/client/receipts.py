@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from stele.client.answer import Answer
-from stele.client.errors import Invalid, NotFound, VerificationFailed
+from stele.client.errors import Invalid, NotFound, ServerFailed, VerificationFailed
 from stele.client.limits import PAGE_SIZE_MAX
-from stele.client.models import TimestampList
+from stele.client.models import Timestamp, TimestampList
 from stele.client.proved import (
     UNPROVED,
     Floor,
@@ -29,7 +30,8 @@ from stele.verify.document import with_data
 from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
-from stele.verify.receipt import ReceiptReport, parse_receipt, verify_receipt
+from stele.verify.policy import TrustPolicy
+from stele.verify.receipt import ReceiptReport, is_signed, parse_receipt, verify_receipt
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -92,8 +94,29 @@ class Receipts(ProvedReads):
 
         return await self.with_quorum(read)
 
-    async def timestamped(self, receipt: bytes, authorities: Sequence[Certificate] = ()) -> bytes:
-        """Add the first timestamp of an authority (RFC 3161) that covers the receipt.
+    async def timestamps(self, from_size: int = 0) -> AsyncGenerator[Timestamp, None]:
+        """All timestamps of the ledger's checkpoints, from a size on.
+
+        Smallest first; unverified. A checkpoint has several if it got more signatures later.
+        """
+        while True:
+            page = await self._get("/timestamps", TimestampList, {"from_size": str(from_size)})
+            found = sorted([*page.timestamps, *page.signed], key=lambda each: each.size)
+            if not found:
+                return
+            if found[0].size < from_size:
+                raise ServerFailed("the server shows timestamps in the wrong order")
+            for stamp in found:
+                yield stamp
+            from_size = found[-1].size + 1
+
+    async def timestamped(
+        self, receipt: bytes, authorities: Sequence[Certificate] = (), *, accept_text: bool = False
+    ) -> bytes:
+        """Add the first timestamp (RFC 3161) that covers the receipt and the policy's signatures.
+
+        With `accept_text`, or if the cluster has only timestamps of earlier versions, it is the first one
+        that covers the receipt. That may prove only when the checkpoint's text existed.
 
         A receipt that has a timestamp is returned as it is: a server could offer a later or forged one.
         With `authorities`, the timestamp must be signed by one of them.
@@ -119,21 +142,39 @@ class Receipts(ProvedReads):
             )
             return receipt
         size = report.checkpoint.size
-        query = {"from_size": str(size), "limit": "1"}
-        found = (await self._get("/timestamps", TimestampList, query)).timestamps
-        if not found:
-            raise NotFound(
-                f"no timestamp covers the receipt's {size} blocks yet; repeat this after the next one"
-            )
-        (stamp,) = found
+        # A receipt of former replicas does not meet the present quorum, so its timestamp need not either.
+        policy = guard.policy if is_signed(report.note, guard.policy, of) else guard.log
+        stamp = await self._first_timestamp(size, None if accept_text else policy, of)
         path = (await self.consistency(size, stamp.size)).path if stamp.size > size else []
         members: dict[str, Any] = msgspec.json.decode(receipt)
         members["timestamp"] = {"size": stamp.size, "root": stamp.root, "path": path, "token": stamp.token}
+        if stamp.note is not None:
+            members["timestamp"]["note"] = stamp.note
         text = msgspec.json.format(msgspec.json.encode(members), indent=1)
         checked(
             "the receipt does not hold", report.note, lambda: verify_receipt(text, guard.log, authorities)
         )
         return text + b"\n"
+
+    async def _first_timestamp(self, size: int, policy: TrustPolicy | None, origin: str) -> Timestamp:
+        """The timestamp for a receipt of `size` blocks, as in `timestamped`. Raises NotFound."""
+        first, has_notes = None, False
+        async with aclosing(self.timestamps(size)) as stamps:
+            async for stamp in stamps:
+                if policy is None or (stamp.note is not None and is_signed(stamp.note, policy, origin)):
+                    return stamp
+                first, has_notes = first or stamp, has_notes or stamp.note is not None
+        if first is None:
+            raise NotFound(
+                f"no timestamp covers the receipt's {size} blocks yet; repeat this after the next one"
+            )
+        if has_notes:
+            raise NotFound(
+                f"no timestamp of the receipt's {size} blocks covers the signatures that the policy demands; "
+                "repeat this after the next one, or take one that proves only the checkpoint's text "
+                "(accept_text, --accept-text-timestamp)"
+            )
+        return first
 
     async def _receipt_without_data(self, table: str, key: str) -> bytes:
         floor = await self.floor(strong=True)

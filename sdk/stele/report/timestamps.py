@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -12,9 +11,10 @@ import msgspec
 from cryptography.x509 import Certificate
 
 from stele.client.models import Timestamp
+from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import InvalidTimestamp
 from stele.verify.limits import CLOCKS_DIFFER_MAX
-from stele.verify.timestamp import check_stamped, stated_by, verify_timestamp
+from stele.verify.timestamp import check_stamped, stamped_data, stated_by, verify_timestamp
 
 GAP = timedelta(days=1)
 """The wait for a block's first timestamp from which on it is a gap."""
@@ -132,9 +132,9 @@ class Coverage:
         return self.found
 
     def _take(self, stamp: Timestamp, root: bytes) -> None:
-        text = f"{self._origin}\n{stamp.size}\n{b64encode(root).decode()}\n"
         fault = ""
         try:
+            text = stamped_data(Checkpoint(self._origin, stamp.size, root), stamp.note)
             check_stamped(stamp.token, text)
             when, name = stated_by(stamp.token)
         except InvalidTimestamp as error:

@@ -5,7 +5,6 @@ A receipt can be verified years later, without any server. docs/verifying.md des
 
 from __future__ import annotations
 
-import base64
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -21,10 +20,10 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.names import check_document_key, check_table_name
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, signers_of_erasure
-from stele.verify.checkpoint import Checkpoint
+from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.document import found_in
 from stele.verify.entry import Moment
-from stele.verify.errors import Incomplete, Malformed, Mismatch
+from stele.verify.errors import Incomplete, Malformed, Mismatch, VerificationError
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.merkle import leaf_hash, root_of, verify_consistency
 from stele.verify.origin import Origin
@@ -42,13 +41,15 @@ Kind = Literal["revision", "current", "absence", "as-of", "history", "block"]
 class ReceiptTimestamp(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     """A timestamp authority's answer for the checkpoint of `size` blocks with `root`.
 
-    Format: RFC 3161. `path` is the consistency proof from the receipt's own checkpoint to that one.
+    Format: RFC 3161. `path` is the consistency proof from the receipt's own checkpoint to that one. `token`
+    covers `note`, that checkpoint with its signatures; without `note`, it covers only the checkpoint's text.
     """
 
     size: Count
     root: str
     path: list[str]
     token: bytes
+    note: str | UnsetType = UNSET
 
 
 class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -80,6 +81,9 @@ class ReceiptReport:
     `proven` is None for a block, `block` for all other kinds. `existed_at` is the time at which an authority
     stamped a checkpoint that covers it; None without a timestamp or without trusted authorities.
 
+    `signed_at` is the same time if the timestamp also covers signatures that meet the policy. Rely only on
+    it after a theft of keys: anybody can have a false checkpoint stamped, and sign it later.
+
     `proved_until` is set if the receipt is as of a time after the checkpoint's last block: it is that block's
     time. Later blocks may have changed the document before the time claimed.
     """
@@ -91,6 +95,7 @@ class ReceiptReport:
     block: ShownBlock | None
     existed_at: datetime | None = None
     proved_until: str | None = None
+    signed_at: datetime | None = None
 
 
 _decoder = msgspec.json.Decoder(Receipt)
@@ -112,21 +117,33 @@ def verify_receipt(
     if isinstance(timestamp, UnsetType):
         return report
     # Importing X.509 takes a tenth of the start of a command, and few receipts need it.
-    from stele.verify.timestamp import check_stamped, verify_timestamp
+    from stele.verify.timestamp import check_stamped, stamped_data, verify_timestamp
 
-    stamped = _stamped_text(report.checkpoint, timestamp)
+    note = None if isinstance(timestamp.note, UnsetType) else timestamp.note
+    stamped = stamped_data(_stamped_checkpoint(report.checkpoint, timestamp), note)
     if not authorities:
         check_stamped(timestamp.token, stamped)
         return report
-    return replace(report, existed_at=verify_timestamp(timestamp.token, stamped, authorities))
+    at = verify_timestamp(timestamp.token, stamped, authorities)
+    was_signed = note is not None and is_signed(note, policy, report.receipt.ledger)
+    return replace(report, existed_at=at, signed_at=at if was_signed else None)
 
 
-def _stamped_text(checkpoint: Checkpoint, timestamp: ReceiptTimestamp) -> str:
-    """The text of the stamped checkpoint, which must extend the receipt's own."""
+def is_signed(note: str, policy: TrustPolicy, origin: str) -> bool:
+    """Whether a note is a checkpoint of this log whose signatures meet the policy."""
+    try:
+        parse_checkpoint(note, policy.for_origin(origin), origin)
+    except VerificationError:
+        return False
+    return True
+
+
+def _stamped_checkpoint(checkpoint: Checkpoint, timestamp: ReceiptTimestamp) -> Checkpoint:
+    """The stamped checkpoint, which must extend the receipt's own."""
     root = shape.decode_hex(timestamp.root, HASH_SIZE_BYTES, "timestamp: root")
     path = [shape.decode_hex(each, HASH_SIZE_BYTES, "timestamp: path") for each in timestamp.path]
     verify_consistency(checkpoint.size, timestamp.size, path, checkpoint.root, root)
-    return f"{checkpoint.origin}\n{timestamp.size}\n{base64.b64encode(root).decode()}\n"
+    return Checkpoint(checkpoint.origin, timestamp.size, root)
 
 
 class ReceiptVerifier:

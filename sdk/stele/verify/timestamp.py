@@ -1,13 +1,14 @@
 """Verify timestamps (RFC 3161), which prove when a checkpoint existed.
 
-The stamped data is the text of the checkpoint (C2SP tlog-checkpoint) without signatures, so that `openssl ts
--verify` can check a token as well.
+The stamped data, `text` below, is the signed checkpoint (C2SP tlog-checkpoint), so that `openssl ts -verify`
+can check a token as well. Earlier versions stamped the checkpoint without its signatures.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
+from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -22,7 +23,9 @@ from cryptography.x509.oid import SignatureAlgorithmOID
 from rfc3161_client import TimeStampResponse, VerifierBuilder, decode_timestamp_response
 from rfc3161_client.tsp import PKIStatus
 
+from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import InvalidTimestamp
+from stele.verify.note import split_note
 from stele.verify.timestamp_der import Accuracy, Reply, SignedData, SignerInfo, TstInfo
 from stele.verify.timestamp_pss import check_chain, check_signature
 
@@ -62,6 +65,20 @@ def parse_authorities(pem: bytes) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(pem)
     except (ValueError, x509.InvalidVersion) as error:
         raise InvalidTimestamp(f"not a PEM file of certificates: {error}") from None
+
+
+def stamped_data(checkpoint: Checkpoint, note: str | None) -> str:
+    """The data that a timestamp of `checkpoint` covers: its `note`, or without one its text.
+
+    Checks no signature. Raises InvalidTimestamp for the note of another checkpoint.
+    """
+    text = f"{checkpoint.origin}\n{checkpoint.size}\n{b64encode(checkpoint.root).decode()}\n"
+    if note is None:
+        return text
+    with _refusing():
+        if split_note(note)[0] != text:
+            raise ValueError("its note is of another checkpoint")
+    return note
 
 
 def check_stamped(response: bytes, text: str) -> None:

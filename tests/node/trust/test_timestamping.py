@@ -9,11 +9,12 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product
 from pathlib import Path
 from threading import Thread
-from typing import cast
+from typing import Any, cast
 
 import pytest
 from cryptography import x509
@@ -23,18 +24,21 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from node import limits
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.trust import timestamping
 from node.trust.keys.key_rotation import add_log_key, rotate_log
 from node.trust.timestamp_reply import in_der_order
 from stele.cli.main import run
 from stele.client import BlockingClient, NotFound
 from stele.client import TrustPolicy as Policy
 from stele.client.models import Timestamp
+from stele.format.canonical import canonicalize
 from stele.report.timestamps import Coverage
 from stele.verify.errors import InvalidTimestamp
-from stele.verify.note import VerifierKey
+from stele.verify.note import VerifierKey, open_note, split_note
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
 from stele.verify.timestamp import check_stamped, parse_authorities, stated_by, verify_timestamp
+from storage.commands import Operation
 from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 
@@ -198,11 +202,117 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     # A second authority's token for the same checkpoint stands for one that the server does not have.
     members = json.loads(stamped)
     stamp = members["timestamp"]
-    text = f"{members['ledger']}\n{stamp['size']}\n{b64encode(bytes.fromhex(stamp['root'])).decode()}\n"
-    stamp["token"] = b64encode(other.stamp(text)).decode()
+    stamp["token"] = b64encode(other.stamp(stamp["note"])).decode()
     file.write_text(json.dumps(members))
     assert run(command) == 0
     assert json.loads(file.read_text()) == members
+
+
+def test_before_demands_that_the_signatures_of_the_policy_were_stamped(
+    node: ServedNode, authority: Authority, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ledger, policy, file = node.ledger("deeds"), tmp_path / "policy", tmp_path / "receipt.json"
+    node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/a", {"n": 1})
+    assert run(["policy", "make", ledger, "--endpoints", node.url, "-o", str(policy)]) == 0
+    trusting = ["--endpoints", node.url, "--policy", str(policy)]
+    assert run(["receipt", "get", ledger, "cars", "a", "-o", str(file), *trusting]) == 0
+    wait_until(lambda: run(["receipt", "timestamp", ledger, str(file), *trusting]) == 0, WITHIN_S, "a stamp")
+    members = json.loads(file.read_text())
+    note = members["timestamp"].pop("note")
+    verify = ["verify", str(file), "--policy", str(policy), "--timestamp-ca-file", str(authority.ca_file)]
+    before = [*verify, "--before", "2999-01-01T00:00:00Z"]
+    assert run(before) == 0
+
+    def write(data: str, **shown: str) -> None:
+        stamp = {**members["timestamp"], "token": b64encode(authority.stamp(data)).decode(), **shown}
+        file.write_text(json.dumps({**members, "timestamp": stamp}))
+        capsys.readouterr()
+
+    text, lines = split_note(note)
+    without_cosigners, without_log = f"{text}\n{lines[0]}\n", note.replace(f"{lines[0]}\n", "")
+    for stamped in (text, without_cosigners, without_log):
+        write(stamped, **({} if stamped == text else {"note": stamped}))
+        assert run(before) == 6
+        assert "--accept-text-timestamp" in capsys.readouterr().err
+        assert run([*before, "--accept-text-timestamp"]) == 0
+        assert "stolen keys" in capsys.readouterr().err
+        assert run([*verify, "-o", "json"]) == 0
+        assert json.loads(capsys.readouterr().out)["signed_at"] == "not proved"
+        write(stamped, note=note)  # The signatures were added after the timestamp.
+        assert run([*before, "--accept-text-timestamp"]) == 6
+
+    # Genuine signatures of another checkpoint say nothing about this one.
+    node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/b", {"n": 2})
+    assert run(["receipt", "get", ledger, "cars", "b", "-o", str(file), *trusting]) == 0
+    other = json.loads(file.read_text())["proof"]["checkpoint"]
+    write(other, note=other)
+    assert run(before) == 6
+
+
+def test_new_signatures_of_an_idle_ledger_get_another_timestamp(node: ServedNode) -> None:
+    ledger = node.ledger("idle")
+    node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/a", {"n": 1})
+    stamps = []
+    for is_rotated in (False, True):
+        if is_rotated:
+            assert add_log_key(node.config)
+            rotate_log(node.config)
+        key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
+        with BlockingClient(node.url, trust=Policy(key)) as client:
+            receipt = client.ledger(ledger).receipt("cars", "a")
+            wait_until(partial(_has_timestamp, client, ledger, receipt), WITHIN_S, "a timestamp")
+            stamps.append(json.loads(client.ledger(ledger).timestamped(receipt))["timestamp"])
+            assert open_note(stamps[-1]["note"], [VerifierKey.parse(key)])
+            earliest = client.ledger(ledger).timestamped(receipt, accept_text=True)
+            assert json.loads(earliest)["timestamp"] == stamps[0]
+    assert stamps[0]["size"] == stamps[1]["size"]
+
+
+def test_timestamps_of_an_earlier_version_are_still_served(
+    tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def without_note(members: dict[str, str]) -> bytes:
+        token = authority.stamp(split_note(members["note"])[0])
+        return canonicalize({"root": members["root"], "token": b64encode(token).decode()})
+
+    def old_put(op: Any, table: str, key: str, payload: bytes, salt: bytes) -> Operation:
+        return Operation(op, table, key.rpartition("-")[0], payload, salt)
+
+    settings = {
+        "timestamp_url": authority.url,
+        "timestamp_ca_file": authority.ca_file,
+        "timestamp_interval_s": 0.05,
+    }
+    with monkeypatch.context() as old:
+        old.setattr(timestamping, "SIGNED_TABLE", timestamping.TEXTS_TABLE)
+        old.setattr(timestamping, "canonicalize", without_note)
+        old.setattr(timestamping, "Operation", old_put)
+        node = ServedNode(tmp_path, settings).start()
+        try:
+            ledger = node.ledger("old")
+            node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/a", {"n": 1})
+            key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
+            with BlockingClient(node.url, trust=Policy(key)) as client:
+                receipt = client.ledger(ledger).receipt("cars", "a")
+                wait_until(partial(_has_timestamp, client, ledger, receipt), WITHIN_S, "a timestamp")
+        finally:
+            node.stop()
+    node = ServedNode(tmp_path, settings).start()
+    try:
+        page = f"/v1/ledgers/{ledger}/timestamps?limit=1&from_size={node.size(ledger)}"
+        wait_until(lambda: bool(node.ask("GET", page).json.get("signed")), WITHIN_S, "a signed timestamp")
+        assert [sorted(each) for each in node.ask("GET", page).json["timestamps"]] == [
+            ["root", "size", "token"]
+        ]
+        with BlockingClient(node.url, trust=Policy(key)) as client:
+            found = [client.ledger(ledger).timestamped(receipt, accept_text=each) for each in (True, False)]
+    finally:
+        node.stop()
+    policy, roots = TrustPolicy((VerifierKey.parse(key),)), parse_authorities(authority.ca_file.read_bytes())
+    of_text, of_note = [verify_receipt(each, policy, roots) for each in found]
+    assert of_text.existed_at is not None
+    assert of_text.signed_at is None
+    assert of_note.signed_at is not None
 
 
 @pytest.mark.filterwarnings("ignore")  # The library warns of odd certificates.
@@ -250,17 +360,19 @@ def test_a_timestamp_far_from_the_clock_is_an_alarm(node: ServedNode, authority:
     ledger = node.ledger("late")
     assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint").status == 200
     wait_until(lambda: b"from this node's clock" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
-    assert node.ask("GET", f"/v1/ledgers/{ledger}/timestamps").json["timestamps"] == []
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/timestamps").json == {"timestamps": [], "signed": []}
 
 
 def test_the_reply_to_another_request_is_an_alarm(node: ServedNode, authority: Authority) -> None:
     authority.replayed = b"no timestamp"
     ledger = node.ledger("replayed")
+
+    def is_refused() -> bool:
+        authority.replayed = authority.stamp(client.ledger(ledger).checkpoint().note)
+        return b"lacks the nonce" in node.ask("GET", "/readyz").body
+
     with BlockingClient(node.url) as client:
-        checkpoint = client.ledger(ledger).checkpoint()
-    text = f"stele/{ledger}\n{checkpoint.size}\n{b64encode(checkpoint.root).decode()}\n"
-    authority.replayed = authority.stamp(text)
-    wait_until(lambda: b"lacks the nonce" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
+        wait_until(is_refused, WITHIN_S, "an alarm")
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:
@@ -355,6 +467,10 @@ def test_gaps_and_timestamps_of_another_journal_are_reported(authority: Authorit
     assert timestamps.slowest_seq == 1
     assert (timestamps.earliest_seq, round(timestamps.longest_lead_s / 86_400)) == (2, 3)
     assert "the first 3 blocks" in examined([*roots[1:3], bytes(32), bytes(32)]).fault
+
+
+def _has_timestamp(client: BlockingClient, ledger: str, receipt: bytes) -> bool:
+    return _timestamped(client, ledger, receipt) is not None
 
 
 def _timestamped(client: BlockingClient, ledger: str, receipt: bytes) -> bytes | None:
