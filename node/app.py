@@ -330,6 +330,7 @@ class Node:
         upgrading = Upgrading(store, replica, lambda command: committer.submit_ahead(command))
         replica.on_notice(upgrading.take)
         replica.on_leadership(upgrading.leadership)
+        machine.on_applied(lambda: upgrading.written() if store.machine.changed else None)
 
         approvers, deletions = Approvers(config.approvers_file, store), Deletions(store, replica.status)
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import structlog
@@ -18,6 +19,9 @@ from storage.outcomes import Outcome
 _log = structlog.get_logger("node.upgrading")
 
 CHECK_INTERVAL_S = 0.1
+
+UPGRADE_S_MAX = 3600.0
+"""The time that a rolling upgrade may take after a node's start, before that node raises an alarm."""
 
 TABLE_LIMIT_VERSION = 4
 """Older nodes create more tables than a ledger may have, which the others refuse."""
@@ -40,6 +44,8 @@ class KnownVersion(Protocol):
 
     def has_all_tables(self, ledger: str) -> bool: ...
 
+    def ledgers(self) -> Sequence[object]: ...
+
     @property
     def required_version(self) -> int: ...
 
@@ -60,8 +66,16 @@ class Upgrading:
     """
 
     def __init__(
-        self, store: KnownVersion, replica: Members, submit: Callable[[Command], asyncio.Future[Outcome]]
+        self,
+        store: KnownVersion,
+        replica: Members,
+        submit: Callable[[Command], asyncio.Future[Outcome]],
+        monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
+        self._monotonic_s = monotonic_s
+        self._due_s = monotonic_s() + UPGRADE_S_MAX
+        self._was_skipped = False
+        """Whether a write came without RequireVersion, although all members claimed the latest version."""
         self._store = store
         self._replica = replica
         self._submit = submit
@@ -103,6 +117,36 @@ class Upgrading:
         if least > self._version:
             raise UpgradeIncomplete(self._why_refused(least))
 
+    def written(self) -> None:
+        """Note that an applied entry has changed a ledger."""
+        if self._is_overdue() and self._version >= PROTOCOL_VERSION_MAX:
+            self._was_skipped = True
+
+    def _is_overdue(self) -> bool:
+        return self._store.required_version < PROTOCOL_VERSION_MAX and self._monotonic_s() >= self._due_s
+
+    def alarms(self) -> list[str]:
+        """An alarm while the checks of the latest version are held back.
+
+        An upgraded cluster without writes has none: the leader proposes RequireVersion with the next write.
+        """
+        if not self._is_overdue() or not self._store.ledgers():
+            return []
+        older = self._older_than(PROTOCOL_VERSION_MAX)
+        if self._version < PROTOCOL_VERSION_MAX and older:
+            why = f"{older}. Upgrade, start or remove them; one that is upgraded already may be compromised"
+        elif self._was_skipped:
+            why = (
+                "all members claim that version here, but the leader writes without requiring it. See the "
+                "leader's alarms for a member that tells it otherwise; if it has none, transfer leadership"
+            )
+        else:
+            return []
+        return [
+            f"the log requires version {self._store.required_version} of the protocol, so the checks of "
+            f"version {PROTOCOL_VERSION_MAX} do not protect the ledgers: {why}"
+        ]
+
     async def run(self) -> None:
         """Watch the versions of the members, as a background task."""
         while True:
@@ -138,13 +182,17 @@ class Upgrading:
                 self._told[peer_id] = self._version
                 self._replica.notify(peer_id, encode_notice(VersionKnown(self._version)))
 
-    def _why_refused(self, least: int) -> str:
+    def _older_than(self, least: int) -> str:
+        """The members that are not known to have this version, in words."""
         older = [
             f"{member_id} {f'has version {version}' if version else 'is not connected'}"
             for member_id, version in sorted(self._replica.versions().items())
             if version < least
         ]
+        return " and ".join(older)
+
+    def _why_refused(self, least: int) -> str:
         return (
-            f"this needs version {least} of the protocol on all nodes, but {' and '.join(older)}. Nothing "
-            "was written. Upgrade all nodes first, and start or remove those that are down"
+            f"this needs version {least} of the protocol on all nodes, but {self._older_than(least)}. "
+            "Nothing was written. Upgrade all nodes first, and start or remove those that are down"
         )

@@ -30,6 +30,7 @@ from node.upkeep.clocks import Clocks
 from node.upkeep.expiry import CertificateExpiry
 from node.upkeep.resources import ResourceWatch
 from node.upkeep.snapshots import Sink
+from node.upkeep.upgrading import Upgrading
 from storage.directory import unused_databases
 from storage.store import Store
 
@@ -78,6 +79,7 @@ class Health:
     sink: Sink
     store: Store
     approvers: Approvers
+    upgrading: Upgrading
     draining = False
     """Whether the node is shutting down."""
 
@@ -128,6 +130,7 @@ class Health:
             *self.resources.alarms(),
             *self.expiry.alarms(),
             *self.approvers.alarms(),
+            *self.upgrading.alarms(),
             *_unused_databases(self.config),
             *_unfinished_imports(self.store),
         ]

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
-from node.upkeep.upgrading import UpgradeIncomplete, Upgrading
+from node.upkeep import upgrading
+from node.upkeep.upgrading import UPGRADE_S_MAX, UpgradeIncomplete, Upgrading
 from storage.commands import Command, CreateTable, RequireVersion, Transact, UndropTable
+from tests.node.served import ServedNode
 
 OLD, NEW, DOWN = PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, 0
 WRITE = Transact("books", b"", 0, "ann", ())
@@ -23,8 +26,18 @@ class Member:
         self.members_version = self.required_version = 0
         self.told: list[bytes] = []
         self.submitted: list[Command] = []
+        self.now_s = 0.0
+        self.names = ["books"]
         self.connect(*links)
-        self.upgrading = Upgrading(self, self, self.submit)
+        self.upgrading = Upgrading(self, self, self.submit, lambda: self.now_s)
+
+    def ledgers(self) -> list[str]:
+        return self.names
+
+    def alarms_after(self, seconds: float) -> str:
+        self.now_s += seconds
+        self.upgrading.check()
+        return "".join(self.upgrading.alarms())
 
     def connect(self, *links: int) -> None:
         self._versions = {f"n{number}": version for number, version in enumerate(links, start=1)}
@@ -152,3 +165,45 @@ def test_no_table_beyond_the_limit_while_old_nodes_would_create_it() -> None:
         member.upgrading.admit(beyond)
     member.connect(NEW, NEW)
     member.upgrading.admit(beyond)  # All nodes refuse it alike.
+
+
+@pytest.mark.parametrize(("link", "named"), [(NEW - 1, f"has version {NEW - 1}"), (DOWN, "is not connected")])
+def test_a_member_that_holds_back_the_checks_is_named_in_an_alarm(link: int, named: str) -> None:
+    member = Member(NEW, link)
+    assert not member.alarms_after(UPGRADE_S_MAX - 1)
+    assert f": n2 {named}." in member.alarms_after(1)
+    member.names = []
+    assert not member.alarms_after(0), "there is nothing to protect"
+    member.names, member.required_version = ["books"], NEW
+    assert not member.alarms_after(0)
+
+
+@pytest.mark.parametrize("takes_s", [60, 2 * UPGRADE_S_MAX])
+def test_a_cluster_that_is_idle_after_its_upgrade_has_no_alarm(takes_s: float) -> None:
+    member = Member(NEW, NEW - 1)
+    member.alarms_after(takes_s)
+    member.upgrading.written()
+    member.connect(NEW, NEW)
+    assert not member.alarms_after(UPGRADE_S_MAX)
+    member.connect(NEW, DOWN)
+    assert not member.alarms_after(UPGRADE_S_MAX)
+
+
+def test_a_leader_that_writes_without_requiring_the_version_is_an_alarm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upgrading, "UPGRADE_S_MAX", 0.0)
+    node = None
+    try:
+        with monkeypatch.context() as compromised:
+            compromised.setattr(Upgrading, "admit", Mock())
+            node = ServedNode(tmp_path, {}).start()
+            node.ledger("books")
+            ready = node.ask("GET", "/readyz")
+            assert (ready.status, b"without requiring it" in ready.body) == (200, True)
+            assert b"stele_alarms 0" not in node.ask("GET", "/metrics").body
+        node.ledger("more")
+        assert b"without requiring it" not in node.ask("GET", "/readyz").body
+    finally:
+        if node is not None:
+            node.stop()
