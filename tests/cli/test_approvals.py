@@ -7,8 +7,9 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from stele.client import ApprovalRules, BlockingLedger
+from stele.client import Approval, ApprovalRules, BlockingLedger
 from tests.cli.conftest import Stele
 
 
@@ -154,6 +155,38 @@ def test_an_approver_is_not_shown_changes_of_another_version(
     refused = stele("approval", "sign", ledger, request, *ada)
     assert (refused.code != 0, "nothing was signed" in refused.err) == (True, True)
     assert stele("approval", "show", ledger, request, "-o", "json").json["missing"] == 1
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("op", ["put", "erase"])
+def test_an_approver_is_not_shown_an_absent_document_for_a_later_version(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, op: str, is_deleted: bool
+) -> None:
+    ada = ("--sign-as", "ada", "--key-file", tmp_path / "ada.pem")
+    key = stele("approval", "key", *ada, "-o", "json").json["key"]
+    if is_deleted:
+        assert stele("document", "put", ledger, "t", "k", "{}").code == 0
+        assert stele("document", "delete", ledger, "t", "k").code == 0
+    assert stele("approval", "require", ledger, "t", "put", "--approver", key).code == 0
+    assert stele("policy", "make", ledger, "-o", tmp_path / "policy").code == 0
+    request = stele("approval", "put", ledger, "t", "k", '{"amount":3}', "-o", "json").json["id"]
+    sign = ("approval", "sign", ledger, request, *ada, "--policy", tmp_path / "policy")
+    approval = BlockingLedger.approval
+
+    def later(own: BlockingLedger, id: str) -> Approval:
+        found = approval(own, id)
+        following = found.version or 0
+        if op == "erase":
+            return replace(found, op="erase", versions=((0, following),))
+        return replace(found, version=following + 1)
+
+    monkeypatch.setattr("sys.stdin", _Terminal("y\ny\n"))
+    with monkeypatch.context() as lying:
+        lying.setattr(BlockingLedger, "approval", later)
+        refused = stele(*sign)
+    assert (refused.code != 0, "nothing was signed" in refused.err) == (True, True)
+    assert "Sign this" not in refused.err
+    assert stele(*sign).code == 0
 
 
 def test_an_approver_sees_invisible_characters(

@@ -28,6 +28,23 @@ def is_confirmed(session: Session, ledger: BlockingLedger, request: Approval, na
     )
 
 
+def _check_version(request: Approval, following: int) -> None:
+    """Raise Conflict unless a request fits the shown document, whose next version is `following`.
+
+    The document could otherwise reach the request's version while the approver reads of an earlier one.
+    """
+    if request.op == "erase":
+        version = max((last for _, last in request.versions), default=-1)
+        fits = version < following
+    else:
+        version, fits = request.version or 0, request.version == following
+    if not fits:
+        raise Conflict(
+            f"the request is for version {version}, and the document's next version is {following}: nothing "
+            "was signed; ask for approvals again"
+        )
+
+
 def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iterator[str]:
     """The lines that an approver reads: the request, and each member that it changes."""
     for name in _MEMBERS:
@@ -48,14 +65,16 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
             found = ledger.get(request.table, request.key or "")
         except NotFound:
             what = "no present document"
+            # A deleted document has versions too, and only this read proves their number.
+            _, following, is_present = ledger.next_version(request.table, request.key or "")
+            if is_present:
+                raise Conflict(
+                    f"{request.key!r} was written just now: nothing was signed; repeat the command"
+                ) from None
+            _check_version(request, following)
         else:
             what = f"version {found.version}"
-            # The document could reach that version while the approver reads changes of an earlier one.
-            if request.op != "erase" and request.version != found.version + 1:
-                raise Conflict(
-                    f"the request is for version {request.version}, and the document is at version "
-                    f"{found.version}: nothing was signed; ask for approvals again"
-                )
+            _check_version(request, found.version + 1)
             is_kept = request.op == "erase" and not any(
                 first <= found.version <= last for first, last in request.versions
             )

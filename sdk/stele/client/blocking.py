@@ -132,6 +132,8 @@ class BlockingLedger(Bridged):
     erase = blocking(Ledger.erase)
     erasure = blocking(Ledger.erasure)
 
+    next_version = blocking(Ledger.next_version)
+
     receipt = blocking(Ledger.receipt)
     block_receipt = blocking(Ledger.block_receipt)
     timestamped = blocking(Ledger.timestamped)
