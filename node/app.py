@@ -332,6 +332,7 @@ class Node:
         upgrading = Upgrading(store, replica, lambda command: committer.submit_ahead(command))
         replica.on_notice(upgrading.take)
         replica.on_leadership(upgrading.leadership)
+        machine.on_applied(lambda: upgrading.written() if store.machine.changed else None)
 
         approvers, deletions = Approvers(config.approvers_file, store), Deletions(store, replica.status)
 
@@ -396,7 +397,7 @@ class Node:
             stamps=stamps,
             scrubbing=Scrubbing(store, signing.checkpoints, rows_per_s=config.scrub_rows_per_s),
             witnessing=witnessing,
-            timestamping=Timestamping(config, store, replica, committer, signing.checkpoints, stamps),
+            timestamping=Timestamping(config, store, replica, committer, signing, witnessing, stamps),
             upgrading=upgrading,
             erasing=Erasing(store, replica, committer, stamps),
             indexing=Indexing(store, replica, committer),
