@@ -10,9 +10,10 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPConnection
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 import pytest
 
@@ -21,7 +22,7 @@ from chaos.lab.access import FIRST_TOKEN, TOKEN
 from chaos.lab.clock import Clock
 from node.limits import RETRY_EXIT_CODE
 from node.trust.keys.signing_keys import create_log_key
-from stele.client import BlockingClient, Invalid, NotFound, Unavailable
+from stele.client import BlockingClient, Conflict, Invalid, NotFound, Unavailable
 from tests.cluster.cluster import STOP_TIMEOUT_S, wait_until
 from tests.ports import free_demo_port
 
@@ -212,7 +213,7 @@ def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures
 def is_corrected(client: BlockingClient) -> bool:
     try:
         client.correct_time(LEDGER, reason="the time server was three days ahead")
-    except (Invalid, Unavailable):
+    except (Conflict, Invalid, Unavailable):
         return False  # The nodes have not compared their clocks again.
     return True
 
@@ -241,9 +242,10 @@ def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_t
 
 def applied_size(url: str) -> int:
     """The blocks of the ledger on one node; 0 while that does not answer."""
-    headers = {"Authorization": f"Bearer {TOKEN}"}
-    try:
-        with urlopen(Request(f"{url}/v1/ledgers/{LEDGER}?consistency=snapshot", headers=headers)) as answer:
-            return int(json.load(answer)["size"])
-    except OSError:
-        return 0
+    path, headers = f"/v1/ledgers/{LEDGER}?consistency=snapshot", {"Authorization": f"Bearer {TOKEN}"}
+    with closing(HTTPConnection(url.removeprefix("http://"), timeout=10)) as connection:
+        try:
+            connection.request("GET", path, headers=headers)
+            return int(json.load(connection.getresponse()).get("size", 0))
+        except OSError:
+            return 0
