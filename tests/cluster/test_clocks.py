@@ -3,6 +3,7 @@ API tokens count as before."""
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import subprocess
@@ -10,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
@@ -22,7 +23,7 @@ from chaos.lab.access import FIRST_TOKEN, TOKEN
 from chaos.lab.clock import Clock
 from node.limits import RETRY_EXIT_CODE
 from node.trust.keys.signing_keys import create_log_key
-from stele.client import BlockingClient, Conflict, Invalid, NotFound, Unavailable
+from stele.client import BlockingClient, Invalid, NotFound, Unavailable
 from tests.cluster.cluster import STOP_TIMEOUT_S, wait_until
 from tests.ports import free_demo_port
 
@@ -213,7 +214,7 @@ def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures
 def is_corrected(client: BlockingClient) -> bool:
     try:
         client.correct_time(LEDGER, reason="the time server was three days ahead")
-    except (Conflict, Invalid, Unavailable):
+    except (Invalid, Unavailable):
         return False  # The nodes have not compared their clocks again.
     return True
 
@@ -228,12 +229,19 @@ def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_t
     wait_until(lambda: applied_size(timed.urls["n2"]) > seq, 60, "n2 has the write")
     for node_id in ("n0", "n1"):
         timed.clocks[node_id].set(-40 * 86_400)
-    wait_until(lambda: is_corrected(client), 60, "the ledger's time is set back")
-    assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE
+    names = (f"l{number}" for number in itertools.count())
+
+    def has_stopped() -> bool:
+        with suppress(Unavailable):
+            client.create_ledger(next(names))
+        return timed.processes["n2"].poll() is not None
+
+    wait_until(has_stopped, 60, "a ledger is created with the wrong time")
+    assert timed.processes["n2"].returncode == RETRY_EXIT_CODE
     assert "set accept_blocks_from" in timed.log("n2")
-    seq = ledger.put(TABLE, "b", {"n": 2}).seq
     for clock in timed.clocks.values():
         clock.set(0)
+    seq = ledger.put(TABLE, "b", {"n": 2}).seq
     timed.start("n2")
     assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE, "a restart does not make it forget"
     timed.start("n2", "--accept-blocks-from", f"{datetime.now(UTC) - timedelta(days=41):%FT%TZ}")
