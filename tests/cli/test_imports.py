@@ -117,6 +117,11 @@ def test_an_unfinished_import_is_shown_wherever_rules_are(
         ):
             done = stele(*command)
             assert (done.code, "is unfinished" in done.err) == (0, importing), (command, done.err)
+        # Until the end of the import, the note would release the hold in the original.
+        signed = stele(
+            "hold", "sign", ledger, "t", hold, "--yes", "--key-file", tmp_path / "k", "--name", "ada"
+        )
+        assert (signed.out == "", "is unfinished" in signed.err) == (importing, importing)
         assert json.loads((tmp_path / "report.json").read_text())["importing"] == importing
         first_page = (tmp_path / "report.html").read_text().partition("<h2>")[0]
         assert ("is unfinished" in first_page) == importing

@@ -14,6 +14,7 @@ import msgspec
 
 from stele.client.answer import Answer
 from stele.client.errors import (
+    Conflict,
     Invalid,
     LedgerReplaced,
     NotFound,
@@ -162,13 +163,20 @@ class LedgerAccess:
         """The ledger's id, as `ledger_id`, with the id of the copy that the server has.
 
         The latter is never proved. Without a policy, both are read each time, because the cluster may have
-        been recovered since; with one, this would need another policy. Raises VerificationFailed.
+        been recovered since; with one, this would need another policy. Raises VerificationFailed, and
+        Conflict during an import: the ledger has the id of its original then, and no id of its own yet.
         """
+        if self._known_copy is not None:
+            return self._known_copy
+        stated = await self.info()
+        if stated.importing:
+            raise Conflict(
+                f"the import of ledger {self.name!r} is unfinished, so a signature would be valid in the "
+                "ledger that it comes from: finish the import first"
+            )
         if self._trust is None:
-            stated = await self.info()
             return LedgerCopy(self._ledger_id or stated.id, stated.copy_id)
-        if self._known_copy is None:
-            self._known_copy = LedgerCopy(await self.ledger_id(), (await self.info()).copy_id)
+        self._known_copy = LedgerCopy(await self.ledger_id(), stated.copy_id)
         return self._known_copy
 
     async def _prove_id(self) -> None:

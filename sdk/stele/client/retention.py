@@ -130,8 +130,8 @@ class Retentions(SignedWrites):
         """A note for `release_hold`, in which `key` agrees to the release of a hold.
 
         Give the hold as `hold` has returned it to the person who signs. Without a policy, a compromised node
-        can name another ledger, and so get a signature that releases a hold there. Raises NotFound, and
-        VerificationFailed when the server wants something else signed.
+        can name another ledger, and so get a signature that releases a hold there. Raises NotFound,
+        Conflict during an import, and VerificationFailed when the server wants something else signed.
         """
         number = hold if isinstance(hold, int) else hold.id
         found = await self.hold(table, number)
