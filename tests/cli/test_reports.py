@@ -375,7 +375,7 @@ def test_a_backdated_correction_removes_nothing_from_a_report(
     begin, name = now(), node.ledger("backdated")
     try:
         with monkeypatch.context() as patch:
-            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 - 60 * DAY_US)
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 - 6 * DAY_US)
             assert (
                 stele("ledger", "correct-time", name, "--reason", "hide", "--endpoints", node.url).code == 0
             )
