@@ -393,6 +393,18 @@ def test_a_backdated_correction_removes_nothing_from_a_report(
     assert "may be dated before it" in (tmp_path / "report.html").read_text()
 
 
+def test_the_first_page_says_if_changes_are_not_listed(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An administrator could otherwise hide the release of a hold behind trivial changes."""
+    command = "report", "create", ledger, "--begin", now(), "--file", tmp_path / "report"
+    monkeypatch.setattr("stele.report.findings.LISTED_MAX", 1)
+    for name, is_full in (("first", False), ("second", True)):
+        assert stele("table", "create", ledger, name).code == 0
+        assert ("not listed" in stele(*command).err) == is_full
+        assert ("does not list" in (tmp_path / "report.html").read_text().partition("<h2>")[0]) == is_full
+
+
 def test_an_auditor_s_report_has_the_newest_writes(
     stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -117,6 +117,8 @@ def create_report(
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
+    if report.unlisted:
+        complain(f"{report.unlisted} erasures or changes are not listed: make reports of shorter periods")
     warn_of_early_erasures(report.journal.early_erasures)
     if report.is_verified:
         if report.journal.withheld:

@@ -191,6 +191,22 @@ class Report(msgspec.Struct, kw_only=True):
         return sorted(each for each in own if each not in self.keys.key_names)
 
     @property
+    def unlisted(self) -> int:
+        """How many events are counted, but not listed, because they exceed LISTED_MAX."""
+        return sum(
+            listing.count - len(listing.events)
+            for each in (self.journal, self.keys, self.access)
+            if each is not None
+            for listing in (
+                each.erasures,
+                each.later_erasures,
+                each.time_corrections,
+                each.changes,
+                each.recoveries,
+            )
+        )
+
+    @property
     def is_verified(self) -> bool:
         journals = (self.journal, self.keys, self.access)
         return all(each is None or each.verdict == "verified" for each in journals)
