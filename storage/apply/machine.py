@@ -127,6 +127,8 @@ class LedgerMachine:
             group = decode_group(payload)
         except msgspec.MsgspecError as error:
             raise InvariantBroken(f"entry {index} is not a group of commands: {error}") from error
+        if group.at > limits.IMPORTED_TIME_US_MAX:  # No block could follow, not even that of a recovery.
+            raise InvariantBroken(f"entry {index} is dated after the year 8940")
         self._ahead_of_disk = True
         self._write_back.write(self.disk)
         transition = Transition(self.disk, self._current_rows, group.at)

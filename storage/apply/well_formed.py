@@ -18,14 +18,18 @@ from stele.format.names import (
     check_ledger_name,
     check_table_name,
 )
+from storage import limits
 from storage.apply.catalogue import CatalogueChange
 from storage.commands import (
     BuildIndex,
+    CloseTime,
     Command,
     CorrectTime,
     CreateLedger,
+    CreateTable,
     DropLedger,
     Erase,
+    ForgetRequests,
     Import,
     Load,
     Operation,
@@ -38,6 +42,7 @@ from storage.outcomes import Refused
 from storage.rows import SALT_SIZE_BYTES
 
 _ID_SIZE_BYTES = 16
+_OF_OWN_LEDGERS = CreateLedger, CreateTable, Transact, Seal, CloseTime, CorrectTime, ForgetRequests
 
 
 class _Malformed(Exception):
@@ -54,6 +59,10 @@ def malformed(command: Command) -> Refused | None:
 
 
 def _check(command: Command) -> None:
+    # With rules, a quota or an index there, a compromised leader could keep its token from being revoked.
+    ledger = getattr(command, "ledger", None)
+    if ledger in OWN_LEDGERS and type(command) not in _OF_OWN_LEDGERS:
+        raise _Malformed(f"ledger {ledger!r} belongs to the cluster")
     if isinstance(command, Transact):
         _check_ids(command.tx)
         _check_operations(command.operations)
@@ -84,8 +93,9 @@ def _check(command: Command) -> None:
         _check_ids(command.tx, command.id)
         check_ledger_name(command.ledger)
     elif isinstance(command, Import | DropLedger):
-        if check_ledger_name(command.ledger) in OWN_LEDGERS:
-            raise _Malformed(f"ledger {command.ledger!r} belongs to the cluster")
+        check_ledger_name(command.ledger)
+    elif isinstance(command, CloseTime) and command.at > limits.IMPORTED_TIME_US_MAX:
+        raise _Malformed("it closes the time up to a year in which no block can follow")
     elif isinstance(command, Seal | CorrectTime):
         _check_ids(command.tx)
     elif isinstance(command, BuildIndex):

@@ -16,7 +16,7 @@ from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidName, InvalidSignedWrite
 from stele.format.hold import Hold
-from stele.format.names import check_ledger_name, check_table_name
+from stele.format.names import OWN_LEDGERS, check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
@@ -26,9 +26,12 @@ from stele.format.signed_write import (
     signers_of,
     write_statement,
 )
-from storage import keys, rows
+from storage import keys, limits, rows
+from storage.apply.well_formed import malformed
+from storage.approval_requests import decode_request
 from storage.check.findings import Progress
 from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION, STRICT_VERSION
+from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
 from storage.errors import BlockBackdated, RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf, table_number
@@ -80,7 +83,7 @@ def check_rules_kept(
             _check_deletable(store, each)
     ids = Counter(each.row.id for each in ledgers.values())
     for name, found in ledgers.items():
-        _check_names(received, found)
+        _check_well_formed(received, found)
         own = store.machine.ledgers.get(name)
         is_new = own is None or own.row.id != found.row.id
         # Before that version, an import could have the id of another ledger.
@@ -89,8 +92,8 @@ def check_rules_kept(
         _check_ledger(store, received, known.get(name), found, progress)
 
 
-def _check_names(received: Engine, found: LedgerState) -> None:
-    """Check a ledger's names as storage/apply/well_formed.py does: it could imitate another one's origin."""
+def _check_well_formed(received: Engine, found: LedgerState) -> None:
+    """Check that a ledger is no result of commands that storage/apply/well_formed.py refuses."""
     try:
         check_ledger_name(found.name)
         for name in found.tables.keys() - {CATALOGUE_TABLE}:
@@ -99,6 +102,24 @@ def _check_names(received: Engine, found: LedgerState) -> None:
         raise _lacking(f"a valid name ({error})", found) from error
     if parse_header(stored_block(received, found.number, 0).header).name != found.name:
         raise _lacking("a first block with its name", found)
+    if max(found.last_at, found.closed_at) > limits.KEPT_UNTIL_US_MAX:
+        raise _lacking("a time at which another block can follow", found)
+    if found.name in OWN_LEDGERS and not _is_plain(found):
+        raise _lacking("tables that the cluster can write to", found)
+    prefix = keys.of_ledger(b"A", found.number)
+    for key, row in received.scan(prefix, keys.end_of(prefix)):
+        request = decode_request(row)
+        refused = malformed(RequestApprovalOnce(found.name, request.wanted, request.expires_at))
+        if refused is not None or key != keys.approval_request(found.number, request.id):
+            raise _lacking(f"a valid request {request.id.hex()}", found)
+
+
+def _is_plain(state: LedgerState) -> bool:
+    """Whether no setting, rule or index of a ledger can refuse a write or erase a content."""
+    return not (state.row.importing or state.row.quota_size_bytes) and all(
+        each.active and not each.indexes and (each.retention, each.holds, each.approvals) == (None, (), None)
+        for each in state.tables.values()
+    )
 
 
 def _check_ledger(

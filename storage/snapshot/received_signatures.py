@@ -35,6 +35,9 @@ def check_signatures(received: Engine, own: LedgerState | None, found: LedgerSta
     The log must have required MARKED_REQUEST_VERSION before them.
     """
     signatures = _Signatures(own, found)
+    # The log accepts the nonce of any waiting request.
+    if not all(signatures.is_of_request(each.nonce) for each in found.approval_requests.values()):
+        raise RulesViolated(f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}")
     seq = first_seq = 0 if own is None else own.size
     try:
         for seq, block in stored_blocks(received, found.number, first_seq, found.size):  # noqa: B007
@@ -69,10 +72,13 @@ class _Signatures:
         if writes:
             self._check_writes(writes, parse_header(block.header).at_us)
 
+    def is_of_request(self, nonce: str | None) -> bool:
+        """Whether a request in this copy of the ledger can have had the nonce."""
+        return (nonce or "").startswith(nonce_prefix(self._copy_id)) or nonce in self._waiting
+
     def check_nonce(self, signed: Signed) -> None:
         """Check that signatures are for this copy of the ledger, or for one of its requests."""
-        is_of_request = (signed.nonce or "").startswith(nonce_prefix(self._copy_id))
-        if not (is_of_request or signed.nonce == self._copy_id or signed.nonce in self._waiting):
+        if signed.nonce != self._copy_id and not self.is_of_request(signed.nonce):
             raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
 
     def _check_writes(self, writes: Sequence[tuple[Leaf, Signed]], at_us: int) -> None:

@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from storage.commands import (
+    ChangeApprovals,
+    CloseTime,
     Command,
     CreateLedger,
     DropLedger,
@@ -18,8 +20,9 @@ from storage.commands import (
     StreamPart,
     Transact,
 )
+from storage.errors import InvariantBroken
 from storage.outcomes import LedgerChanged
-from tests.storage.driver import LEDGER, Driver, refused
+from tests.storage.driver import LEDGER, Driver, committed, refused
 
 
 def without_rules(driver: Driver) -> Transact:
@@ -54,6 +57,9 @@ FORGED: dict[str, Callable[[Driver], Command]] = {
     "ledger named like an origin": lambda d: ledger(d, f"{LEDGER}.{own_id(d).hex()}", bytes(16)),
     "ledger with a used id": lambda d: ledger(d, "other", own_id(d)),
     "deletion of the cluster's ledger": lambda d: DropLedger("$system"),
+    "quota on tokens": lambda d: SetLedger("$access", None, quota_size_bytes=1),
+    "rules on tokens": lambda d: ChangeApprovals("$access", "tokens", (), None, bytes(16), 0, "x", bytes(32)),
+    "end of time": lambda d: CloseTime(LEDGER, 1 << 62),
 }
 
 
@@ -69,3 +75,13 @@ def test_no_new_ledger_has_the_id_of_a_deleted_one(driver: Driver) -> None:
     driver.apply(SetLedger(LEDGER, False), DropLedger(LEDGER))
     assert refused(driver.one(again)).reason == "malformed"
     assert driver.one(replace(again, id=bytes(16))) == LedgerChanged(created=True)
+
+
+def test_an_entry_at_the_end_of_time_is_not_applied(driver: Driver) -> None:
+    """So a recovery can discard it."""
+    command, now = driver.transact(driver.put("cars", "a", {})), driver.now
+    driver.now = 253_402_300_799_000_000
+    with pytest.raises(InvariantBroken, match="is dated after"):
+        driver.one(command)
+    driver.now = now
+    assert committed(driver.one(command)).at < now + 10**9

@@ -18,6 +18,8 @@ from storage.check import fsck
 from storage.command_versions import LATEST_VERSION, STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
+    CloseTime,
+    Command,
     CorrectTime,
     CreateLedger,
     CreateTable,
@@ -524,4 +526,26 @@ def test_a_snapshot_does_not_renumber_a_ledger(tmp_path: Path) -> None:
     for each in (follower, leader):
         each.one(CreateLedger(LEDGER, b"l" * 16, b"t" * 16, each.now, "tester", True))
     with pytest.raises(RulesViolated, match="lacks the blocks that this node has"):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize("forged", ["quota", "rules", "time", "request"])
+def test_a_snapshot_has_no_results_of_malformed_commands(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forged: str
+) -> None:
+    require(follower)
+    follower.one(CreateLedger("$access", b"a" * 16, b"t" * 16, follower.tick(), "stele", True))
+    follower.one(CreateTable("$access", "tokens", *stamps(follower)))
+    leader = leader_of(follower, tmp_path)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    commands: dict[str, Command] = {
+        "quota": SetLedger("$access", None, quota_size_bytes=1),
+        "rules": ChangeApprovals("$access", "tokens", (rule("put", 1, [BEN]),), None, *stamps(leader)),
+        "time": CloseTime("$access", 1 << 62),
+        "request": RequestApprovalOnce(
+            LEDGER, leader.transact(leader.put("cars", "a\0b", {})), leader.now + DAY_US
+        ),
+    }
+    assert isinstance(leader.one(commands[forged]), Committed | LedgerChanged)
+    with pytest.raises(RulesViolated, match=r"can write to|block can follow|a valid request"):
         install(leader, follower)

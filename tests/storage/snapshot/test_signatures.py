@@ -141,6 +141,20 @@ def test_a_release_for_another_copy_is_not_installed(follower: Driver, tmp_path:
         install(leader, follower)
 
 
+def test_a_request_with_the_nonce_of_a_transaction_is_not_installed(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The log would accept a part of the transaction while the request waits."""
+    set_rules(follower, rule("put", 1, [ADA]))
+    leader = leader_of(follower, tmp_path)
+    (half,) = transfer(leader, 1).signed
+    assert half is not None
+    monkeypatch.setattr("storage.apply.requested._nonce", lambda *_: half.signed.nonce)
+    ask(leader, "any")
+    with pytest.raises(RulesViolated, match="the nonce of a request"):
+        install(leader, follower)
+
+
 def ask(driver: Driver, key: str) -> SignApproval:
     """Request a write, and return its approval."""
     wanted = driver.transact(driver.put("cars", key, {}))
@@ -160,6 +174,7 @@ def test_rightful_signatures_are_installed(tmp_path: Path) -> None:
     leader = leader_of(follower, tmp_path)
     for command in (before_upgrade, ask(leader, "later"), transfer(leader, 2), put(leader, None)):
         committed(leader.one(command))
+    ask(leader, "waiting")
     committed(set_rules(leader, keys=[ADA], since=since))
     committed(leader.one(erasure(leader, None)))
     committed(leader.one(release(leader, None)))
