@@ -88,7 +88,7 @@ SCAN_ROWS_MAX = 2_000
 """Rows that one call of a view reads, including deleted documents and those newer than the view."""
 
 EXPIRY_ROWS_MAX = 500
-"""Documents that one search for expired contents reads: about 5 ms if all of them are deleted."""
+"""Rows that one search for expired contents reads: about 5 ms if all documents are deleted."""
 
 SCAN_SIZE_BYTES_MAX = 8 << 20
 """Content that one call of a view may return, if it is of more than one revision."""

@@ -104,6 +104,13 @@ class ErasureInfo:
     completed_at: int
 
 
+class ExpirySearch(NamedTuple):
+    """Where a search for expired contents continues: at this document, and this suffix of its revisions."""
+
+    key: str = ""
+    revision: bytes = b""
+
+
 class ProtectedTable(NamedTuple):
     """A table with rules. If it is dropped and has only a retention, that ends at `until_us`."""
 
@@ -348,13 +355,13 @@ class Store:
         ]
 
     def expired(
-        self, table: ExpiringTable, after: str, end_seq: int
-    ) -> tuple[list[tuple[str, int]], str | None]:
+        self, table: ExpiringTable, start: ExpirySearch, end_seq: int
+    ) -> tuple[list[tuple[str, int]], ExpirySearch | None]:
         """Documents whose contents have expired, as (key, newest version).
 
         These are documents without a hold and without a revision after block `end_seq`, whose contents are
-        not all erased. Begins after the key `after`; also returns the `after` of the next call, None at the
-        end. Reads at most `limits.EXPIRY_ROWS_MAX` documents, and finds none if the table is gone.
+        not all erased. Also returns the `start` of the next call, None at the end. Reads at most about
+        `limits.EXPIRY_ROWS_MAX` rows, and finds none if the table is gone.
         """
         state = self.machine.ledgers.get(table.ledger)
         if state is None or state.row.id != table.ledger_id:
@@ -364,31 +371,31 @@ class Store:
         if found is None:
             return [], None
         holds = holds_on(named.holds, None if found is named else found.id)
-        prefix, expired, looked_at, key = found.current_prefix, list[tuple[str, int]](), 0, after
-        start = prefix + after.encode() + b"\0" if after else prefix
-        for row_key, row in self.engine.scan(start, keys.end_of(prefix)):
-            if looked_at == limits.EXPIRY_ROWS_MAX:
-                return expired, key
-            looked_at += 1
+        prefix, expired, rows_read = found.current_prefix, list[tuple[str, int]](), 0
+        put = rows.OP_NUMBERS["put"]
+        for row_key, row in self.engine.scan(prefix + start.key.encode(), keys.end_of(prefix)):
             key = row_key[len(prefix) :].decode()
+            if rows_read >= limits.EXPIRY_ROWS_MAX:
+                return expired, ExpirySearch(key)
+            rows_read += 1
             current = rows.decode_current(row)
             if current.seq > end_seq or any(hold.covers(key) for hold in holds):
                 continue
-            if current.op == rows.CURRENT_ERASED or self._is_erased(found.revisions_prefix, key, current.op):
-                continue
-            expired.append((key, current.version))
+            has_content = current.op == put
+            # Erasures may have left out any version.
+            stem = found.revisions_prefix + key.encode() + b"\0"
+            first = stem + (start.revision if key == start.key else b"")
+            for revision_key, stored in () if has_content else self.engine.scan(first, keys.end_of(stem)):
+                revision = rows.decode_revision(stored)
+                has_content = revision.op == put and revision.erased_by is None
+                if has_content:
+                    break
+                rows_read += 1
+                if rows_read >= limits.EXPIRY_ROWS_MAX:
+                    return expired, ExpirySearch(key, revision_key[len(stem) :] + b"\0")
+            if has_content:
+                expired.append((key, current.version))
         return expired, None
-
-    def _is_erased(self, prefix: bytes, key: str, op: int) -> bool:
-        """Whether a document is deleted, and the revision before the deletion is erased."""
-        if op != rows.OP_NUMBERS["delete"]:
-            return False
-        stem = prefix + key.encode() + b"\0"
-        newest = islice(self.engine.scan(stem, keys.end_of(stem)), 2)
-        return all(
-            row.op == op or row.erased_by is not None
-            for row in (rows.decode_revision(each) for _, each in newest)
-        )
 
     def check_identity(self, ledger: str, wanted: bytes) -> None:
         """Raises `LedgerUnknown`, and `LedgerReplaced` when the ledger of this name has another id."""

@@ -19,7 +19,7 @@ from storage.errors import ClockBehind, LedgerUnknown
 from storage.limits import ERASURE_REVISIONS_MAX
 from storage.outcomes import Refused
 from storage.retention import DAY_US
-from storage.store import ExpiringTable, Store
+from storage.store import ExpiringTable, ExpirySearch, Store
 
 _log = structlog.get_logger("node.expiring")
 
@@ -92,10 +92,10 @@ class Expiring:
 
     async def _expire(self, table: ExpiringTable) -> None:
         end_seq = self._store.seq_at(table.ledger, self._stamps.now_us() - table.erase_after_days * DAY_US)
-        after: str | None = ""
-        while end_seq is not None and after is not None and self._replica.is_leader:
+        start: ExpirySearch | None = ExpirySearch()
+        while end_seq is not None and start is not None and self._replica.is_leader:
             began_s = time.perf_counter()
-            found, after = self._store.expired(table, after, end_seq)
+            found, start = self._store.expired(table, start, end_seq)
             took_s = time.perf_counter() - began_s
             for key, newest in found:
                 await self._erase(table, key, newest)
@@ -104,9 +104,8 @@ class Expiring:
     async def _erase(self, table: ExpiringTable, key: str, newest: int) -> None:
         """Erase all versions of a document, in as many commands as necessary.
 
-        The newest one goes last: until then, the document counts as expired and is tried again. Ledger and
-        table are named by id, because others may have their names by now. Searching takes long, so `apply`
-        checks again that neither the document nor the table's retention has changed.
+        Ledger and table are named by id, because others may have their names by now. Searching takes long, so
+        `apply` checks again that neither the document nor the table's retention has changed.
         """
         first, count = 0, ERASURE_REVISIONS_MAX
         while first <= newest:

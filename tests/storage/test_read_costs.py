@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from storage import limits
-from storage.store import ExpiringTable
+from storage.store import ExpiringTable, ExpirySearch
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
 
@@ -120,10 +120,10 @@ def test_expired_contents_are_searched_for_in_pieces(driver: Driver, monkeypatch
     table = ExpiringTable(LEDGER, driver.store.id_of(LEDGER), "cars@1", 1)
     counted = CountedReads(driver.store.engine, monkeypatch)
     found: list[tuple[str, int]] = []
-    after: str | None = ""
-    while after is not None:
+    start: ExpirySearch | None = ExpirySearch()
+    while start is not None:
         counted.reset()
-        expired, after = driver.store.expired(table, after, 100)
+        expired, start = driver.store.expired(table, start, 100)
         found += expired
         assert counted.rows < 40
     assert found == [(name, 1) for name in names]

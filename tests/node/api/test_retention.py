@@ -22,7 +22,7 @@ WITHIN_S = 60.0
 
 
 def set_day(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
-    for module in ("storage.retention", "storage.apply.retained", "storage.store", "node.upkeep.expiring"):
+    for module in ("storage.retention", "storage.store", "node.upkeep.expiring"):
         monkeypatch.setattr(f"{module}.DAY_US", seconds * 1_000_000)
 
 

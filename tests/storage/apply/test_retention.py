@@ -43,6 +43,7 @@ from storage.index.definition import IndexDefinition
 from storage.ledger_state import CatalogueEntry
 from storage.outcomes import Committed, LedgerChanged, Outcome
 from storage.retention import DAY_US, Retention
+from storage.store import ExpirySearch
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
 
@@ -169,7 +170,7 @@ def test_a_hold_by_id_reaches_a_dropped_table_whose_name_is_reused(driver: Drive
     for step in (driver.reopen, lambda: None):
         assert refused(erase(driver, table="cars@1")).reason == "held"
         (expiring,) = driver.store.tables_that_expire()
-        expired, _ = driver.store.expired(expiring, "", driver.store.journal(LEDGER).size)
+        expired, _ = driver.store.expired(expiring, ExpirySearch(), driver.store.journal(LEDGER).size)
         assert [each for each, _ in expired] == ["b"]
         step()
     driver.one(SetLedger(LEDGER, deletion_protection=False))
@@ -316,6 +317,29 @@ def test_a_ledger_is_kept_from_its_latest_time_if_that_was_taken_back_before(dri
     assert delete_ledger(driver) == LedgerChanged(created=False)
 
 
+@pytest.mark.parametrize("rows_max", [1, 2, 3, 500])
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("left", [(), (0,), (2,), (4,)])
+def test_a_document_expires_whichever_versions_were_erased_before(
+    driver: Driver, monkeypatch: pytest.MonkeyPatch, left: tuple[int, ...], is_deleted: bool, rows_max: int
+) -> None:
+    monkeypatch.setattr("storage.limits.EXPIRY_ROWS_MAX", rows_max)
+    committed(stamped(driver, SetRetention, 0, 1))
+    for _ in range(4):
+        committed(driver.one(driver.transact(driver.put("cars", "a", {}))))
+    if is_deleted:
+        committed(driver.one(driver.transact(driver.delete("cars", "a"))))
+    versions = tuple([each for each in range(5) if each not in left])
+    committed(driver.one(Erase(LEDGER, "cars", "a", versions, "wrong", b"e" * 16, driver.tick(), "tester")))
+    (table,) = driver.store.tables_that_expire()
+    found: list[str] = []
+    start: ExpirySearch | None = ExpirySearch()
+    while start is not None:
+        expired, start = driver.store.expired(table, start, driver.store.journal(LEDGER).size)
+        found += [key for key, _ in expired]
+    assert found == (["a", "b"] if left else ["b"])
+
+
 def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
     """Also once another table has the name, and after a restart."""
     committed(stamped(driver, SetRetention, 0, 1))
@@ -323,7 +347,7 @@ def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
     for step in (lambda: driver.one(driver.create_table("cars")), driver.reopen, driver.reopen):
         (table,) = driver.store.tables_that_expire()
         assert table.id == "cars@1"
-        expired, _ = driver.store.expired(table, "", driver.store.journal(LEDGER).size)
+        expired, _ = driver.store.expired(table, ExpirySearch(), driver.store.journal(LEDGER).size)
         assert [key for key, _ in expired] == ["a", "b"]
         step()
 
