@@ -200,6 +200,14 @@ class LedgerState:
         return self.row.importing and self.replayed is None
 
     @property
+    def has_rules(self) -> bool:
+        """Whether a table has holds or approval rules, or one ever had to keep its contents."""
+        return bool(self.row.keep_days) or any(
+            each.holds or (each.approvals is not None and each.approvals.rules)
+            for each in self.tables.values()
+        )
+
+    @property
     def unsealed_keys(self) -> int:
         """About how many keys were revised since the newest seal; some may count twice."""
         return self.map.staged_rows + len(self.unsealed)

@@ -305,14 +305,16 @@ class Cosigning:
     def _uncosigned(self, present: tuple[str, ...]) -> list[Tree]:
         """The trees to cosign: of changed ledgers, or of all after a change of keys.
 
-        Of $system also those after earlier changes of keys.
+        Of $system also those after earlier changes of keys. None of an unfinished import that has rules:
+        clients take cosigned rules for enforced, and a compromised leader can make any new ledger an import.
         """
         for gone in self._signed.keys() - self._ledgers.keys():
             del self._signed[gone]
         trees: list[Tree] = []
         for info in self._ledgers.values():
             if (info.name in self._touched or present != self._cosigned_with) and self._exists(info):
-                sealed = self._store.sealed(info.name)
+                state = self._store.machine.ledgers[info.name]
+                sealed = None if state.is_copy and state.has_rules else self._store.sealed(info.name)
                 if sealed is not None and self._signed.get(info.id) != (sealed.size, present):
                     skipped = self._vetting.skipped() if info.name == SYSTEM_LEDGER else []
                     sizes = [*(size for size in skipped if size < sealed.size), sealed.size]

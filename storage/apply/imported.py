@@ -119,6 +119,7 @@ def import_blocks(
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
         row = msgspec.structs.replace(state.row, importing=False, awaits=0, copy_id=copy_id)
         _set_row(state, transition, row)
+        transition.changed(state)  # Its newest seal may wait for cosignatures.
         for table in state.tables.values():
             if table.indexes:
                 begin_indexes(state, transition, table)

@@ -131,7 +131,7 @@ def _check_ledger(
     if own is not None:
         _check_same_ledger(own, found)
     check_table_numbers(received, found)
-    has_rules = _ever_had_rules(received, found) or (own is not None and _has_rules(own))
+    has_rules = _ever_had_rules(received, found) or (own is not None and own.has_rules)
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
     if not is_foreign:
@@ -315,12 +315,6 @@ def _rules_before(
         if is_own:
             return entry, holds
     raise RulesViolated(f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}")
-
-
-def _has_rules(state: LedgerState) -> bool:
-    return bool(state.row.keep_days) or any(
-        each.holds or approval_rules(each) for each in state.tables.values()
-    )
 
 
 class _ErasureRule(NamedTuple):

@@ -15,6 +15,7 @@ import pytest
 from node.ledger.indexing import Indexing
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
+from stele.cli.exits import Exit
 from stele.client import BlockingLedger
 from storage.apply.imported import import_blocks
 from storage.check import fsck
@@ -86,6 +87,25 @@ def test_a_ledger_is_the_same_in_another_cluster(
     assert stele("document", "get", ledger, "t", "b1", "--proof").code == 0
     assert stele("verify", ledger).code == 0
     assert "none can be removed" in stele("import", export, "--until-seq", "1").err
+
+
+def test_rules_are_not_proved_before_they_are_enforced(
+    stele: Stele, ledger: str, other: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """A compromised leader could answer an administrator's commands by an import that it can delete."""
+    assert stele("retention", "set", ledger, "t", "--keep-days", "30", "--yes").code == 0
+    export, policy = tmp_path / "export.ndjson", tmp_path / "policy"
+    assert stele("export", ledger, "-o", export).code == 0
+    lines = export.read_bytes().partition(b"\n")[2]
+    assert other.ask("POST", f"/v1/ledgers/{ledger}/import", lines).status == 200
+    monkeypatch.setenv("STELE_ENDPOINTS", other.url)
+    assert stele("policy", "make", ledger, "-o", policy).code == 0
+    assert (
+        stele("checkpoint", "show", ledger, "--policy", policy, "--timeout-s", "1").code == Exit.UNAVAILABLE
+    )
+    assert stele("import", export).code == 0
+    done = stele("checkpoint", "show", ledger, "--policy", policy, "--timeout-s", "30")
+    assert done.code == 0, done.err
 
 
 def test_an_unfinished_import_is_shown_wherever_rules_are(
