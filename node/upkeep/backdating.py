@@ -30,6 +30,9 @@ class Backdating:
         self._accepted_from_us = accepted_from_us
         self._wall_ns = wall_ns
         self._passed_us = store.passed_time_us
+        if not self._passed_us:  # After an upgrade, or a first snapshot.
+            for state in store.machine.ledgers.values():
+                self.earliest_us(state.last_at)
 
     def earliest_us(self, entry_at_us: int) -> int:
         """Note the time of the next entry, and return the earliest time that its blocks may have.

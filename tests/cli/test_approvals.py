@@ -189,6 +189,38 @@ def test_an_approver_is_not_shown_an_absent_document_for_a_later_version(
     assert stele(*sign).code == 0
 
 
+@pytest.mark.parametrize("lie", ["no document", "document in the salt", "later rules"])
+def test_an_approver_signs_nothing_that_was_not_shown(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lie: str
+) -> None:
+    ada = ("--sign-as", "ada", "--key-file", tmp_path / "ada.pem")
+    key = stele("approval", "key", *ada, "-o", "json").json["key"]
+    assert stele("approval", "require", ledger, "t", "put", "--approver", key).code == 0
+    asked = (
+        ("unrequire", ledger, "t", "put") if lie == "later rules" else ("put", ledger, "t", "k", '{"n":9}')
+    )
+    request = stele("approval", *asked, "-o", "json").json["id"]
+    approval, lies = BlockingLedger.approval, iter([lie])
+
+    def lying(own: BlockingLedger, id: str) -> Approval:
+        found = approval(own, id)
+        match next(lies, None):
+            case "no document":
+                return replace(found, data=None)
+            case "document in the salt":
+                return replace(found, data={}, salt=(found.salt or "") + b'{"n":9}'.hex())
+            case "later rules":
+                return replace(found, since=(found.since or 0) + 1)
+            case _:
+                return found
+
+    monkeypatch.setattr("sys.stdin", _Terminal("y\ny\n"))
+    monkeypatch.setattr(BlockingLedger, "approval", lying)
+    refused = stele("approval", "sign", ledger, request, *ada)
+    assert (refused.code != 0, "Sign this" in refused.err) == (True, False)
+    assert stele("approval", "sign", ledger, request, *ada).code == 0
+
+
 def test_an_approver_sees_invisible_characters(
     stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

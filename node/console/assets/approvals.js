@@ -76,6 +76,9 @@ async function shownStatement(place) {
     const versions = text("versions").split(", ").map((range) => range.split("–").map(Number));
     return { ...common, key: text("key"), reason: text("reason"), versions };
   }
+  // A longer salt could contain a document that the page does not show.
+  if (!/^[0-9a-f]{64}$/.test(salt)) throw new Wrong("the salt is not 32 bytes");
+  if ((op === "put") !== (data !== undefined)) throw new Wrong("the page does not show the request's content");
   const salted = Uint8Array.from(salt.match(/../g), (pair) => parseInt(pair, 16));
   const bytes = data === undefined ? new Uint8Array() : encoder.encode(canonical(data));
   const commitment = hexOf(await sha256(salted, bytes));

@@ -10,6 +10,7 @@ import msgspec
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import Session
 from stele.client import Approval, BlockingLedger, Conflict, NotFound
+from stele.client.approvals import statement_of
 
 _MEMBERS = ("op", "table", "key", "version", "versions", "reason", "by", "expires")
 _encode = msgspec.json.Encoder(order="sorted").encode
@@ -18,8 +19,10 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 def is_confirmed(session: Session, ledger: BlockingLedger, request: Approval, name: str) -> bool:
     """Show a request on standard error, and ask on the terminal whether `name` signs it.
 
-    Raises UsageError without a terminal, and Conflict for a request that is not for the next version.
+    Raises UsageError without a terminal, Conflict for a request that is not for the next version or the
+    present rules, and as `statement_of`.
     """
+    statement_of(request)  # Refuses a request that hides its document.
     return is_agreed(
         _review(session, ledger, request),
         f"Sign this as {name}?",
@@ -57,7 +60,13 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
     is_proved = session.trusts
     if request.op == "rules":
         what = "the present rules"
-        before = {each.operation: each for each in ledger.approval_rules(request.table).rules}
+        present = ledger.approval_rules(request.table)
+        if request.since != present.since:
+            raise Conflict(
+                f"the request replaces the rules of block {request.since}, and the present ones are of block "
+                f"{present.since}: nothing was signed; ask for approvals again"
+            )
+        before = {each.operation: each for each in present.rules}
         after = {each.operation: each for each in request.rules}
     else:
         what = "the present document"

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
+import re
 from collections.abc import Sequence
 from typing import Any, Literal
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
 
 from stele.client.encoding import encode_json
-from stele.client.errors import Conflict, VerificationFailed
+from stele.client.errors import Conflict, Invalid, VerificationFailed
 from stele.client.models import (
     Approval,
     ApprovalList,
@@ -23,6 +22,8 @@ from stele.client.models import (
 )
 from stele.client.signed_writes import SignedWrites, canonical
 from stele.client.transport import Request, path_segment
+from stele.format.block import commitment
+from stele.format.limits import SALT_SIZE_BYTES
 from stele.format.note import SigningKey
 from stele.format.signed_write import (
     ApprovalRule,
@@ -32,6 +33,8 @@ from stele.format.signed_write import (
     write_statement,
 )
 from stele.format.signing import sign_statement
+
+_is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
 
 
 class Approvals(SignedWrites):
@@ -146,11 +149,9 @@ class Approvals(SignedWrites):
 
         The signed statement is computed here from what the request shows, so a server cannot obtain a
         signature for anything else. With a policy, the document's present version is proved, or for new
-        rules the present ones. Raises VerificationFailed, Conflict, NotFound.
+        rules the present ones. Raises VerificationFailed, Conflict, NotFound, and Invalid for a request to
+        put without its document: long lists omit that, so get the request with `approval`.
         """
-        if approval.op == "put" and approval.data is None:  # Long lists omit documents.
-            # Everything else stays as the caller has seen it, and so does the commitment to the document.
-            approval = replace(approval, data=(await self.approval(approval.id)).data)
         statement = statement_of(approval)
         shown = approval.table_id.partition("@")[0], approval.ledger_id, approval.statement
         if shown != (approval.table, await self.ledger_id(), statement.decode()):
@@ -217,15 +218,24 @@ class Approvals(SignedWrites):
 
 
 def statement_of(approval: Approval) -> bytes:
-    """The statement that approvers sign, covering everything the request shows."""
+    """The statement that approvers sign, covering everything the request shows.
+
+    Raises Invalid and VerificationFailed if it could cover a document that the request does not show.
+    """
     ledger, table, expires, nonce = approval.ledger_id, approval.table_id, approval.expires, approval.nonce
     key = approval.key or ""
     if approval.op == "rules":
         return rules_statement(ledger, table, approval.since, approval.rules, expires, nonce)
     if approval.op == "erase":
         return erasure_statement(ledger, table, key, approval.versions, approval.reason or "", expires, nonce)
-    payload = b"" if approval.data is None else canonical(approval.data)
-    committed = hashlib.sha256(bytes.fromhex(approval.salt or "") + payload).hexdigest()
+    if approval.op == "put" and approval.data is None:
+        raise Invalid(
+            f"request {approval.id} lacks its document: get it by its id, and read it before signing"
+        )
+    if not _is_salt(approval.salt or ""):  # A longer one could contain the document.
+        raise VerificationFailed(f"the salt of request {approval.id} is not {SALT_SIZE_BYTES} bytes in hex")
+    payload = canonical(approval.data or {}) if approval.op == "put" else b""
+    committed = commitment(bytes.fromhex(approval.salt or ""), payload).hex()
     return write_statement(ledger, table, key, approval.version or 0, approval.op, committed, expires, nonce)
 
 

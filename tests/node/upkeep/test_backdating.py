@@ -90,6 +90,14 @@ def test_a_ledger_that_was_idle_is_not_continued_in_the_past(follower: Driver) -
         write(follower, -YEAR_US)
 
 
+def test_a_node_that_has_applied_nothing_yet_goes_by_its_blocks(tmp_path: Path) -> None:
+    upgraded = Driver(tmp_path)
+    upgraded.create("cars")
+    watch(upgraded, upgraded.now)
+    with pytest.raises(BlockBackdated):
+        correct(upgraded, YEAR_US)
+
+
 def test_entries_are_applied_however_late_they_arrive(follower: Driver) -> None:
     watch(follower, follower.now + YEAR_US)
     write(follower, DAY_US)
