@@ -100,12 +100,22 @@ class Timestamps:
         prefix = f"{ledger_id.hex()}-"
         after = f"{prefix}{size - 1:0{_SIZE_DIGITS}}~" if size else ""
         while found := view.scan(table, prefix, after, _ROWS_PER_SCAN).revisions:
-            yield from (_timestamp(each.key, each.payload) for each in found)
+            for each in found:
+                try:
+                    yield _timestamp(each.key, each.payload)
+                except (ValueError, MalformedNote) as error:
+                    # A compromised leader has written it, and nobody can delete it.
+                    _log.warning("ignoring an unreadable timestamp", key=each.key, reason=str(error))
             after = found[-1].key
 
 
 def _timestamp(key: str, payload: bytes) -> Timestamp:
-    recorded = msgspec.json.decode(payload, type=_Recorded)
+    """Raises ValueError and MalformedNote."""
+    try:
+        recorded = msgspec.json.decode(payload, type=_Recorded)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(str(error)) from error
+    _signers(recorded.note or "")
     size = int(key.split("-")[1])
     return Timestamp(size, bytes.fromhex(recorded.root), base64.b64decode(recorded.token), recorded.note)
 
@@ -229,7 +239,8 @@ class Timestamping:
                     continue
                 signers = _signers(await self._signing.checkpoint(info.name, sealed))
                 stamped = Timestamps(self._store).from_size(info.id, sealed.size, 1)
-                if not any(each.note and signers <= _signers(each.note) for each in stamped):
+                notes = [each.note for each in stamped if each.note and each.size == sealed.size]
+                if not any(signers <= _signers(each) for each in notes):
                     found.append((info, sealed.size))
             await asyncio.sleep(0)
         return found

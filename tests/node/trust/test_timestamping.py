@@ -268,6 +268,27 @@ def test_new_signatures_of_an_idle_ledger_get_another_timestamp(node: ServedNode
     assert stamps[0]["size"] == stamps[1]["size"]
 
 
+@pytest.mark.parametrize("payload", [b"{}", b'{"note":"a\\n\\nb","root":"","token":""}'])
+def test_an_unreadable_timestamp_stops_nothing(
+    tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch, payload: bytes
+) -> None:
+    """A compromised leader can write one, and nobody can delete it."""
+    junk = iter([payload])
+
+    def put(op: Any, table: str, key: str, written: bytes, salt: bytes) -> Operation:
+        return Operation(op, table, key, next(junk, written), salt)
+
+    monkeypatch.setattr(timestamping, "Operation", put)
+    settings = {"timestamp_url": authority.url, "timestamp_ca_file": authority.ca_file}
+    node = ServedNode(tmp_path, {**settings, "timestamp_interval_s": 0.05}).start()
+    try:
+        page = f"/v1/ledgers/{node.ledger('deeds')}/timestamps"
+        wait_until(lambda: bool(node.ask("GET", page).json["signed"]), WITHIN_S, "a timestamp")
+        assert all(each["token"] for each in node.ask("GET", page).json["signed"])
+    finally:
+        node.stop()
+
+
 def test_timestamps_of_an_earlier_version_are_still_served(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
