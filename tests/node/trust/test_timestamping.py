@@ -283,6 +283,7 @@ def test_an_unreadable_timestamp_stops_nothing(
     node = ServedNode(tmp_path, {**settings, "timestamp_interval_s": 0.05}).start()
     try:
         page = f"/v1/ledgers/{node.ledger('deeds')}/timestamps"
+        assert node.ask("GET", "/v1/ledgers/deeds/checkpoint").status == 200
         wait_until(lambda: bool(node.ask("GET", page).json["signed"]), WITHIN_S, "a timestamp")
         assert all(each["token"] for each in node.ask("GET", page).json["signed"])
     finally:
