@@ -189,18 +189,26 @@ def misnamed(
 
     Signatures are counted by key. Journals, receipts and reports show the name that is stated with it.
     """
-    if table is None or table.approvals is None or transition.required_version < STRICT_VERSION:
+    if table is None or transition.required_version < STRICT_VERSION:
         return None
-    known = [SignerKey.parse(each) for rule in table.approvals.rules for each in rule.approvers]
+    try:
+        check_names(table.name, table.approvals, signers)
+    except InvalidSignedWrite as error:
+        return Refused("signature-invalid", str(error))
+    return None
+
+
+def check_names(table: str, approvals: Approvals | None, signers: Iterable[SignerKey]) -> None:
+    """Raises InvalidSignedWrite for an approver who takes another name than these rules give them."""
+    rules = () if approvals is None else approvals.rules
+    known = [SignerKey.parse(each) for rule in rules for each in rule.approvers]
     for signer in signers:
         names = [each.name for each in known if each.identity == signer.identity]
         if names and signer.name not in names:
-            detail = (
-                f"{names[0]} has signed as {signer.name}, but the rules of table {table.name!r} name this "
-                f"key {names[0]}: sign again as {names[0]}"
+            raise InvalidSignedWrite(
+                f"{names[0]} has signed as {signer.name}, but the rules of table {table!r} name this key "
+                f"{names[0]}: sign again as {names[0]}"
             )
-            return Refused("signature-invalid", detail)
-    return None
 
 
 def _check_nonce(state: LedgerState, signed: Signed) -> None:

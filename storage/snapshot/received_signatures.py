@@ -7,6 +7,8 @@ with those of other writes.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from heapq import merge
+from itertools import repeat
 
 import msgspec
 
@@ -15,18 +17,20 @@ from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidSignedWrite
 from stele.format.signed_write import (
     Signed,
+    SignerKey,
     erasure_statement,
     signers_of,
     transaction_nonce,
     write_statement,
 )
 from storage import rows
+from storage.apply.approved import check_names
 from storage.approval_requests import nonce_prefix
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf
-from storage.ledger_state import LedgerState, stored_blocks
-from storage.snapshot.received_tables import changes_of
+from storage.ledger_state import LedgerState, stored_blocks, table_id
+from storage.snapshot.received_tables import TableChange, changes_of
 
 
 def check_signatures(received: Engine, own: LedgerState | None, found: LedgerState) -> None:
@@ -39,16 +43,18 @@ def check_signatures(received: Engine, own: LedgerState | None, found: LedgerSta
     if not all(signatures.is_of_request(each.nonce) for each in found.approval_requests.values()):
         raise RulesViolated(f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}")
     seq = first_seq = 0 if own is None else own.size
+    # Lazily, because a table may have had many changes.
+    ordered = [
+        zip(repeat(name), changes_of(received, found.number, name, first_seq)) for name in found.tables
+    ]
+    changes = merge(*ordered, key=lambda each: each[1].seq)
     try:
-        for seq, block in stored_blocks(received, found.number, first_seq, found.size):  # noqa: B007
+        change = next(changes, None)
+        for seq, block in stored_blocks(received, found.number, first_seq, found.size):
             signatures.check_block(block)
-        for name in found.tables:
-            for change in changes_of(received, found.number, name, first_seq):
-                seq, entry = change.seq, change.entry
-                if entry.released_by and entry.released_in != found.row.copy_id:
-                    raise InvalidSignedWrite("they release a hold in another copy of the ledger")
-                if entry.approvals is not None and entry.approvals.since == seq and entry.approvals.signed:
-                    signatures.check_nonce(entry.approvals.signed)
+            if change is not None and change[1].seq == seq:
+                signatures.check_change(*change)
+                change = next(changes, None)
     except (FormatError, msgspec.MsgspecError) as error:
         raise RulesViolated(
             f"the leader's snapshot lacks valid signatures in block {seq}, of ledger {found.name!r}: {error}"
@@ -56,11 +62,12 @@ def check_signatures(received: Engine, own: LedgerState | None, found: LedgerSta
 
 
 class _Signatures:
-    """Checks the signatures of writes and erasures. Its methods raise FormatError."""
+    """Checks the signatures in consecutive blocks. Its methods raise FormatError."""
 
     def __init__(self, own: LedgerState | None, found: LedgerState) -> None:
         self._ledger = found.row.id.hex()
         self._copy_id = found.row.copy_id
+        self._approvals = {} if own is None else {each.id: each.approvals for each in own.tables.values()}
         # Requests from before MARKED_REQUEST_VERSION lack the prefix.
         self._waiting = set() if own is None else {each.nonce for each in own.approval_requests.values()}
 
@@ -72,11 +79,26 @@ class _Signatures:
         if writes:
             self._check_writes(writes, parse_header(block.header).at_us)
 
+    def check_change(self, name: str, change: TableChange) -> None:
+        """Check what received_tables.py leaves out, and note the table's new rules."""
+        table, entry = table_id(name, change.number), change.entry
+        if entry.released_by and entry.released_in != self._copy_id:
+            raise InvalidSignedWrite("they release a hold in another copy of the ledger")
+        if entry.approvals is not None and entry.approvals.since == change.seq and entry.approvals.signed:
+            self._check_nonce(entry.approvals.signed)
+            self._check_names(
+                table, [SignerKey.parse(each.key) for each in entry.approvals.signed.signatures]
+            )
+        self._approvals[table] = entry.approvals
+
     def is_of_request(self, nonce: str | None) -> bool:
         """Whether a request in this copy of the ledger can have had the nonce."""
         return (nonce or "").startswith(nonce_prefix(self._copy_id)) or nonce in self._waiting
 
-    def check_nonce(self, signed: Signed) -> None:
+    def _check_names(self, table: str, signers: Sequence[SignerKey]) -> None:
+        check_names(table, self._approvals.get(table), signers)
+
+    def _check_nonce(self, signed: Signed) -> None:
         """Check that signatures are for this copy of the ledger, or for one of its requests."""
         if signed.nonce != self._copy_id and not self.is_of_request(signed.nonce):
             raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
@@ -85,8 +107,9 @@ class _Signatures:
         together = transaction_nonce([self._statement(leaf, None, self._copy_id) for leaf, _ in writes])
         for leaf, signed in writes:
             if signed.nonce != together:
-                self.check_nonce(signed)
-            signers_of(self._statement(leaf, signed.expires, signed.nonce), signed, at_us)
+                self._check_nonce(signed)
+            statement = self._statement(leaf, signed.expires, signed.nonce)
+            self._check_names(leaf.table, signers_of(statement, signed, at_us))
 
     def _statement(self, leaf: Leaf, expires: str | None, nonce: str | None) -> bytes:
         return write_statement(
@@ -98,9 +121,9 @@ class _Signatures:
         signed = signatures_of_erasure(block.information) if header.kind == "erasure" else None
         if signed is None:
             return
-        self.check_nonce(signed)
+        self._check_nonce(signed)
         made = parse_erasure(block.information)
         statement = erasure_statement(
             self._ledger, made.table, made.key, made.versions, made.reason, signed.expires, signed.nonce
         )
-        signers_of(statement, signed, header.at_us)
+        self._check_names(made.table, signers_of(statement, signed, header.at_us))

@@ -11,7 +11,9 @@ from msgspec.structs import replace
 from stele.format.block import commitment
 from stele.format.hold import release_key, release_text
 from stele.format.signed_write import (
+    ApprovalRule,
     Signed,
+    SignerKey,
     erasure_statement,
     rules_statement,
     transaction_nonce,
@@ -108,6 +110,14 @@ def forged(driver: Driver) -> Command:
     return replace(command, operations=(driver.put("cars", "new", {"n": 2}),))
 
 
+def relabelled(driver: Driver, act: Callable[[Driver, None], Command]) -> Command:
+    """Ada signs, and the rules give her key another name."""
+    as_ben = str(SignerKey.parse(ADA.verifier_key())._replace(name="ben"))
+    command = act(driver, None)
+    committed(set_rules(driver, ApprovalRule("delete", 1, (as_ben,))))
+    return command
+
+
 MISUSED: dict[str, Callable[[Driver], Command]] = {
     "half of a transaction": lambda d: transfer(d, 1),
     "write in another copy": lambda d: put(d, OTHER_COPY),
@@ -116,6 +126,8 @@ MISUSED: dict[str, Callable[[Driver], Command]] = {
     "rules in another copy": lambda d: removal(d, OTHER_COPY),
     "expired": lambda d: put(d, None, "2001-01-01T00:00:00.000000Z"),
     "other content": forged,
+    "write under another name": lambda d: relabelled(d, put),
+    "erasure under another name": lambda d: relabelled(d, erasure),
 }
 
 
