@@ -34,11 +34,13 @@ from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.key_vetting import KeyVetting
 from node.trust.keys.own_keys import ReplicaKeys
 from stele.format.cosignature import Cosigner
+from stele.format.names import OWN_LEDGERS
 from stele.format.note import checkpoint_text
 from stele.hardware import HardwareKeyError
 from stele.verify.errors import Unsigned, VerificationError
 from stele.verify.note import VerifierKey, open_note
 from storage.journal.checkpoints import Cosignature
+from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
 
 _log = structlog.get_logger("node.cosigning")
@@ -102,6 +104,7 @@ class Cosigning:
         self._early: OrderedDict[tuple[bytes, int, str], Cosigned] = OrderedDict()
         self._waiting: OrderedDict[tuple[bytes, int], _Wait] = OrderedDict()
         self._signed: dict[bytes, tuple[int, tuple[str, ...]]] = {}
+        self._first_sizes: dict[bytes, int] = {}
         self._touched: set[str] = set()
         self._ledgers: dict[bytes, LedgerInfo] = {}
         self._cosigned_with: tuple[str, ...] | None = None
@@ -305,21 +308,34 @@ class Cosigning:
     def _uncosigned(self, present: tuple[str, ...]) -> list[Tree]:
         """The trees to cosign: of changed ledgers, or of all after a change of keys.
 
-        Of $system also those after earlier changes of keys. None of an unfinished import that has rules:
-        clients take cosigned rules for enforced, and a compromised leader can make any new ledger an import.
+        Of $system also those after earlier changes of keys.
         """
         for gone in self._signed.keys() - self._ledgers.keys():
             del self._signed[gone]
+        for gone in self._first_sizes.keys() - self._ledgers.keys():
+            del self._first_sizes[gone]
         trees: list[Tree] = []
         for info in self._ledgers.values():
             if (info.name in self._touched or present != self._cosigned_with) and self._exists(info):
-                state = self._store.machine.ledgers[info.name]
-                sealed = None if state.is_copy and state.has_rules else self._store.sealed(info.name)
+                sealed = self._seal_to_cosign(info)
                 if sealed is not None and self._signed.get(info.id) != (sealed.size, present):
                     skipped = self._vetting.skipped() if info.name == SYSTEM_LEDGER else []
                     sizes = [*(size for size in skipped if size < sealed.size), sealed.size]
                     trees += [self._checkpoints.tree(info, size) for size in sizes]
         return trees
+
+    def _seal_to_cosign(self, info: LedgerInfo) -> Sealed | None:
+        """The ledger's newest seal, unless imported blocks may follow it.
+
+        Clients rely on this node to enforce the rules that it has cosigned. It checks imported blocks less,
+        and a compromised leader can make any new ledger an import. No row that it could not forge tells where
+        an import has ended, so all blocks count that the ledger had when this process first saw it finished.
+        """
+        if info.importing:
+            return None
+        first_size = 0 if info.name in OWN_LEDGERS else self._first_sizes.setdefault(info.id, info.size)
+        sealed = self._store.sealed(info.name)
+        return sealed if sealed is not None and sealed.size >= first_size else None
 
     async def _cosign_tree(self, tree: Tree) -> int:
         """Cosign a tree, and send the cosignatures to all peers. Raises HardwareKeyError."""

@@ -20,11 +20,12 @@ from stele.format.key_statement import retire_replica_text, set_replica_text
 from stele.format.note import sign_note
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.note import VerifierKey, open_note
-from storage.commands import CreateLedger, CreateTable, DropLedger, SetLedger
+from storage.commands import CreateLedger, CreateTable, DropLedger, Import, Seal, SetLedger
 from storage.engine import Batch
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import CheckpointRows
 from tests.node.cosigners import LEDGER, CosigningNode, World, at_once, ed25519_of
+from tests.storage.index.replica import Replica
 
 T = TypeVar("T")
 
@@ -520,3 +521,26 @@ def test_a_node_that_joins_vouches_for_a_dead_one_on_the_word_of_the_others(tmp_
     settle()
     assert signers_of_keys(world["n3"], size) == []
     world.close()
+
+
+def test_no_seal_is_cosigned_that_imported_blocks_follow(world: World) -> None:
+    """The seal could show a hold that the next block releases without signatures."""
+    source = Replica()
+    source.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
+    source.apply(source.write(("a", {})))
+    blocks = tuple([source.exported(seq) for seq in range(source.state.size)])
+
+    def cosigned() -> list[int]:
+        world.turn()
+        return [node.cosigning.gathered(node.info) for node in world.nodes.values()]
+
+    world.apply(SetLedger(LEDGER, False))
+    world.apply(DropLedger(LEDGER))
+    world.apply(Import(LEDGER, blocks[:-1]))
+    assert cosigned() == [0, 0, 0]
+    world.apply(Import(LEDGER, blocks, finish=True))
+    assert cosigned() == [0, 0, 0]
+    sealed = source.state.sealed
+    assert sealed is not None
+    world.apply(Seal(LEDGER, source.state.row.id, b"t" * 16, 1, "tester", sealed.size, sealed.root))
+    assert cosigned() == [3, 3, 3]
