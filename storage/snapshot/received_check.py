@@ -107,6 +107,8 @@ def _carry_deleted_ids(store: Store, received: Engine, ledgers: Mapping[str, Led
     for name, own in store.machine.ledgers.items():
         if name not in ledgers or ledgers[name].row.id != own.row.id:
             deleted.setdefault(name, []).append(own.row.id)
+        elif name not in deleted and received.get(keys.dropped_ledger(name)) is not None:
+            raise RulesViolated(f"the leader's snapshot lacks the origin of ledger {name!r}")
     batch = received.batch()
     for name, ids in deleted.items():
         if name in ledgers and ledgers[name].row.id in ids:

@@ -134,10 +134,10 @@ def _check_ledger(
     has_rules = _ever_had_rules(received, found) or (own is not None and own.has_rules)
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
-    if not is_foreign:
-        # A ledger that this node lacks was created after the last entry that it has applied.
-        is_strict = store.required_version >= STRICT_VERSION
-        check_tables(received, own, found, records_releases=own is not None or is_strict, is_strict=is_strict)
+    # Any other ledger that this node lacks was created after the last entry that it has applied.
+    check_tables(
+        received, own, found, is_foreign=is_foreign, is_strict=store.required_version >= STRICT_VERSION
+    )
     if has_rules and own is not None:
         _Comparison(store, received, own, found).check()
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
@@ -246,6 +246,8 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
 
     Holds that need no signatures may have been released before.
     """
+    if own.name in OWN_LEDGERS:
+        raise _lacking("the blocks that this node has", own)
     if any(
         approval_rules(table) or any(hold.release_quorum for hold in table.holds)
         for table in own.tables.values()

@@ -73,20 +73,22 @@ def approval_rules(table: TableState | CatalogueEntry) -> tuple[ApprovalRule, ..
 
 
 def check_tables(
-    received: Engine, own: LedgerState | None, found: LedgerState, *, records_releases: bool, is_strict: bool
+    received: Engine, own: LedgerState | None, found: LedgerState, *, is_foreign: bool, is_strict: bool
 ) -> None:
     """Check the changes that lead from the tables of `own` to those of `found`. Raises RulesViolated.
 
-    `own` is None if this node lacks the ledger. `records_releases`: releases of holds must have their
-    signatures, which versions before 5 did not record. `is_strict`: a new rule needs all approvers.
+    `own` is None if this node lacks the ledger. `is_foreign`: the changes may be of another cluster, so only
+    what matters for later ones is checked. `is_strict`: the log has required STRICT_VERSION before them.
     """
+    # Versions before 5 did not record the signatures of releases.
+    records_releases = own is not None or is_strict
     known = {} if own is None else own.tables
     for name in sorted({*known, *found.tables} - {CATALOGUE_TABLE}):
         present = _present(known[name]) if name in known else None
         for change in changes_of(received, found.number, name, 0 if own is None else own.size):
             try:
                 _check_numbers(present, change)
-                if present is not None:
+                if present is not None and not is_foreign:
                     _check_change(found.row.id.hex(), name, present, change, records_releases, is_strict)
             except (FormatError, RuleInvalid) as error:
                 raise RulesViolated(

@@ -181,7 +181,8 @@ class Approvals(SignedWrites):
             raise VerificationFailed(
                 f"the server asks to approve a change of {approval.table_id}, not {table_id}"
             )
-        erased = [last + 1 for _, last in approval.versions]
+        # Only the statement of an erasure covers `versions`.
+        erased = [last + 1 for _, last in approval.versions] if approval.op == "erase" else []
         if max(erased, default=approval.version or 0) > following:
             raise VerificationFailed(
                 f"the server asks to approve a later version of {approval.key!r} than {following}, the next"

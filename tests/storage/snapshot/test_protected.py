@@ -33,6 +33,7 @@ from storage.commands import (
     RequestApprovalOnce,
     RequireVersion,
     Seal,
+    SeparateCopies,
     SetApprovals,
     SetLedger,
     SetRetention,
@@ -477,12 +478,16 @@ def test_a_snapshot_has_no_ledger_that_imitates_another(
         install(leader, follower)
 
 
+@pytest.mark.parametrize("is_imported", [False, True])
 @pytest.mark.parametrize("forged", ["hold", "rules"])
-def test_a_snapshot_gives_nothing_the_number_of_an_earlier_block(
-    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forged: str
+def test_a_snapshot_gives_nothing_the_number_of_another_block(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forged: str, is_imported: bool
 ) -> None:
-    """The signatures that ended an earlier hold or rule with that number would be valid again."""
+    """The signatures that end another hold or rule with that number would be valid twice."""
     leader = leader_of(follower, tmp_path)
+    if is_imported:
+        follower = Driver(tmp_path / "without the ledger")
+        leader.one(SeparateCopies(bytes(32)))
     monkeypatch.setattr("storage.apply.catalogue.Hold", lambda _, *rest: Hold(1, *rest))
     monkeypatch.setattr("storage.apply.approved.Approvals", lambda _, *rest: Approvals(1, *rest))
     (hold if forged == "hold" else require)(leader)
@@ -548,4 +553,22 @@ def test_a_snapshot_has_no_results_of_malformed_commands(
     }
     assert isinstance(leader.one(commands[forged]), Committed | LedgerChanged)
     with pytest.raises(RulesViolated, match=r"can write to|block can follow|a valid request"):
+        install(leader, follower)
+
+
+def test_a_snapshot_does_not_delete_the_records_of_access(follower: Driver, tmp_path: Path) -> None:
+    leader = leader_of(follower, tmp_path)
+    for each, ledger_id in ((follower, b"a" * 16), (leader, b"b" * 16)):
+        each.one(CreateLedger("$access", ledger_id, b"t" * 16, each.tick(), "stele", True))
+    with pytest.raises(RulesViolated, match=r"blocks that this node has, of ledger '\$access'"):
+        install(leader, follower)
+
+
+def test_a_snapshot_does_not_change_the_origin_of_a_ledger(follower: Driver, tmp_path: Path) -> None:
+    """A ledger has its id in its origin if a deleted one had its name."""
+    leader = leader_of(follower, tmp_path)
+    batch = leader.store.engine.batch()
+    batch.put(keys.dropped_ledger(LEDGER), bytes(16))
+    leader.store.engine.write(batch)
+    with pytest.raises(RulesViolated, match="lacks the origin"):
         install(leader, follower)
