@@ -456,6 +456,7 @@ async def test_no_signature_is_had_for_a_later_version() -> None:
     ("to_come", "present"),
     [
         ({"op": "delete", "version": 2}, {"op": "delete", "version": 1}),
+        ({"op": "delete", "version": 2, "versions": ((0, 0),)}, {"op": "delete", "version": 1}),
         ({"op": "erase", "versions": ((0, 1),)}, {"op": "erase", "versions": ((0, 0),)}),
         ({"op": "rules", "since": 7}, {"op": "rules"}),
     ],
@@ -468,7 +469,7 @@ async def test_no_approval_is_had_for_versions_to_come(
     def request(members: dict[str, Any]) -> Approval:
         names = {"id": "1", "table": "default", "table_id": "default@1", "key": "k1", "by": "eve"}
         names |= {"ledger_id": log.ledger_id.hex(), "at": format_time(0), "expires": format_time(1)}
-        names |= {"nonce": "0" * 32}
+        names |= {"nonce": "0" * 32, "salt": "0" * 64}
         members = {**names, **members, "statement": "", "demanded": (), "signers": ()}
         shown = msgspec.convert(members, Approval)
         return msgspec.structs.replace(shown, statement=statement_of(shown).decode())

@@ -548,11 +548,9 @@ async def test_two_people_approve_a_write_and_a_third_refuses_one(
     altered = structs.replace(request, data={"n": 1_000_000})
     with pytest.raises(VerificationFailed, match="something else than it shows"):
         await here.approve(altered, ADA)
-    # A list may omit the document. What is signed has the rest of the request as listed.
-    listed = structs.replace(request, data=None)
-    with pytest.raises(VerificationFailed, match="something else than it shows"):
-        await here.approve(structs.replace(listed, key="b"), ADA)
-    state = await here.approve(listed, ADA)
+    with pytest.raises(Invalid, match="lacks its document"):  # A long list omits it.
+        await here.approve(structs.replace(request, data=None), ADA)
+    state = await here.approve(request, ADA)
     assert (state.state, state.missing) == ("waiting", 1)
     with pytest.raises(Conflict, match="no approver"):
         await here.approve(request, SigningKey("mallory", Ed25519PrivateKey.generate()))

@@ -150,7 +150,8 @@ def check_garbage(node: ServedNode, fail: Callable[[ServedNode], None]) -> None:
     tracemalloc.start()
     try:
         fail(node)
-        node.until_idle()
+        for _ in range(3):  # The node frees an answer only once it has noticed that the connection is closed.
+            node.until_idle()
         before = large_blocks()
         gc.collect()
         freed = before - large_blocks()
