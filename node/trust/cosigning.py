@@ -276,11 +276,13 @@ class Cosigning:
             self._touched |= touched
             return 0  # /readyz reports it, and the trees stay uncosigned.
         self._cosigned_with = present
+        # `KeyVetting.skipped` has checked the smaller trees of $system.
+        keys_size = max((tree.size for tree in trees if tree.info.name == SYSTEM_LEDGER), default=0)
         kept = 0
         for tree in trees:
             if not self._exists(tree.info):
                 continue
-            if tree.info.name == SYSTEM_LEDGER and present and not self._vetting.may_cosign():
+            if tree.info.name == SYSTEM_LEDGER and present and not self._vetting.may_cosign(keys_size):
                 self._touched.add(tree.info.name)  # Retry in the next round.
                 if (tree.info.id, tree.size) not in self._waiting:
                     # Cosignatures of others can confirm the keys of replicas that are down.

@@ -22,6 +22,7 @@ from storage.statemap.buckets import WriteBack
 from storage.store import Store
 
 _ID_SIZE_BYTES = 16
+_KEY_LEDGER = "$system"
 _OWN_KINDS = (b"K", b"Q", b"V")
 """Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
 
@@ -71,10 +72,22 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
         if state.number != own.number:  # Its signed checkpoints would be lost.
             raise RulesViolated(f"the leader's snapshot lacks the number of ledger {name!r}")
         _check_newest_note(store.engine, own, state)
+        if name == _KEY_LEDGER:
+            _delete_cosignatures(received, own.number)
         for kind in _OWN_KINDS:
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
     for state in ledgers.values():
         _carry_erasures(store.engine, received, state)
+
+
+def _delete_cosignatures(received: Engine, number: int) -> None:
+    """Delete the sender's rows, which are unverified. This node asks its peers for the newest ones.
+
+    Cosignatures of the ledger of keys tell it which keys are confirmed (node/trust/keys/key_vetting.py).
+    """
+    batch, prefix = received.batch(), keys.of_ledger(b"Q", number)
+    batch.delete_range(prefix, keys.end_of(prefix))
+    received.write(batch)
 
 
 def _check_newest_note(source: Engine, signed: LedgerState, journal: LedgerState) -> None:

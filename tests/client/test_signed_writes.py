@@ -37,6 +37,7 @@ from stele.client import (
     VerificationFailed,
 )
 from stele.client.answer import Answer
+from stele.client.errors import error_of, parse_problem
 from stele.client.models import TableRules
 from stele.client.signed_writes import NextVersion
 from stele.client.transaction import Transaction
@@ -496,6 +497,23 @@ async def test_a_leader_that_names_other_keys_is_found_out(
         await here.set_approval_rules("cars", rules)
     with pytest.raises(VerificationFailed, match="does not have hold"):
         await here.place_hold("cars", reason="case 17", release_keys=[BEN.verifier_key()], release_quorum=1)
+
+
+async def test_a_first_rule_cannot_be_said_to_wait_for_approvals(
+    client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A script would go on, and write to a table without rules."""
+    here, call = client.ledger(ledger), Ledger._call
+
+    async def refusing(self: Ledger, request: Request) -> Any:
+        if request.method == "PUT":
+            body = b'{"type":"urn:stele:problem:approval-required","title":"","status":409,"detail":""}'
+            raise error_of(parse_problem(409, body, ""))
+        return await call(self, request)
+
+    monkeypatch.setattr(Ledger, "_call", refusing)
+    with pytest.raises(VerificationFailed, match="has no rules"):
+        await here.set_approval_rules("cars", [ApprovalRule("put", 1, (ADA.verifier_key(),))])
 
 
 async def test_holds_are_proved_also_on_dropped_tables(client: Client, ledger: str) -> None:

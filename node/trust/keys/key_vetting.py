@@ -54,8 +54,11 @@ class KeyVetting:
         """Record the cosigning keys that a member has sent over its own link."""
         self._known()[node_id] = held.verifier_keys
 
-    def may_cosign(self) -> bool:
-        """Whether all current keys of other replicas are confirmed; asks for missing ones."""
+    def may_cosign(self, size: int) -> bool:
+        """Whether the tree of this size has the current keys, and those of other replicas are confirmed.
+
+        Asks for missing confirmations.
+        """
         waiting_for = self._unconfirmed()
         if waiting_for and self._monotonic_s() >= self._ask_at_s:
             self._ask_at_s = self._monotonic_s() + limits.ASK_AGAIN_S_MIN
@@ -66,7 +69,8 @@ class KeyVetting:
         if waiting_for != self._waiting_for:
             self._waiting_for = waiting_for
             _log.info("waiting for nodes to confirm their keys", nodes=waiting_for)
-        return not waiting_for
+        # An earlier tree could name invented replicas, which a later statement retires again.
+        return not waiting_for and all(each.seq < size for each in self._keys.statements())
 
     def skipped(self) -> list[int]:
         """The sizes of $system after changes of keys that this replica, which was down, has not cosigned.

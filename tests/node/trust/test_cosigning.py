@@ -544,3 +544,22 @@ def test_no_seal_is_cosigned_that_imported_blocks_follow(world: World) -> None:
     assert sealed is not None
     world.apply(Seal(LEDGER, source.state.row.id, b"t" * 16, 1, "tester", sealed.size, sealed.root))
     assert cosigned() == [3, 3, 3]
+
+
+def test_no_seal_is_cosigned_that_names_an_invented_replica(world: World) -> None:
+    """Clients would add it to their policies, although the next statement retires it."""
+    world.seal_keys()
+    world.turn()
+    invented = CosignerKeys.generate("demo/x0")
+    world.state(sign_note(set_replica_text("x0", invented.verifier_keys), world.log, invented.plain))
+    size = world.seal_keys()
+    world.state(sign_note(retire_replica_text("x0", invented.verifier_keys), world.log))
+
+    def cosigners(of_size: int) -> int:
+        world.turn()
+        store = world["n1"].store
+        return len(store.checkpoints.cosignatures(store.machine.ledgers[SYSTEM_LEDGER].number, of_size))
+
+    assert cosigners(size) == 0
+    assert cosigners(world.seal_keys()) == 3
+    assert cosigners(size) == 0

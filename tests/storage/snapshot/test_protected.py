@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -42,6 +42,7 @@ from storage.commands import (
 )
 from storage.engine import Engine
 from storage.errors import InvariantBroken, RulesViolated
+from storage.journal.checkpoints import Cosignature
 from storage.outcomes import Committed, LedgerChanged
 from storage.retention import DAY_US
 from storage.snapshot.received_check import carry_own_rows
@@ -572,3 +573,14 @@ def test_a_snapshot_does_not_change_the_origin_of_a_ledger(follower: Driver, tmp
     leader.store.engine.write(batch)
     with pytest.raises(RulesViolated, match="lacks the origin"):
         install(leader, follower)
+
+
+def test_a_snapshot_confirms_no_keys_in_the_name_of_its_receiver(follower: Driver, tmp_path: Path) -> None:
+    follower.one(CreateLedger("$system", b"s" * 16, b"t" * 16, follower.tick(), "stele", True))
+    number = follower.store.machine.ledgers["$system"].number
+    follower.store.checkpoints.keep_cosignatures([Cosignature(number, 1, b"1234", "demo/n1", "own")])
+    leader = leader_of(follower, tmp_path)
+    leader.store.checkpoints.keep_cosignatures([Cosignature(number, 9, b"1234", "demo/n1", "junk")])
+    install(leader, follower)
+    with closing(Store.open(leader.path)) as installed:
+        assert installed.checkpoints.last_cosigned_by(number, "demo/n1") == 1
