@@ -372,7 +372,6 @@ class Store:
             return [], None
         holds = holds_on(named.holds, None if found is named else found.id)
         prefix, expired, rows_read = found.current_prefix, list[tuple[str, int]](), 0
-        put = rows.OP_NUMBERS["put"]
         for row_key, row in self.engine.scan(prefix + start.key.encode(), keys.end_of(prefix)):
             key = row_key[len(prefix) :].decode()
             if rows_read >= limits.EXPIRY_ROWS_MAX:
@@ -381,13 +380,13 @@ class Store:
             current = rows.decode_current(row)
             if current.seq > end_seq or any(hold.covers(key) for hold in holds):
                 continue
-            has_content = current.op == put
+            has_content = current.op == rows.OP_NUMBERS["put"]
             # Erasures may have left out any version.
             stem = found.revisions_prefix + key.encode() + b"\0"
             first = stem + (start.revision if key == start.key else b"")
             for revision_key, stored in () if has_content else self.engine.scan(first, keys.end_of(stem)):
-                revision = rows.decode_revision(stored)
-                has_content = revision.op == put and revision.erased_by is None
+                # Also of a deletion: its salt lets readers confirm a guess at the statement.
+                has_content = rows.decode_revision(stored).erased_by is None
                 if has_content:
                     break
                 rows_read += 1

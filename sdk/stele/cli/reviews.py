@@ -88,6 +88,8 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
                 first <= found.version <= last for first, last in request.versions
             )
             before = {} if is_kept else found.data
+    if request.op == "erase":
+        yield "the contents of these versions go for good; read earlier ones with stele document history"
     yield f"changes of {what}{'' if is_proved else ' (as the server shows it, without proof)'}:"
     for name in dict.fromkeys((*before, *after)):
         old, new = (_encode(each[name]).decode() if name in each else None for each in (before, after))

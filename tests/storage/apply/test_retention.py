@@ -319,7 +319,7 @@ def test_a_ledger_is_kept_from_its_latest_time_if_that_was_taken_back_before(dri
 
 @pytest.mark.parametrize("rows_max", [1, 2, 3, 500])
 @pytest.mark.parametrize("is_deleted", [False, True])
-@pytest.mark.parametrize("left", [(), (0,), (2,), (4,)])
+@pytest.mark.parametrize("left", [(), (0,), (2,), (4,), (5,)])
 def test_a_document_expires_whichever_versions_were_erased_before(
     driver: Driver, monkeypatch: pytest.MonkeyPatch, left: tuple[int, ...], is_deleted: bool, rows_max: int
 ) -> None:
@@ -329,7 +329,7 @@ def test_a_document_expires_whichever_versions_were_erased_before(
         committed(driver.one(driver.transact(driver.put("cars", "a", {}))))
     if is_deleted:
         committed(driver.one(driver.transact(driver.delete("cars", "a"))))
-    versions = tuple([each for each in range(5) if each not in left])
+    versions = tuple([each for each in range(5 + is_deleted) if each not in left])
     committed(driver.one(Erase(LEDGER, "cars", "a", versions, "wrong", b"e" * 16, driver.tick(), "tester")))
     (table,) = driver.store.tables_that_expire()
     found: list[str] = []
@@ -337,7 +337,7 @@ def test_a_document_expires_whichever_versions_were_erased_before(
     while start is not None:
         expired, start = driver.store.expired(table, start, driver.store.journal(LEDGER).size)
         found += [key for key, _ in expired]
-    assert found == (["a", "b"] if left else ["b"])
+    assert found == (["a", "b"] if len(versions) < 5 + is_deleted else ["b"])
 
 
 def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
