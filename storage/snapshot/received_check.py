@@ -65,6 +65,8 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
     ledgers = load_ledgers(received, WriteBack())
     _carry_deleted_ids(store, received, ledgers)
     check_rules_kept(store, received, ledgers, progress)
+    if store.machine.ledgers:  # A new node trusts the sender.
+        _delete_unverified(received, ledgers)
     for name, own in store.machine.ledgers.items():
         state = ledgers.get(name)
         if state is None or state.row.id != own.row.id:
@@ -72,21 +74,23 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
         if state.number != own.number:  # Its signed checkpoints would be lost.
             raise RulesViolated(f"the leader's snapshot lacks the number of ledger {name!r}")
         _check_newest_note(store.engine, own, state)
-        if name == _KEY_LEDGER:
-            _delete_cosignatures(received, own.number)
         for kind in _OWN_KINDS:
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
     for state in ledgers.values():
         _carry_erasures(store.engine, received, state)
 
 
-def _delete_cosignatures(received: Engine, number: int) -> None:
-    """Delete the sender's rows, which are unverified. This node asks its peers for the newest ones.
+def _delete_unverified(received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
+    """Delete those of the sender's own rows on which this node would act without verifying them.
 
-    Cosignatures of the ledger of keys tell it which keys are confirmed (node/trust/keys/key_vetting.py).
+    Contradictions can stop it. Cosignatures of the ledger of keys tell it which keys are confirmed
+    (node/trust/keys/key_vetting.py); it asks its peers for the newest ones.
     """
-    batch, prefix = received.batch(), keys.of_ledger(b"Q", number)
-    batch.delete_range(prefix, keys.end_of(prefix))
+    batch = received.batch()
+    for name, state in ledgers.items():
+        for kind in (b"Q", b"V") if name == _KEY_LEDGER else (b"V",):
+            prefix = keys.of_ledger(kind, state.number)
+            batch.delete_range(prefix, keys.end_of(prefix))
     received.write(batch)
 
 

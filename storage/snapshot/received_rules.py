@@ -131,6 +131,9 @@ def _check_ledger(
     if own is not None:
         _check_same_ledger(own, found)
     check_table_numbers(received, found)
+    # This node could not confirm the keys in an erased statement, which the leader still shows to clients.
+    if found.name in OWN_LEDGERS and next(_new_erasures(received, own, found), None) is not None:
+        raise _lacking("contents that no command can erase", found)
     has_rules = _ever_had_rules(received, found) or (own is not None and own.has_rules)
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)

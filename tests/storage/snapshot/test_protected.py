@@ -42,7 +42,7 @@ from storage.commands import (
 )
 from storage.engine import Engine
 from storage.errors import InvariantBroken, RulesViolated
-from storage.journal.checkpoints import Cosignature
+from storage.journal.checkpoints import Contradiction, Cosignature
 from storage.outcomes import Committed, LedgerChanged
 from storage.retention import DAY_US
 from storage.snapshot.received_check import carry_own_rows
@@ -581,6 +581,25 @@ def test_a_snapshot_confirms_no_keys_in_the_name_of_its_receiver(follower: Drive
     follower.store.checkpoints.keep_cosignatures([Cosignature(number, 1, b"1234", "demo/n1", "own")])
     leader = leader_of(follower, tmp_path)
     leader.store.checkpoints.keep_cosignatures([Cosignature(number, 9, b"1234", "demo/n1", "junk")])
+    leader.store.checkpoints.keep_contradiction(
+        Contradiction(number, 1, b"1234", "demo/n2", bytes(32), "junk")
+    )
     install(leader, follower)
     with closing(Store.open(leader.path)) as installed:
         assert installed.checkpoints.last_cosigned_by(number, "demo/n1") == 1
+        assert installed.checkpoints.contradictions(number, 1) == []
+
+
+def test_a_snapshot_hides_no_statement_about_keys(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    follower.one(CreateLedger("$system", b"s" * 16, b"t" * 16, follower.tick(), "stele", True))
+    follower.one(CreateTable("$system", "keys", *stamps(follower)))
+    leader = leader_of(follower, tmp_path)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    committed(
+        leader.one(msgspec.structs.replace(leader.transact(leader.put("keys", "x0", {})), ledger="$system"))
+    )
+    committed(leader.one(Erase("$system", "keys", "x0", None, "hide", *stamps(leader)[:3])))
+    with pytest.raises(RulesViolated, match="that no command can erase"):
+        install(leader, follower)
