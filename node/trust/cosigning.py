@@ -241,6 +241,10 @@ class Cosigning:
         sealed = self._store.seal_at_or_after(info.name, cosigned.size)
         if sealed is None or sealed.size != cosigned.size:
             return 0  # Correct, but there is no checkpoint of this size.
+        is_held = str(key) in [each.verifier_key() for each in self._own.held]
+        if info.name == SYSTEM_LEDGER and key.name == self._own.name and not is_held:
+            # A leader can record a former key for this node. It must not seem to have confirmed these keys.
+            return 0
         try:
             await self._checkpoints.sign([tree])
         except LogKeyMissing:

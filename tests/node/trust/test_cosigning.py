@@ -563,3 +563,22 @@ def test_no_seal_is_cosigned_that_names_an_invented_replica(world: World) -> Non
     assert cosigners(size) == 0
     assert cosigners(world.seal_keys()) == 3
     assert cosigners(size) == 0
+
+
+def test_a_former_key_that_a_replica_never_had_confirms_nothing(unnamed: World) -> None:
+    """A leader records one before the replica's first key, and cosigns invented replicas with it."""
+    world, planted = unnamed, CosignerKeys.generate("demo/n1")
+    world.record_keys(but="n1")
+    world.state(sign_note(set_replica_text("n1", planted.verifier_keys), world.log, planted.plain))
+    own = world["n1"].own.keys
+    world.state(sign_note(set_replica_text("n1", own.verifier_keys), world.log, planted.plain, own.plain))
+    invented = CosignerKeys.generate("demo/x0")
+    world.state(sign_note(set_replica_text("x0", invented.verifier_keys), world.log, invented.plain))
+    size, node = world.seal_keys(), world["n1"]
+    info = node.store.ledger(SYSTEM_LEDGER)
+    assert info is not None
+    tree = node.checkpoints.tree(info, size)
+    line = planted.cosigners[0].cosign(tree.origin, size, tree.root, 1)
+    node.cosigning.take("n0", encode_notice(Cosigned(info.id, size, tree.root, line)))
+    world.turn(lost=lambda source, target, notice: target not in world.nodes)
+    assert node.store.checkpoints.last_cosigned_by(info.number, "demo/n1") == 0
