@@ -264,8 +264,8 @@ class JournalCheck:
             versions[leaf.version] = revision.erased_by
         elif hashlib.sha256(revision.salt + revision.payload).hexdigest() != leaf.commitment:
             self.report.add(where, "salt and payload are not what its leaf commits to")
-        elif revision.payload and not is_json_object(revision.payload):
-            self.report.add(where, "its content is not a JSON object")
+        elif not (is_json_object(revision.payload) if leaf.op == "put" else not revision.payload):
+            self.report.add(where, "the content of a put is a JSON object, and a delete has none")
         op = rows.OP_NUMBERS.get(leaf.op, 0xFF)
         tx = bytes.fromhex(header.tx)
         salt = revision.salt.rjust(32, b"\0")

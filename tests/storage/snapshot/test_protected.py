@@ -603,3 +603,15 @@ def test_a_snapshot_hides_no_statement_about_keys(
     committed(leader.one(Erase("$system", "keys", "x0", None, "hide", *stamps(leader)[:3])))
     with pytest.raises(RulesViolated, match="that no command can erase"):
         install(leader, follower)
+
+
+@pytest.mark.parametrize(("op", "payload"), [("delete", b"{}"), ("put", b""), ("put", b'{},"signers":[]')])
+def test_a_snapshot_has_no_content_that_nodes_and_clients_read_differently(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, op: str, payload: bytes
+) -> None:
+    leader = leader_of(follower, tmp_path)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    operation = msgspec.structs.replace(leader.put("cars", "a", {}), op=op, payload=payload)
+    committed(leader.one(leader.transact(operation)))
+    with pytest.raises(RulesViolated, match="a delete has none"):
+        install(leader, follower)
