@@ -270,6 +270,8 @@ class Cosigning:
 
     async def _cosign(self) -> int:
         """Cosign the newest tree of each ledger, unless done with the current keys."""
+        # Read again: entries may have been applied while a token signed.
+        self._ledgers = {info.id: info for info in self._store.ledgers()}
         present = self._present_keys()
         trees = self._uncosigned(present)
         touched, self._touched = self._touched, set()

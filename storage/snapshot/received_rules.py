@@ -87,7 +87,8 @@ def check_rules_kept(
         own = store.machine.ledgers.get(name)
         is_new = own is None or own.row.id != found.row.id
         # Before that version, an import could have the id of another ledger.
-        if is_new and ids[found.row.id] > 1 and store.required_version >= STRICT_VERSION:
+        is_used = ids[found.row.id] > 1 or store.machine.refusal_of_id(name, found.row.id.hex(), {})
+        if is_new and is_used and store.required_version >= STRICT_VERSION:
             raise _lacking("an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
 

@@ -512,8 +512,14 @@ async def test_a_first_rule_cannot_be_said_to_wait_for_approvals(
         return await call(self, request)
 
     monkeypatch.setattr(Ledger, "_call", refusing)
+    wanted = [ApprovalRule("put", 1, (ADA.verifier_key(),))]
     with pytest.raises(VerificationFailed, match="has no rules"):
-        await here.set_approval_rules("cars", [ApprovalRule("put", 1, (ADA.verifier_key(),))])
+        await here.set_approval_rules("cars", wanted)
+    with monkeypatch.context() as leader:
+        leader.setattr(Ledger, "_call", call)
+        await here.set_approval_rules("cars", [ApprovalRule("put", 1, (EVE.verifier_key(),))])
+    with pytest.raises(VerificationFailed, match="others than were read"):
+        await here.set_approval_rules("cars", wanted, since=None)
 
 
 async def test_holds_are_proved_also_on_dropped_tables(client: Client, ledger: str) -> None:

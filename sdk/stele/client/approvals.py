@@ -86,10 +86,13 @@ class Approvals(SignedWrites):
         except Conflict as error:
             if error.problem is None or error.problem.slug != "approval-required":
                 raise
-            if self._trust is not None and not (await self.approval_rules(table)).rules:
-                raise VerificationFailed(
-                    f"the server demands approvals, but table {table!r} has no rules: they were not set"
-                ) from error
+            if self._trust is not None:
+                present = await self.approval_rules(table)
+                if not present.rules or since not in (UNSET, present.since):
+                    raise VerificationFailed(
+                        f"the server demands approvals, but table {table!r} has no rules, or others than "
+                        "were read: nothing was set. Find out who has changed them"
+                    ) from error
             return await self._request({"op": "rules", "table": table, **wanted}, expires_in_s)
         if self._trust is not None:
             found = await self.approval_rules(table)

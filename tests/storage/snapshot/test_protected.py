@@ -615,3 +615,18 @@ def test_a_snapshot_has_no_content_that_nodes_and_clients_read_differently(
     committed(leader.one(leader.transact(operation)))
     with pytest.raises(RulesViolated, match="a delete has none"):
         install(leader, follower)
+
+
+def test_a_snapshot_gives_no_ledger_the_id_of_a_deleted_one(
+    follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Signatures that were given there would count again."""
+    ledger_id = follower.store.id_of(LEDGER)
+    follower.one(RequireVersion(STRICT_VERSION))
+    drop_ledger(follower)
+    leader = leader_of(follower, tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr("storage.apply.machine._has_id", lambda ids, wanted: False)
+        leader.one(CreateLedger("other", ledger_id, b"t" * 16, leader.tick(), "tester", True))
+    with pytest.raises(RulesViolated, match="an id of its own"):
+        install(leader, follower)
