@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import re
 import subprocess
 import sys
 import time
@@ -21,8 +20,6 @@ from tests.commands import Finished
 __all__ = ["single"]
 
 _numbers = itertools.count()
-_NODE_LOG_LINE = re.compile(r"^[0-9-]{10} [0-9:]{8} \[\w+ *\] .*\n", re.MULTILINE)
-"""Nodes that run in this process log to the same file as a command, at any time."""
 
 
 Stele = Callable[..., Finished]
@@ -39,7 +36,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capfd: pytest.Capture
         capfd.readouterr()
         code = run([str(argument) for argument in arguments])
         captured = capfd.readouterr()
-        return Finished(code, captured.out, _NODE_LOG_LINE.sub("", captured.err))
+        return Finished(code, captured.out, captured.err)
 
     return stele
 

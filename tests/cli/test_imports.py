@@ -321,7 +321,7 @@ def test_an_export_that_lacks_an_erasure_fails(
         exported = stele("export", ledger, *options.split())
     assert (exported.code, "repeat it" in exported.err) == (5, True)
     repeated = stele("export", ledger, *options.split())
-    assert (repeated.code, repeated.err) == (0, "")
+    assert (repeated.code, "stele:" in repeated.err) == (0, False)  # The node `other` may log there, too.
 
 
 def test_another_import_is_not_finished_with_a_shorter_file(

@@ -20,7 +20,16 @@ from stele.format.key_statement import retire_replica_text, set_replica_text
 from stele.format.note import sign_note
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.note import VerifierKey, open_note
-from storage.commands import CreateLedger, CreateTable, DropLedger, Import, Seal, SetLedger
+from storage.commands import (
+    CreateLedger,
+    CreateTable,
+    DropLedger,
+    Import,
+    PlaceHold,
+    ReleaseHold,
+    Seal,
+    SetLedger,
+)
 from storage.engine import Batch
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import CheckpointRows
@@ -526,8 +535,10 @@ def test_a_node_that_joins_vouches_for_a_dead_one_on_the_word_of_the_others(tmp_
 def test_no_seal_is_cosigned_that_imported_blocks_follow(world: World) -> None:
     """The seal could show a hold that the next block releases without signatures."""
     source = Replica()
+    source.apply(PlaceHold(LEDGER, "cars", None, None, "case 17", (), 0, b"h" * 16, 1, "tester", bytes(32)))
     source.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
-    source.apply(source.write(("a", {})))
+    source.apply(ReleaseHold(LEDGER, "cars", 2, (), b"r" * 16, 1, "tester", bytes(32)))
+    assert not source.state.has_rules
     blocks = tuple([source.exported(seq) for seq in range(source.state.size)])
 
     def cosigned() -> list[int]:
@@ -536,8 +547,9 @@ def test_no_seal_is_cosigned_that_imported_blocks_follow(world: World) -> None:
 
     world.apply(SetLedger(LEDGER, False))
     world.apply(DropLedger(LEDGER))
-    world.apply(Import(LEDGER, blocks[:-1]))
-    assert cosigned() == [0, 0, 0]
+    for count in (len(blocks) - 1, len(blocks)):
+        world.apply(Import(LEDGER, blocks[:count]))
+        assert cosigned() == [0, 0, 0]
     world.apply(Import(LEDGER, blocks, finish=True))
     assert cosigned() == [0, 0, 0]
     sealed = source.state.sealed
@@ -582,3 +594,14 @@ def test_a_former_key_that_a_replica_never_had_confirms_nothing(unnamed: World) 
     node.cosigning.take("n0", encode_notice(Cosigned(info.id, size, tree.root, line)))
     world.turn(lost=lambda source, target, notice: target not in world.nodes)
     assert node.store.checkpoints.last_cosigned_by(info.number, "demo/n1") == 0
+
+
+def test_an_unfinished_import_without_rules_is_cosigned(world: World) -> None:
+    """`stele import qldb` with a trust policy makes proved reads before it finishes."""
+    source = Replica()
+    source.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
+    world.apply(SetLedger(LEDGER, False))
+    world.apply(DropLedger(LEDGER))
+    world.apply(Import(LEDGER, tuple([source.exported(seq) for seq in range(source.state.size)])))
+    world.turn()
+    assert [node.names() for node in world.nodes.values()] == [ALL] * 3
