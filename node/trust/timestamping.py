@@ -104,7 +104,7 @@ class Timestamps:
                 try:
                     yield _timestamp(each.key, each.payload)
                 except (ValueError, MalformedNote) as error:
-                    # A compromised leader has written it, and nobody can delete it.
+                    # Skip the row: it cannot be deleted, so an error would stop every leader.
                     _log.warning("ignoring an unreadable timestamp", key=each.key, reason=str(error))
             after = found[-1].key
 

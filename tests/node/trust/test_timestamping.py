@@ -272,7 +272,7 @@ def test_new_signatures_of_an_idle_ledger_get_another_timestamp(node: ServedNode
 def test_an_unreadable_timestamp_stops_nothing(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch, payload: bytes
 ) -> None:
-    """A compromised leader can write one, and nobody can delete it."""
+    """A compromised leader can write such a row, and it cannot be deleted."""
     junk = iter([payload])
 
     def put(op: Any, table: str, key: str, written: bytes, salt: bytes) -> Operation:
