@@ -11,12 +11,13 @@ from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.notices import NodeNotice, decode_notice
 from node.trust.checkpoints import Checkpoints
 from node.trust.cosigning import Cosigning
-from node.trust.keys.key_journal import KEYS_TABLE, KeyJournal
+from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
 from node.trust.keys.signing_keys import create_log_key
 from stele.format.canonical import canonicalize
 from stele.format.key_statement import set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
+from stele.verify.key_history import KEYS_TABLE
 from storage.commands import Command, CreateLedger, CreateTable, Operation, Seal, Transact, encode_group
 from storage.journal.checkpoints import Cosignature
 from storage.store import LedgerInfo, Store

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import json
 from itertools import islice
-from typing import NamedTuple
 
 import structlog
 
@@ -24,14 +23,14 @@ from node.ledger.reads import Reads
 from node.stamps import Stamps
 from stele.format.canonical import canonicalize
 from stele.verify.checkpoint import parse_checkpoint_text
-from stele.verify.errors import InvalidKeyStatement, VerificationError
-from stele.verify.key_history import KeyHistory
+from stele.verify.errors import Incomplete, InvalidKeyStatement, VerificationError
+from stele.verify.key_history import KEYS_TABLE, KeyHistory, RecordedStatement
 from stele.verify.note import split_note
 from storage.commands import Condition, Operation, Transact
+from storage.journal.blocks import Leaf, decode_leaf
 from storage.outcomes import Committed, Refused
 from storage.store import Store
 
-KEYS_TABLE = "keys"
 CHECKPOINTS_TABLE = "checkpoints"
 
 CHECKPOINTS_PER_STATEMENT_MAX = 16
@@ -40,22 +39,13 @@ CHECKPOINTS_PER_STATEMENT_MAX = 16
 _log = structlog.get_logger("node.keys")
 
 
-class RecordedStatement(NamedTuple):
-    """A valid statement, and the block of the system ledger that contains it."""
-
-    seq: int
-    note: str
-    node_id: str | None
-    """The replica whose keys it is about; None for the log's key."""
-
-
 class RecordedKeys:
     """Reads the applied statements about keys."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._history = KeyHistory()
-        self._statements: list[RecordedStatement] = []
+        self._lacks_statement = False
         self._size = 0
         self._checkpoints: dict[int, int] = {}
         """Of each recorded checkpoint: its size, and the number of its signatures."""
@@ -72,10 +62,10 @@ class RecordedKeys:
         if self._size < size:
             journal = self._store.journal(SYSTEM_LEDGER)
             for seq in range(self._size, size):
-                for leaf, row in journal.revisions(journal.block(seq)):
-                    if row.payload and _is_of(KEYS_TABLE, leaf):
-                        self._take(seq, row.payload)
-                    elif row.payload and _is_of(CHECKPOINTS_TABLE, leaf):
+                for encoded, row in journal.revisions(journal.block(seq)):
+                    leaf = decode_leaf(encoded)
+                    self._take(seq, leaf, row.payload or None)
+                    if row.payload and leaf.table.startswith(f"{CHECKPOINTS_TABLE}@"):
                         self._take_checkpoint(row.payload)
             self._size = size
         return self._history
@@ -101,24 +91,28 @@ class RecordedKeys:
 
     def statements(self) -> list[RecordedStatement]:
         """The valid statements, oldest first."""
-        self.history()
-        return self._statements
+        return self.history().recorded
 
-    def _take(self, seq: int, payload: bytes) -> None:
+    def is_complete(self) -> bool:
+        """Whether this node has the content of every statement. If not, clients may find other keys."""
+        self.history()
+        return not self._lacks_statement
+
+    def _take(self, seq: int, leaf: Leaf, document: bytes | None) -> None:
         try:
-            note = str(json.loads(payload)["statement"])
-            statement = self._history.apply(note)
-        except (KeyError, TypeError, VerificationError) as error:
+            self._history.replay(seq, leaf.table, leaf.op, document)
+        except Incomplete:
+            self._lacks_statement = True
+            _log.error("a statement about keys was erased; this node no longer cosigns $system", seq=seq)
+        except VerificationError as error:
             # An honest leader never records an invalid statement. It has no effect.
             _log.error("ignoring an invalid statement about keys in the journal", seq=seq, reason=str(error))
-        else:
-            self._statements.append(RecordedStatement(seq, note, statement.node_id))
 
     def _take_checkpoint(self, payload: bytes) -> None:
         try:
             text, signatures = split_note(str(json.loads(payload)["checkpoint"]))
             self._checkpoints[parse_checkpoint_text(text).size] = len(signatures)
-        except (KeyError, TypeError, VerificationError):
+        except (KeyError, TypeError, ValueError, VerificationError):
             return  # Clients ignore it, too.
 
 
@@ -151,7 +145,7 @@ class KeyJournal(RecordedKeys):
                 self._check_last_rotation(statement.node_id)
             key = "log" if statement.node_id is None else f"replica:{statement.node_id}"
             seq = await self._commit([self._put(KEYS_TABLE, key, {"statement": note}), *checkpoints])
-            return RecordedStatement(seq, note, statement.node_id)
+            return RecordedStatement(seq, note, statement)
 
     async def record_checkpoints(self) -> None:
         """Record a checkpoint that covers the last change of keys, on the leader.
@@ -163,7 +157,7 @@ class KeyJournal(RecordedKeys):
         async with self._recording:
             if not self.history().former:
                 return
-            changed_seq = self._statements[-1].seq
+            changed_seq = self.statements()[-1].seq
             found = self._cosigned(changed_seq + 1)
             recorded = [count for size, count in self._checkpoints.items() if size > changed_seq]
             size = max(found, key=lambda size: _signatures(found[size]), default=0)
@@ -186,7 +180,7 @@ class KeyJournal(RecordedKeys):
         if info is None or not history.former.get(node_id):
             return True
         present = {(key.name, key.key_id) for key in history.replicas.get(node_id, ())}
-        changed_seq = max(each.seq for each in self._statements if each.node_id == node_id)
+        changed_seq = max(each.seq for each in history.recorded if each.statement.node_id == node_id)
         return not present or any(
             (each.name, each.key_id) in present
             for _, cosignatures in self._store.checkpoints.cosigned(info.number, changed_seq + 1)
@@ -246,7 +240,3 @@ class KeyJournal(RecordedKeys):
 
 def _signatures(note: str) -> int:
     return len(split_note(note)[1])
-
-
-def _is_of(table: str, leaf: bytes) -> bool:
-    return str(json.loads(leaf)["table"]).startswith(f"{table}@")

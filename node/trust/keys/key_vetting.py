@@ -59,6 +59,8 @@ class KeyVetting:
 
         Asks for missing confirmations.
         """
+        if not self._keys.is_complete():
+            return False
         waiting_for = self._unconfirmed()
         if waiting_for and self._monotonic_s() >= self._ask_at_s:
             self._ask_at_s = self._monotonic_s() + limits.ASK_AGAIN_S_MIN

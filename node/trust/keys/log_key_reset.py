@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
-
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consensus.raft.recovery import payloads_after
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
-from node.trust.keys.key_journal import KEYS_TABLE, RecordedKeys
+from node.trust.keys.key_journal import RecordedKeys
 from node.trust.keys.named_keys import stage_named_log_key, take_up_named_keys
 from node.trust.keys.own_keys import LogKeys
 from node.trust.keys.signing_keys import SigningKeyInvalid
@@ -17,7 +15,7 @@ from stele.format.key_statement import reset_log_text
 from stele.format.note import SigningKey, sign_note
 from stele.hardware import HardwareKeyError, is_key_uri
 from stele.verify.errors import VerificationError
-from stele.verify.key_history import KeyHistory
+from stele.verify.key_history import KEYS_TABLE, KeyHistory, note_in
 from storage.commands import Transact, decode_group
 from storage.store import Store
 
@@ -89,6 +87,6 @@ def _history(store: Store) -> KeyHistory:
 
 def _apply(history: KeyHistory, payload: bytes) -> None:
     try:
-        history.apply(str(json.loads(payload)["statement"]))
+        history.apply(note_in(payload))
     except VerificationError:
         return  # It has no effect, as in RecordedKeys.

@@ -34,10 +34,6 @@ class _Token(msgspec.Struct, frozen=True):
     revoked: bool = False
 
 
-class _Statement(msgspec.Struct, frozen=True):
-    statement: str
-
-
 class _Recovery(msgspec.Struct, frozen=True):
     """A document in the table `recoveries` of `$system`."""
 
@@ -47,7 +43,6 @@ class _Recovery(msgspec.Struct, frozen=True):
 
 
 _decode_token = msgspec.json.Decoder(_Token).decode
-_decode_statement = msgspec.json.Decoder(_Statement).decode
 _decode_recovery = msgspec.json.Decoder(_Recovery).decode
 
 
@@ -91,13 +86,14 @@ class Changes:
             changes = self._of_table(table)
             # The cluster creates its own tables once. Any later change of them is worth a line.
             return [] if self._is_own and leaf.version == 0 else changes
-        what = self._of_own(leaf, data if isinstance(data, msgspec.Raw) else None) if self._is_own else None
+        document = data if isinstance(data, msgspec.Raw) else None
+        what = self._of_own(seq, leaf, document) if self._is_own else None
         return [] if what is None else [Change(what)]
 
-    def _of_own(self, leaf: shape.Leaf, data: msgspec.Raw | None) -> str | None:
+    def _of_own(self, seq: int, leaf: shape.Leaf, data: msgspec.Raw | None) -> str | None:
         match leaf.table.partition("@")[0]:
             case "keys" if data is not None:
-                self._newest_statement = self._of_statement(data)
+                self._newest_statement = self._of_statement(seq, leaf, bytes(data))
                 return self._newest_statement
             case "tokens" if data is not None:
                 token = _decode_token(data)
@@ -118,11 +114,13 @@ class Changes:
                 return f"{leaf.key!r} in table {leaf.table} {'written' if leaf.op == 'put' else 'deleted'}"
         return None
 
-    def _of_statement(self, document: msgspec.Raw) -> str:
+    def _of_statement(self, seq: int, leaf: shape.Leaf, document: bytes) -> str:
         """Describe a document of the table `keys`. The verifier does not check its signatures."""
         try:
-            statement = self._keys.apply(_decode_statement(document).statement)
-        except (msgspec.DecodeError, VerificationError):
+            statement = self._keys.replay(seq, leaf.table, leaf.op, document)
+        except VerificationError:
+            statement = None
+        if statement is None:
             return "an invalid statement about keys, without effect"
         self.key_names.update(key.name for key in statement.keys)
         return _of_keys(statement)

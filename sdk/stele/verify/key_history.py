@@ -7,6 +7,7 @@ A statement (format: `stele.format.key_statement`) is valid only under these rul
 - a replica's present key signs the statement that replaces it. If it is lost, the log's key alone retires it,
   and everybody can see that it did;
 - a former key can never be set again, so old statements cannot be replayed;
+- no two keys have the same name and key id, by which signatures name their key;
 - if the log's key is lost, a recovery resets it, and only the new key signs that. A reader who trusts an
   earlier key must not follow (`KeyHistory.linked_logs`).
 """
@@ -15,10 +16,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
-from stele.verify.errors import InvalidKeyStatement, VerificationError
+import msgspec
+
+from stele.verify.errors import Incomplete, InvalidKeyStatement, VerificationError
 from stele.verify.note import COSIGNATURE_V1, ED25519, ML_DSA_44, VerifierKey, open_note, split_note
+
+KEYS_TABLE: Final = "keys"
 
 _HEADER: Final = "stele-keys/v1"
 _KEYS_PER_STATEMENT_MAX: Final = 2
@@ -59,6 +64,26 @@ class KeyStatement:
         raise InvalidKeyStatement(f"{lines[1][:96]!r} is nothing that a statement can say")
 
 
+class RecordedStatement(NamedTuple):
+    """A valid statement with its signed note, and the block of the ledger of keys that contains it."""
+
+    seq: int
+    note: str
+    statement: KeyStatement
+
+
+class _Document(msgspec.Struct, frozen=True):
+    statement: str
+
+
+def note_in(document: bytes) -> str:
+    """The signed statement in a document of the table of keys. Raises InvalidKeyStatement."""
+    try:
+        return msgspec.json.decode(document, type=_Document).statement
+    except (ValueError, RecursionError) as error:
+        raise InvalidKeyStatement(f"the document has no statement: {error}") from None
+
+
 class KeyHistory:
     """The keys of one cluster after its statements so far.
 
@@ -66,7 +91,7 @@ class KeyHistory:
     present keys of each replica, by node id, the one of type 04 first. `former` has the keys that they
     replaced: a replica may still sign with these until it replaces its keys again. `former_logs` and
     `retired` are the keys that are no longer valid. `successors` has the key that each replaced first key of
-    a replica has signed as its successor.
+    a replica has signed as its successor. `recorded` has the valid statements that `replay` has found.
     """
 
     def __init__(self, anchor: VerifierKey | None = None) -> None:
@@ -81,7 +106,9 @@ class KeyHistory:
         self.former: dict[str, tuple[VerifierKey, ...]] = {}
         self.retired: list[tuple[str, VerifierKey]] = []
         self.successors: dict[VerifierKey, VerifierKey] = {}
+        self.recorded: list[RecordedStatement] = []
         self._ever: set[bytes] = set()
+        self._ids: set[tuple[str, bytes]] = set()
         self._linked_from = 0
 
     @property
@@ -89,6 +116,23 @@ class KeyHistory:
         """The log's keys since its last reset, oldest first. Each has signed its successor."""
         present = () if self.log is None else (self.log,)
         return (*self.former_logs[self._linked_from :], *present)
+
+    def replay(self, seq: int, table_id: str, op: str, document: bytes | None) -> KeyStatement | None:
+        """Apply a revision of block `seq` of the ledger of keys; None if it is no put into the table of keys.
+
+        Nodes, clients and reports all read that ledger with this method: replicas must vet exactly the keys
+        that clients will adopt. Raises Incomplete if the put lacks its `document`, after which the keys are
+        unknown. Raises another VerificationError for an invalid statement, which has no effect.
+        """
+        if op != "put" or not table_id.startswith(f"{KEYS_TABLE}@"):
+            return None
+        if document is None:
+            # Everybody may read these. Without one, a retired key would seem valid.
+            raise Incomplete(f"block {seq}: a statement about keys is withheld")
+        note = note_in(document)
+        statement = self.apply(note)
+        self.recorded.append(RecordedStatement(seq, note, statement))
+        return statement
 
     def check(self, note: str) -> KeyStatement:
         """Parse a statement, and check that it is allowed now. Raises VerificationError."""
@@ -117,6 +161,7 @@ class KeyHistory:
         else:
             self._replace(statement.node_id, statement.keys if statement.action == "set" else ())
         self._ever.update(key.public_key for key in statement.keys)
+        self._ids.update((key.name, key.key_id) for key in statement.keys)
         return statement
 
     def _replace(self, node_id: str, keys: tuple[VerifierKey, ...]) -> None:
@@ -186,7 +231,7 @@ class KeyHistory:
 
     def _check_new(self, keys: Sequence[VerifierKey]) -> None:
         for key in keys:
-            if self.has_named(key.public_key):
+            if self.has_named(key.public_key) or (key.name, key.key_id) in self._ids:
                 raise InvalidKeyStatement(f"{key.name} with id {key.key_id.hex()} stood here before")
 
 

@@ -32,10 +32,6 @@ _Signed = dict[str, list[str]]
 _block_decoder = msgspec.json.Decoder(shape.Block)
 
 
-class _Statement(msgspec.Struct):
-    statement: str
-
-
 class _Checkpoint(msgspec.Struct):
     checkpoint: str
 
@@ -93,13 +89,10 @@ class KeyReplay:
         self._chain.append(line)
         block = shape.decode(_block_decoder, line, "block")
         for revision in block.revisions:
-            if revision.leaf.table.startswith("keys@") and revision.leaf.op == "put":
-                if not isinstance(revision.data, msgspec.Raw):
-                    # Everybody may read these. Without it, a retired key would seem valid.
-                    raise Incomplete(f"block {block.header.seq}: a statement about keys is withheld")
-                self._take(bytes(revision.data))
-            elif revision.leaf.table.startswith("checkpoints@") and isinstance(revision.data, msgspec.Raw):
-                self._take_checkpoint(bytes(revision.data))
+            document = bytes(revision.data) if isinstance(revision.data, msgspec.Raw) else None
+            self._take(block.header.seq, revision.leaf, document)
+            if revision.leaf.table.startswith("checkpoints@") and document is not None:
+                self._take_checkpoint(document)
         # Statements take effect once a seal covers them, because checkpoints are made only of seals.
         if block.header.kind == "seal":
             self._note_standing()
@@ -124,11 +117,13 @@ class KeyReplay:
             key = self._history.successors[key]
         return key
 
-    def _take(self, data: bytes) -> None:
+    def _take(self, seq: int, leaf: shape.Leaf, document: bytes | None) -> None:
         try:
-            self._history.apply(msgspec.json.decode(data, type=_Statement).statement)
-        except (msgspec.DecodeError, VerificationError):
-            return  # Ignored, as in node.key_journal.
+            self._history.replay(seq, leaf.table, leaf.op, document)
+        except Incomplete:
+            raise
+        except VerificationError:
+            return  # An invalid statement has no effect.
 
     def _take_checkpoint(self, data: bytes) -> None:
         if len(self.notes) >= KEY_BLOCKS_MAX:
