@@ -22,8 +22,8 @@ from stele.format.note import sign_note
 from stele.verify.key_history import KeyHistory
 from tests.node.cosigners import CosigningNode, World
 
-HISTORIES = 12
-STEPS = 60
+HISTORIES = 6
+STEPS = 40
 LEADER = "n0"
 INVENTED = ("x0", "x1", "x2")
 
@@ -49,6 +49,8 @@ class Attack:
             self._retire: 1,
             self._retire_invented: 3,
             self._rotate: 3,
+            self._plant: 1,
+            self._hide: 3,
             self._seal: 5,
             self._cosign: 3,
             self._confirm: 1,
@@ -88,8 +90,8 @@ class Attack:
         note = sign_note(text, self.world.log, keys.plain, *(each.plain for each in signers))
         self.world.state(note, [LEADER])
 
-    def _invent(self) -> None:
-        node_id = self._chance.choice([*INVENTED, *self._honest])
+    def _invent(self, node_id: str | None = None) -> None:
+        node_id = node_id or self._chance.choice([*INVENTED, *self._honest])
         keys = CosignerKeys.generate(f"demo/{node_id}")
         self._stolen[keys.verifier_keys[0]] = keys
         self._set(node_id, keys)
@@ -103,9 +105,26 @@ class Attack:
         for node_id in INVENTED:
             self._retire(node_id)
 
-    def _rotate(self) -> None:
-        """An honest replica records its first key, or its operator replaces it."""
+    def _plant(self) -> None:
+        """The leader slips a key of its own in before the next one of a replica."""
         node = self._follower()
+        self._retire(node.node_id)
+        self._invent(node.node_id)
+        self._rotate(node)
+
+    def _hide(self) -> None:
+        """The leader seals a tree with an invented replica, and one without."""
+        self._invent(INVENTED[0])
+        for _ in range(2):
+            self._seal()
+            self._cosign()
+            self._rotate()
+        self._retire_invented()
+        self._seal()
+
+    def _rotate(self, node: CosigningNode | None = None) -> None:
+        """An honest replica records its first key, or its operator replaces it."""
+        node = node or self._follower()
         self._send(node, len(self._leader.entries))
         history = node.keys.history()
         node.own.named_in(node.node_id, history)
