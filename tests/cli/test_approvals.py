@@ -120,7 +120,9 @@ def test_an_approver_reads_and_confirms_what_is_signed(
     assert stele("approval", "sign", ledger, request, *ada, "-o", "json").json["state"] == "committed"
 
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    erasure = stele("approval", "erase", ledger, "t", "k", "--reason", "asked", "-o", "json").json["id"]
+    erasure = stele("approval", "erase", ledger, "t", "k", "--all", "--reason", "asked", "-o", "json").json[
+        "id"
+    ]
     unseen = stele("approval", "sign", ledger, erasure, *ada)
     assert unseen.code == 2
     assert "@FILE" in unseen.err

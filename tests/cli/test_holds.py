@@ -103,6 +103,7 @@ def test_what_is_explained_of_a_dropped_table(stele: Stele, ledger: str) -> None
     explain = ("retention", "explain", ledger)
     present = stele(*explain, "t", "ada", "-o", "json").json
     assert present["can_be_erased"].startswith("now")
+    assert stele("policy", "explain", ledger, "t", "ada", "-o", "json").json == present
     former = stele("table", "drop", ledger, "t", "-o", "json").json["id"]
     assert stele(*explain, former, "ada", "-o", "json").json == present
     assert stele("table", "create", ledger, "t").code == 0

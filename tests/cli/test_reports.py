@@ -312,6 +312,29 @@ def test_a_report_has_the_alarms_of_the_nodes(stele: Stele, tmp_path: Path) -> N
     assert "is a former database" in (tmp_path / "report.html").read_text()
 
 
+def test_the_first_page_names_nodes_that_may_still_have_erased_contents(stele: Stele, tmp_path: Path) -> None:
+    node = ServedNode(tmp_path).start()
+
+    def uncleared() -> list[str]:
+        command = "report", "create", "erased", "--begin", "2026-01-01", "--file", tmp_path / "report"
+        assert stele(*command, "--endpoints", node.url).code == 0
+        found: list[str] = json.loads((tmp_path / "report.json").read_text())["uncleared"]
+        assert ("may still be in the files" in (tmp_path / "report.html").read_text()) == bool(found)
+        return found
+
+    try:
+        node.ask("PUT", f"/v1/ledgers/{node.ledger('erased')}/tables/cars/documents/ada", {"n": 1})
+        erase = "erasure", "create", "erased", "cars", "ada", "--all", "--reason", "asked for"
+        assert stele(*erase, "--endpoints", node.url).code == 0
+        assert uncleared() == []
+        former = node.config.data_dir / "damaged-20261225T180000Z"
+        former.mkdir()
+        (former / "000017.sst").touch()
+        assert uncleared() == [node.config.node_id]
+    finally:
+        node.stop()
+
+
 def test_a_report_has_what_happened_while_the_clock_was_ahead(
     stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

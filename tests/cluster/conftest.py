@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.lab import shim
 from storage.check import fsck
 from tests.cluster.cluster import Cluster, wait_until
 from tests.cluster.members import Members
+from tests.cluster.timed import Timed
 
 WHOLE_WITHIN_S = 60.0
 
@@ -58,3 +60,15 @@ def may_be_restarted(url: str) -> bool:
         return False
     finally:
         connection.close()
+
+
+@pytest.fixture
+def timed(tmp_path: Path) -> Iterator[Timed]:
+    library = shim.build(tmp_path)
+    if library is None:
+        pytest.skip("the shim before the clocks needs gcc")
+    made = Timed(tmp_path, library)
+    try:
+        yield made
+    finally:
+        made.end()

@@ -5,90 +5,24 @@ from __future__ import annotations
 
 import itertools
 import json
-import os
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
-from chaos.lab import shim
-from chaos.lab.access import FIRST_TOKEN, TOKEN
-from chaos.lab.clock import Clock
+from chaos.lab.access import TOKEN
 from node.limits import RETRY_EXIT_CODE
-from node.trust.keys.signing_keys import create_log_key
 from stele.client import BlockingClient, Invalid, NotFound, Unavailable
-from tests.cluster.cluster import STOP_TIMEOUT_S, wait_until
-from tests.ports import free_demo_port
+from tests.cluster.cluster import wait_until
+from tests.cluster.timed import Timed
 
 LEDGER, TABLE = "deeds", "parcels"
 LARGE = "x" * 200_000
 TEN_YEARS_S = 3650 * 86_400
-
-
-class Timed:
-    """Three nodes without a supervisor, each with a wall clock of its own."""
-
-    def __init__(self, root: Path, library: Path) -> None:
-        self._root, base = root, free_demo_port()
-        create_log_key(root / "log-key.pem")
-        self.urls = {f"n{number}": f"http://127.0.0.1:{base + number}" for number in range(3)}
-        peers = [
-            f"n{number},zone-{number},127.0.0.1:{base + 100 + number},{url}"
-            for number, url in enumerate(self.urls.values())
-        ]
-        self._commands = {
-            f"n{number}": [
-                *(sys.executable, "-m", "node.cli.main", "serve", "--insecure", "--node-id", f"n{number}"),
-                *("--data-dir", str(root / f"n{number}"), "--log-key-file", str(root / "log-key.pem")),
-                *("--http-port", str(base + number), "--raft-port", str(base + 100 + number)),
-                *("--access-control", "--first-token", FIRST_TOKEN),
-                *(argument for peer in peers for argument in ("--peer", peer)),
-            ]
-            for number in range(3)
-        }
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self.clocks = {node_id: Clock(library, root / f"{node_id}.clock") for node_id in self.urls}
-        for node_id in self.urls:
-            self.start(node_id)
-
-    def start(self, node_id: str, *options: str) -> None:
-        environment = os.environ | dict(self.clocks[node_id].environment)
-        with (self._root / f"{node_id}.log").open("ab") as log:
-            self.processes[node_id] = subprocess.Popen(
-                [*self._commands[node_id], *options], stdout=log, stderr=log, env=environment
-            )
-
-    def stop(self, node_id: str) -> None:
-        self.processes[node_id].terminate()
-        self.processes[node_id].wait(STOP_TIMEOUT_S)
-
-    def log(self, node_id: str) -> str:
-        return (self._root / f"{node_id}.log").read_text()
-
-    def end(self) -> None:
-        for process in self.processes.values():
-            process.kill()
-        for process in self.processes.values():
-            process.wait(STOP_TIMEOUT_S)
-
-
-@pytest.fixture
-def timed(tmp_path: Path) -> Iterator[Timed]:
-    library = shim.build(tmp_path)
-    if library is None:
-        pytest.skip("the shim before the clocks needs gcc")
-    made = Timed(tmp_path, library)
-    try:
-        yield made
-    finally:
-        made.end()
 
 
 @pytest.fixture

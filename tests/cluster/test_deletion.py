@@ -12,8 +12,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import BlockingClient, Conflict, SigningKey
 from tests.cluster.cluster import Cluster, leader_of
+from tests.cluster.files import holding, unique_text
 from tests.cluster.members import Members
-from tests.cluster.test_erasure import ask, holding, unique_text
+from tests.cluster.test_erasure import ask
 
 CLIENTS = 4
 ROUNDS = 6
@@ -46,8 +47,8 @@ async def test_erased_text_leaves_the_files_of_deleted_ledgers(shared: Cluster) 
         await asyncio.gather(*clients)
         deadline = time.monotonic() + CLEARED_WITHIN_S
         waiting = secrets
-        while waiting := [secret for secret in waiting if holding(shared, secret.encode())]:
-            assert time.monotonic() < deadline, holding(shared, waiting[0].encode())
+        while waiting := [secret for secret in waiting if holding(shared.data, secret.encode())]:
+            assert time.monotonic() < deadline, holding(shared.data, waiting[0].encode())
             await asyncio.sleep(0.5)
     assert {node.id: node.pid for node in shared.nodes()} == processes
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import secrets
 import time
 from pathlib import Path
 from typing import Any
@@ -16,31 +15,15 @@ import pytest
 from stele.verify.export import verify_export
 from stele.verify.note import VerifierKey
 from tests.cluster.cluster import Cluster, converged, export_of, leader_of
+from tests.cluster.files import holding, unique_text
 from tests.cluster.members import LEDGER as BOOKS
 from tests.cluster.members import Members
+from tests.storage.files import files_with
 
 LEDGER = "erasing"
 BASE = f"/v1/ledgers/{LEDGER}"
 DOCUMENTS = f"{BASE}/tables/people/documents"
 COMPLETE_WITHIN_S = 60.0
-
-
-def unique_text() -> str:
-    """72 bytes that RocksDB's compression cannot break up: no four of them stand anywhere else."""
-    return "".join(chr(0x4E00 + secrets.randbelow(20_000)) for _ in range(24))
-
-
-def holding(cluster: Cluster, what: bytes) -> dict[str, list[str]]:
-    """By node, the files below its directory that hold these bytes."""
-    found: dict[str, list[str]] = {}
-    for node in cluster.nodes():
-        for path in sorted((cluster.data / node.id).rglob("*")):
-            try:
-                if path.is_file() and what in path.read_bytes():
-                    found.setdefault(node.id, []).append(path.name)
-            except FileNotFoundError:
-                continue  # RocksDB removed it while we looked.
-    return found
 
 
 async def ask(session: aiohttp.ClientSession, method: str, url: str, body: Any = None, **headers: str) -> Any:
@@ -95,7 +78,7 @@ async def test_no_file_of_any_node_holds_what_was_erased(shared: Cluster) -> Non
         assert len(salts) == 6
         proof = await ask(session, "GET", f"{leader.http}{DOCUMENTS}/erika?proof=true")
         for what in (secret.encode(), *salts):
-            assert set(holding(shared, what)) == {"n0", "n1", "n2"}
+            assert set(holding(shared.data, what)) == {"n0", "n1", "n2"}
 
         body = {"table": "people", "key": "erika", "versions": "all", "reason": "asked for"}
         follower = next(node for node in shared.nodes() if node.id != leader.id)
@@ -108,8 +91,8 @@ async def test_no_file_of_any_node_holds_what_was_erased(shared: Cluster) -> Non
                 (f"n{number}", True) for number in range(3)
             ]
         for what in (secret.encode(), *salts):
-            assert holding(shared, what) == {}
-        assert set(holding(shared, kept.encode())) == {"n0", "n1", "n2"}
+            assert holding(shared.data, what) == {}
+        assert set(holding(shared.data, kept.encode())) == {"n0", "n1", "n2"}
 
         key = VerifierKey.parse((await ask(session, "GET", leader.http + BASE))["verifier_key"])
         for node in shared.nodes():
@@ -140,7 +123,7 @@ async def test_a_node_that_was_down_completes_later(cluster: Cluster) -> None:
         assert seen[victim.id]["waiting_for"] in ("answer", "block")
         # The supervisor starts it again.
         await until_complete(session, f"{leader.http}{BASE}/erasures/{made['seq']}")
-        assert holding(cluster, secret.encode()) == {}
+        assert holding(cluster.data, secret.encode()) == {}
     cluster.stop()
 
 
@@ -166,5 +149,4 @@ def test_a_node_that_comes_back_by_snapshot_after_an_erasure(tmp_path: Path) -> 
         erasure = f"{path}/{made['seq']}"
         members.until(lambda: members.ask(leader, "GET", erasure)[1]["complete"], "all are done", 120)
         assert "installing a snapshot" in members.log(down)
-        files = [each for node_id in members.http for each in (tmp_path / node_id).rglob("*")]
-        assert [each for each in files if each.is_file() and secret.encode() in each.read_bytes()] == []
+        assert [name for each in members.http for name in files_with(tmp_path / each, secret.encode())] == []

@@ -9,8 +9,8 @@ import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session, Unverified
-from stele.cli.erasures import parse_versions
-from stele.cli.exits import Exit, InputError, complain
+from stele.cli.erasures import AllVersions, parse_versions
+from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.cli.reviews import is_confirmed
 from stele.cli.signing_keys import AUTHOR, Author
@@ -152,6 +152,7 @@ def request_erasure(
     *,
     reason: str,
     versions: str | None = None,
+    all_versions: AllVersions = False,
     expires_in_s: ExpiresInS = None,
     session: Session = SESSION,
 ) -> None:
@@ -163,7 +164,11 @@ def request_erasure(
         Why. It is stored in the journal permanently, readable by everybody.
     versions
         Versions to erase: numbers and ranges, such as 0,3-7. By default all present ones.
+    all_versions
+        Erase all present versions, as without --versions.
     """
+    if all_versions and versions is not None:
+        raise UsageError("give either --versions or --all")
     chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
     with session.open() as client:
         _show_waiting(

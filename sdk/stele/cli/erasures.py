@@ -19,6 +19,7 @@ VERSIONS_MAX = 1_000
 
 REPLICA_COLUMNS = ("id", "complete", "completed_at", "waiting_for")
 
+AllVersions = Annotated[bool, Parameter(name="--all", negative="")]
 WaitS = Annotated[float, Parameter(name="--wait-s")]
 
 erasure_app = App(name="erasure", help="Erase the content of revisions permanently, and show the progress.")
@@ -33,7 +34,7 @@ def create_erasure(
     *,
     reason: str,
     versions: str | None = None,
-    all_versions: Annotated[bool, Parameter(name="--all", negative="")] = False,
+    all_versions: AllVersions = False,
     wait: bool = True,
     wait_s: WaitS = WAIT_S_DEFAULT,
     idempotency_key: str | None = None,

@@ -20,6 +20,7 @@ from stele.verify.origin import Origin
 from stele.verify.policy import Group, TrustPolicy, Witness
 
 policy_app = App(name="policy", help="Trust policies: the signatures that a checkpoint must have.")
+policy_app.command("stele.cli.retention:explain_retention", name="explain")
 
 
 @policy_app.command(name="make")

@@ -117,6 +117,10 @@ def create_report(
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
+    if report.uncleared:
+        complain(
+            f"erased contents may still be in the files of {', '.join(report.uncleared)}: see the report"
+        )
     if report.unlisted:
         complain(f"{report.unlisted} erasures or changes are not listed: make reports of shorter periods")
     warn_of_early_erasures(report.journal.early_erasures)
@@ -236,6 +240,7 @@ def _examined(
         trust="policy" if connection.policy else "verifier key" if connection.verifier_key else "first use",
         journal=journal,
         importing=journal.checked > 0 and client.ledger(ledger).info().importing,
+        uncleared=_uncleared(client, journal),
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),
         alarms=[*(each.detail for each in status.warnings), *member_alarms(connection, status)],
@@ -244,6 +249,20 @@ def _examined(
             for command in (f"verify {shlex.quote(ledger)}", f"audit {shlex.quote(ledger)} --copy FOLDER")
         ],
     )
+
+
+def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
+    """The nodes that may still have erased contents. Each one completes erasures in their order."""
+    listed = [each.seq for each in (*journal.erasures.events, *journal.later_erasures.events)]
+    if not listed or journal.verdict != "verified":
+        return []
+    try:
+        replicas = client.ledger(journal.ledger).erasure(max(listed), verify=False).replicas
+    except (NotFound, Forbidden):
+        replicas = []
+    if not replicas:
+        return [each.id for each in client.cluster().members]
+    return [each.id for each in replicas if not each.complete]
 
 
 def _own(

@@ -167,6 +167,8 @@ class Report(msgspec.Struct, kw_only=True):
     journal: JournalReport
     importing: bool = False
     """Whether the server says that the ledger's import is unfinished. Its rules then do not protect it."""
+    uncleared: list[str] = []
+    """The nodes that have not confirmed that the contents of all listed erasures have left their files."""
     keys: JournalReport | None = None
     access: JournalReport | None = None
     alarms: list[str] = []
