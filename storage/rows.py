@@ -35,6 +35,7 @@ _ERASED = 0x80
 erasure's block."""
 _SIGNED = 0x40
 """Set in the operation's byte when the revision's leaf has signatures."""
+LEDGER_ID_SIZE_BYTES = 16
 SALT_SIZE_BYTES = 32
 
 

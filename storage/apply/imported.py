@@ -7,27 +7,17 @@ Deterministic, like all of apply.
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Callable, Sequence
-from typing import Literal
+from functools import partial
 
 import msgspec
 
-from stele.format.block import Header, leaf_bytes, parse_header
+from stele.format.block import Header, parse_header
 from stele.format.canonical import parse_object
 from stele.format.erasure import parse_erasure, signatures_of_erasure
-from stele.format.errors import FormatError
-from stele.format.hold import check_recorded
 from stele.format.merkle import leaf_hash, root_of_leaves
-from stele.format.names import check_document_key
 from stele.format.signed_write import (
     Signature,
-    SignerKey,
-    disagreeing,
-    encode_signed,
-    lacking,
-    signers_of,
-    write_statement,
 )
 from stele.format.times import format_time
 from storage import keys, limits, rows
@@ -36,32 +26,31 @@ from storage.apply.block_times import keep_longer
 from storage.apply.catalogue import begin_indexes
 from storage.apply.erasure import chosen_revisions, count_erased_by, erase_rows
 from storage.apply.retained import rules_of
+from storage.apply.revision_checks import (
+    INVALID,
+    BlockInvalid,
+    change_table,
+    check_revision,
+    checked_leaf,
+    described,
+)
 from storage.apply.seal import update_map
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Transition
-from storage.command_versions import HELD_IMPORT_VERSION, STRICT_VERSION
+from storage.command_versions import STRICT_VERSION
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
 from storage.index.definition import RESTORING
-from storage.index.definition import check as check_index
-from storage.journal.blocks import Leaf, decode_leaf, table_number
+from storage.journal.blocks import Leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_TABLE,
-    CatalogueEntry,
     LedgerState,
     TableState,
     idempotency_key_of,
 )
 from storage.outcomes import Committed, Refused
-from storage.retention import Retention, RuleInvalid, check_hold, check_retention, holds_max, holds_on
 
-_decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
-_TABLE_NAME = re.compile("[A-Za-z0-9_][A-Za-z0-9_-]{0,127}")
 Begin = Callable[[Transition, str, rows.StoredBlock], LedgerState | Refused]
 Remove = Callable[[Transition, LedgerState, int], None]
-
-
-class _Wrong(Exception):
-    """A block is invalid, or does not follow the last one; nothing of it was written."""
 
 
 class _Busy(Exception):
@@ -89,7 +78,7 @@ def import_blocks(
         try:
             header = parse_header(block.header)
             if not 0 <= header.at_us <= limits.IMPORTED_TIME_US_MAX:
-                raise _Wrong(f"block {header.seq} has the time {header.at}, and imports end in 8941")
+                raise BlockInvalid(f"block {header.seq} has the time {header.at}, and imports end in 8941")
             if state is None:
                 begun = _begin(transition, command, header, block, begin)
                 if isinstance(begun, Refused):
@@ -104,7 +93,7 @@ def import_blocks(
         except _StateDiffers as error:
             remove(transition, state, index)  # type: ignore[arg-type]
             return Refused("import-refused", f"{error}; the ledger was removed again")
-        except (_Wrong, FormatError, RuleInvalid, msgspec.MsgspecError, ValueError) as error:
+        except INVALID as error:
             return Refused("import-refused", str(error))
     if state is None:
         return Refused("import-refused", "there is no block to import")
@@ -138,18 +127,18 @@ def _begin(
     transition: Transition, command: Import, header: Header, block: ImportedBlock, begin: Begin
 ) -> LedgerState | Refused:
     if header.kind != "genesis":
-        raise _Wrong(
+        raise BlockInvalid(
             f"there is no ledger {command.ledger!r} yet: begin with its first block, not {header.seq}"
         )
     if header.name != command.ledger:
-        raise _Wrong(f"the blocks are of ledger {header.name!r}, not of {command.ledger!r}")
+        raise BlockInvalid(f"the blocks are of ledger {header.name!r}, not of {command.ledger!r}")
     _idempotency_key(header, block)
     return begin(transition, command.ledger, rows.StoredBlock(block.header, block.information))
 
 
 def _check_known(state: LedgerState, transition: Transition, header: Header, block: ImportedBlock) -> None:
     if transition.block(state, header.seq).header != block.header:
-        raise _Wrong(
+        raise BlockInvalid(
             f"the ledger {state.name!r} has another block {header.seq}: it is another one with this name, or "
             "was written to here. Import into a cluster without it"
         )
@@ -159,21 +148,23 @@ def _append(
     state: LedgerState, transition: Transition, index: int, header: Header, block: ImportedBlock
 ) -> None:
     if header.seq != state.size:
-        raise _Wrong(f"block {header.seq} does not follow: the ledger {state.name!r} has {state.size} blocks")
+        raise BlockInvalid(
+            f"block {header.seq} does not follow: the ledger {state.name!r} has {state.size} blocks"
+        )
     if not state.row.importing:
-        raise _Wrong(
+        raise BlockInvalid(
             f"ledger {state.name!r} has {state.size} blocks, and its import is finished: it takes no others. "
             "For a later end, import the file into another cluster"
         )
     if state.replayed is not None:
-        raise _Wrong(f"ledger {state.name!r} takes transactions of another database, and no blocks")
+        raise BlockInvalid(f"ledger {state.name!r} takes transactions of another database, and no blocks")
     if header.ledger != state.row.id.hex() or header.prev != state.head.hex():
-        raise _Wrong(f"block {header.seq} does not continue the journal of {state.name!r}")
+        raise BlockInvalid(f"block {header.seq} does not continue the journal of {state.name!r}")
     at = header.at_us
     if at <= state.last_at and header.kind != "correction":
-        raise _Wrong(f"block {header.seq} is not later than the one before")
+        raise BlockInvalid(f"block {header.seq} is not later than the one before")
     if transition.has_committed(state, bytes.fromhex(header.tx)):
-        raise _Wrong(f"block {header.seq} has the transaction id of an earlier one")
+        raise BlockInvalid(f"block {header.seq} has the transaction id of an earlier one")
     key = _idempotency_key(header, block)
     stored = rows.StoredBlock(block.header, block.information)
     match header.kind:
@@ -181,7 +172,9 @@ def _append(
             _transaction(state, transition, header, block)
         case "seal":
             if header.corrections != tuple([(seq, format_time(then)) for seq, then in state.corrections]):
-                raise _Wrong(f"block {header.seq} names other corrections of the time than the journal has")
+                raise BlockInvalid(
+                    f"block {header.seq} names other corrections of the time than the journal has"
+                )
             update_map(state, transition)
             extend_journal(state, transition, block.header, stored, at)
             state.sealed = rows.Sealed(state.size, state.tree.root(state.size), state.map.root)
@@ -193,14 +186,14 @@ def _append(
         case "correction":
             before = [each for each in state.corrections if each[1] < at]
             if len(before) >= limits.TIME_CORRECTIONS_MAX:
-                raise _Wrong(f"block {header.seq}: the time was corrected too often")
+                raise BlockInvalid(f"block {header.seq}: the time was corrected too often")
             keep_longer(state, transition, at)
             extend_journal(state, transition, block.header, stored, at)
             state.corrections = (*before, (header.seq, at))
         case "erasure":
             _erasure(state, transition, index, header, block)
         case _:
-            raise _Wrong(f"block {header.seq} is of kind {header.kind}")
+            raise BlockInvalid(f"block {header.seq} is of kind {header.kind}")
     outcome = Committed(header.seq, at, bytes.fromhex(header.tx), ())
     # The request that came with the key is not known: a repeated one is refused.
     transition.record_commit(state, outcome, b"" if key is None else keys.request_hash(key))
@@ -209,9 +202,9 @@ def _append(
 def _idempotency_key(header: Header, block: ImportedBlock) -> str | None:
     """The block's idempotency key. Checks its information first, because later erasures read that again."""
     if hashlib.sha256(block.information).hexdigest() != header.info:
-        raise _Wrong(f"the information of block {header.seq} is not what its header names")
+        raise BlockInvalid(f"the information of block {header.seq} is not what its header names")
     if parse_object(block.information, len(block.information))[1] != block.information:
-        raise _Wrong(f"the information of block {header.seq} is not in canonical form")
+        raise BlockInvalid(f"the information of block {header.seq} is not in canonical form")
     return idempotency_key_of(block.information)
 
 
@@ -220,7 +213,7 @@ def _erasure(
 ) -> None:
     erasure = parse_erasure(block.information)
     if sum(last - first + 1 for first, last in erasure.versions) > limits.ERASURE_REVISIONS_MAX:
-        raise _Wrong(f"block {header.seq} erases more than {limits.ERASURE_REVISIONS_MAX} revisions")
+        raise BlockInvalid(f"block {header.seq} erases more than {limits.ERASURE_REVISIONS_MAX} revisions")
     command = Erase(
         state.name, erasure.table, erasure.key, tuple(erasure), erasure.reason, b"", header.at_us, ""
     )
@@ -229,19 +222,21 @@ def _erasure(
     if isinstance(found, Refused) and found.reason == "overloaded":
         raise _Busy(found.detail)
     if isinstance(found, Refused) and found.reason != "already-erased":
-        raise _Wrong(f"block {header.seq} erases revisions that do not exist: {found.detail}")
+        raise BlockInvalid(f"block {header.seq} erases revisions that do not exist: {found.detail}")
     number, signed = table_number(erasure.table), signatures_of_erasure(block.information)
     refused = erasure_refusal(state, transition, number, erasure, signed, header.at_us)
     if refused is not None:
-        raise (_Busy if refused.reason == "overloaded" else _Wrong)(f"block {header.seq}: {refused.detail}")
+        raise (_Busy if refused.reason == "overloaded" else BlockInvalid)(
+            f"block {header.seq}: {refused.detail}"
+        )
     chosen = [] if isinstance(found, Refused) else found[2]
     if transition.required_version >= STRICT_VERSION:
         _, holds = rules_of(state, transition, erasure.table, number)
         if any(each.covers(erasure.key) for each in holds):
-            raise _Wrong(f"block {header.seq} erases document {erasure.key!r}, which is on hold")
+            raise BlockInvalid(f"block {header.seq} erases document {erasure.key!r}, which is on hold")
         announced = count_erased_by(state, transition, erasure, header.seq)
         if announced + len(chosen) != len(tuple(erasure)):
-            raise _Wrong(f"block {header.seq} erases revisions that another block has erased")
+            raise BlockInvalid(f"block {header.seq} erases revisions that another block has erased")
         awaited = max(0, state.row.awaited - announced)  # Earlier versions did not count.
         _set_row(state, transition, msgspec.structs.replace(state.row, awaited=awaited))
     extend_journal(
@@ -253,12 +248,12 @@ def _erasure(
 def _transaction(state: LedgerState, transition: Transition, header: Header, block: ImportedBlock) -> None:
     leaves = [each.leaf for each in block.revisions]
     if len(leaves) != header.revision_count:
-        raise _Wrong(
+        raise BlockInvalid(
             f"block {header.seq} has {len(leaves)} revisions, and its header says {header.revision_count}"
         )
     root = root_of_leaves([leaf_hash(each) for each in leaves])
     if root.hex() != header.revision_root:
-        raise _Wrong(f"the revisions of block {header.seq} are not those that its header names")
+        raise BlockInvalid(f"the revisions of block {header.seq} are not those that its header names")
     checked = _checked(state, transition, header, block)
     tx = bytes.fromhex(header.tx)
     stored = rows.transaction_block(
@@ -272,7 +267,7 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
         revision_root=root,
     )
     if stored.header != block.header or list(stored.leaves) != leaves:
-        raise _Wrong(f"block {header.seq} has an id or a commitment that is not in lowercase hex")
+        raise BlockInvalid(f"block {header.seq} has an id or a commitment that is not in lowercase hex")
     erased_by = [each.erased_by for each in block.revisions if each.erased_by is not None]
     if erased_by:
         awaits = max(state.row.awaits, *erased_by)
@@ -286,29 +281,13 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
 def _checked(
     state: LedgerState, transition: Transition, header: Header, block: ImportedBlock
 ) -> list[tuple[TableState, Leaf, ImportedRevision]]:
-    """Checks each revision and returns it with its table. Raises _Wrong."""
+    """Checks each revision and returns it with its table. Raises _Busy, and one of INVALID."""
     found: list[tuple[TableState, Leaf, ImportedRevision]] = []
     newest: dict[tuple[str, str], Leaf] = {}
     expected: tuple[int, int | None]
+    spend = partial(_spend, transition)
     for revision in block.revisions:
-        leaf = decode_leaf(revision.leaf)
-        name, _, number = leaf.table.partition("@")
-        table = state.tables.get(name)
-        what = f"block {header.seq}, document {leaf.key!r} of {leaf.table!r}"
-        check_document_key(leaf.key)
-        if table is None or str(table.number) != number or not table.active:
-            raise _Wrong(f"{what}: there is no such table at that time")
-        op: Literal["put", "delete"] = "put" if leaf.op == "put" else "delete"
-        if revision.leaf != leaf_bytes(
-            leaf.table,
-            leaf.key,
-            leaf.version,
-            op,
-            leaf.prev_seq,
-            leaf.commitment,
-            b"" if leaf.signed is None else encode_signed(leaf.signed),
-        ):
-            raise _Wrong(f"{what}: its leaf is not in canonical form")
+        table, leaf = checked_leaf(state, header, revision.leaf)
         former = newest.get((leaf.table, leaf.key))
         if former is not None:
             expected = former.version + 1, header.seq
@@ -316,169 +295,19 @@ def _checked(
             current = transition.current(table, table.current_prefix + leaf.key.encode())
             expected = (0, None) if current is None else (current.version + 1, current.seq)
         if (leaf.version, leaf.prev_seq) != expected:
-            raise _Wrong(f"{what}: version {leaf.version} does not follow the one before")
-        if revision.erased_by is None:
-            committed = hashlib.sha256(revision.salt + revision.payload).hexdigest()
-            if len(revision.salt) != rows.SALT_SIZE_BYTES or committed != leaf.commitment:
-                raise _Wrong(f"{what}: its content is not what its leaf commits to")
-            if (leaf.op == "put") != bool(revision.payload):
-                raise _Wrong(f"{what}: its content does not fit its operation")
-        elif revision.erased_by <= header.seq or name == CATALOGUE_TABLE:
-            raise _Wrong(f"{what}: it cannot have been erased in block {revision.erased_by}")
-        elif revision.salt or revision.payload:
-            raise _Wrong(f"{what}: it has content, which block {revision.erased_by} has erased")
-        if name == CATALOGUE_TABLE:
-            entry = _decode_entry(revision.payload)
-            _spend(transition, entry.released_by)
-            _check_entry(
-                state,
-                what,
-                header,
-                leaf,
-                entry,
-                alone=len(block.revisions) == 1,
-                required_version=transition.required_version,
+            raise BlockInvalid(
+                f"{described(header, leaf)}: version {leaf.version} does not follow the one before"
             )
-        if leaf.signed is not None or table.approvals is not None:
-            _check_approved(state, transition, what, header, table, leaf)
+        check_revision(state, header, table, leaf, revision, transition.required_version, spend)
         newest[leaf.table, leaf.key] = leaf
         found.append((table, leaf, revision))
     return found
-
-
-def _check_approved(
-    state: LedgerState, transition: Transition, what: str, header: Header, table: TableState, leaf: Leaf
-) -> None:
-    """Raises _Wrong for a revision that lacks approvals, and InvalidSignedWrite."""
-    signers: tuple[SignerKey, ...] = ()
-    if leaf.signed is not None:
-        _spend(transition, leaf.signed.signatures)
-        statement = write_statement(
-            state.row.id.hex(),
-            leaf.table,
-            leaf.key,
-            leaf.version,
-            leaf.op,
-            leaf.commitment,
-            leaf.signed.expires,
-            leaf.signed.nonce,
-        )
-        signers = signers_of(statement, leaf.signed, header.at_us)
-    rule = None if table.approvals is None else table.approvals.rule(leaf.op)
-    if rule is not None and lacking(rule, signers):
-        raise _Wrong(f"{what}: it lacks approvals that its table required at that time")
 
 
 def _spend(transition: Transition, signatures: Sequence[Signature]) -> None:
     transition.signatures_left -= len(signatures)
     if transition.signatures_left < 0:
         raise _Busy("the blocks have more signatures than one request may check; repeat it")
-
-
-def _check_entry(
-    state: LedgerState,
-    what: str,
-    header: Header,
-    leaf: Leaf,
-    entry: CatalogueEntry,
-    *,
-    alone: bool,
-    required_version: int,
-) -> None:
-    """Checks that a revision of the catalogue is one valid change, in a block of its own."""
-    table = state.tables.get(leaf.key)
-    former = () if table is None else tuple([each for each in table.holds if each.table_id is not None])
-    created = CatalogueEntry(entry.name, (), "active", holds=former)
-    if table is None or entry == created:
-        fits = entry == created and (not state.has_all_tables if table is None else not table.active)
-    else:
-        fits = _follows(table, header, leaf, entry)
-    if table is not None and holds_on(table.holds) and required_version >= HELD_IMPORT_VERSION:
-        fits = fits and entry != created and not (table.active and entry.state == "dropped")
-    fits = fits and len(entry.holds) <= holds_max(required_version)
-    if not (fits and alone and entry.name == leaf.key and _TABLE_NAME.fullmatch(entry.name)):
-        raise _Wrong(f"{what}: it is not a valid change of the table")
-
-
-def _follows(table: TableState, header: Header, leaf: Leaf, entry: CatalogueEntry) -> bool:
-    """Whether a table's next document makes one valid change.
-
-    Raises RuleInvalid, IndexInvalid, InvalidSignedWrite.
-    """
-    seq, is_undropped = header.seq, not table.active and entry.state == "active"
-    if entry.released_by and len(entry.holds) >= len(table.holds):
-        return False
-    if entry.released_in is not None and not entry.released_by:
-        return False
-    undropped_seq = seq if is_undropped else table.undropped_seq or None
-    by_default = entry.state == "dropped" and leaf.prev_seq == table.number
-    if (entry.created_seq, entry.undropped_seq) != (None if by_default else table.number, undropped_seq):
-        return False
-    if entry.approvals != table.approvals:
-        return _approvals_fit(table, header, entry)
-    if entry.state == "dropped" and table.active and table.approvals is not None and table.approvals.rules:
-        return False
-    rules = entry.retention, entry.holds, entry.approvals
-    rules_stay = rules == (table.retention, table.holds, table.approvals)
-    if is_undropped:
-        return rules_stay and not entry.indexes
-    return _indexes_fit(table, seq, entry) if rules_stay and table.active else _rules_fit(table, seq, entry)
-
-
-def _rules_fit(table: TableState, seq: int, entry: CatalogueEntry) -> bool:
-    """Whether the document changes only the retention, or one hold.
-
-    Raises RuleInvalid, InvalidSignedWrite.
-    """
-    indexes = tuple([each.definition for each in table.indexes.values()])
-    if (entry.state == "active", entry.indexes) != (table.active, indexes):
-        return False
-    if entry.holds == table.holds:
-        check_retention(table.retention, entry.retention or Retention(-1))
-        return True
-    placed = [each for each in entry.holds if each not in table.holds]
-    left = tuple([each for each in table.holds if each in entry.holds])
-    if len(table.holds) - len(left) + len(placed) != 1:
-        return False
-    for hold in placed:
-        check_hold(hold)
-    for hold in table.holds:
-        if hold not in left:
-            check_recorded(table.ledger.id.hex(), table.id, hold, entry.released_by, entry.released_in)
-    return (
-        entry.retention == table.retention
-        and entry.holds == (*left, *placed)
-        and all(each.id == seq for each in placed)
-    )
-
-
-def _approvals_fit(table: TableState, header: Header, entry: CatalogueEntry) -> bool:
-    """Whether the document changes only approval rules, and the former approvers agreed.
-
-    Raises InvalidSignedWrite.
-    """
-    indexes = tuple([each.definition for each in table.indexes.values()])
-    same = (entry.state, entry.indexes, entry.retention, entry.holds)
-    if entry.approvals is None or same != ("active", indexes, table.retention, table.holds):
-        return False
-    ledger, before, after = table.ledger.id.hex(), table.approvals, entry.approvals
-    agreed = disagreeing(ledger, table.id, before, after, header.at_us) is None
-    return table.active and after.since == header.seq and agreed
-
-
-def _indexes_fit(table: TableState, seq: int, entry: CatalogueEntry) -> bool:
-    """Whether the document leaves the table's indexes as they were, or adds or drops one."""
-    known = [each.definition for each in table.indexes.values()]
-    fresh = [each for each in entry.indexes if each not in known]
-    kept = [each for each in known if each in entry.indexes]
-    for each in fresh:
-        check_index(each.name, each.fields)
-    return (
-        list(entry.indexes) == kept + fresh
-        and len({each.name for each in entry.indexes}) == len(entry.indexes) <= limits.INDEXES_PER_TABLE_MAX
-        and len(known) - len(kept) + len(fresh) == (entry.state == "active")
-        and all(each.created_seq == seq for each in fresh)
-    )
 
 
 def _write(
@@ -525,15 +354,7 @@ def _write(
         leaf.version, seq, leaf_hash(revision.leaf)
     )
     if table.name == CATALOGUE_TABLE:
-        entry = _decode_entry(revision.payload)
-        if entry.created_seq is None and entry.state == "active":
-            state.add_table(TableState(entry.name, seq, state.row, holds=entry.holds))
-            return
-        known = state.tables[entry.name]
-        known.active = entry.state == "active"
-        known.define_indexes(entry.indexes if known.active else ())
-        known.retention, known.holds = entry.retention, entry.holds
-        known.undropped_seq, known.approvals = entry.undropped_seq or 0, entry.approvals
+        known = change_table(state, seq, revision.payload)
         if known.retention is not None and known.retention.keep_days > state.row.keep_days:
             _set_row(
                 state, transition, msgspec.structs.replace(state.row, keep_days=known.retention.keep_days)

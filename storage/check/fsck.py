@@ -18,15 +18,25 @@ import msgspec
 from storage import directory, keys, rows
 from storage.check.findings import Finding, FsckReport, Progress, no_progress
 from storage.check.fsck_indexes import check_indexes
-from storage.check.fsck_journal import check_journal
+from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
 from storage.check.fsck_revisions import check_revisions
+from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows
 from storage.errors import NotAStore, StorageFailed, StoreInUse
 from storage.format_upgrade import STORE_FORMAT
 from storage.store import other_format
 
-__all__ = ["CheckLog", "Finding", "FsckReport", "Progress", "check", "check_store", "is_store"]
+__all__ = [
+    "CheckLog",
+    "Finding",
+    "FsckReport",
+    "Progress",
+    "check",
+    "check_ledger",
+    "check_store",
+    "is_store",
+]
 
 
 def is_store(path: Path) -> bool:
@@ -119,20 +129,28 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
             _check_ledger(engine, report, progress, name, row)
     _check_counters(engine, report, numbers)
     _check_deletions(engine, report, numbers)
+    _check_deleted_ids(engine, report)
     _check_strays(_rows_without(engine, skipped), report, numbers)
 
 
 def _check_ledger(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> None:
-    where = f"ledger {name!r}"
     try:
-        journal = check_journal(engine, report, progress, name, row)
-        check_revisions(engine, report, progress, name, row.number, journal)
-        check_records(engine, report, name, row.number, journal)
-        check_indexes(engine, report, progress, name, row)
+        check_ledger(
+            JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row)), progress
+        )
     except StorageFailed as error:
-        report.add(where, str(error))
+        report.add(f"ledger {name!r}", str(error))
+
+
+def check_ledger(blocks: JournalCheck, progress: Progress) -> None:
+    """Run all passes over a ledger; the first one begins where `blocks` is. Raises StorageFailed."""
+    engine, report, name, row = blocks.engine, blocks.report, blocks.name, blocks.row
+    journal = check_journal(blocks, progress)
+    check_revisions(engine, report, progress, name, row.number, journal)
+    check_records(engine, report, name, row.number, journal)
+    check_indexes(engine, report, progress, name, row)
 
 
 def _check_counters(engine: Engine, report: FsckReport, numbers: set[int]) -> None:
@@ -164,6 +182,14 @@ def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> N
             report.add(where, f"Raft entry {row.raft_index} is said to have deleted it, {applied} is applied")
         if engine.get(keys.dropped_ledger(row.ledger)) is None:
             report.add(where, f"no ledger {row.ledger!r} was deleted")
+
+
+def _check_deleted_ids(engine: Engine, report: FsckReport) -> None:
+    """A stray byte would hide the ids that are appended later, and new ledgers could take them."""
+    for key, ids in engine.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS)):
+        if len(ids) % rows.LEDGER_ID_SIZE_BYTES:
+            name = key.removeprefix(keys.DROPPED_LEDGERS).decode(errors="replace")
+            report.add(f"deleted ledgers {name!r}", f"{len(ids)} bytes are no list of ids")
 
 
 def _rows_without(engine: Engine, prefixes: list[bytes]) -> Iterator[tuple[bytes, bytes]]:

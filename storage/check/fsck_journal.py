@@ -16,7 +16,6 @@ from stele.format.merkle import leaf_hash, root_of_leaves
 from stele.format.times import parse_time
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine
 from storage.journal.blocks import decode_leaf, table_number
 from storage.journal.tree import JournalTree
@@ -32,6 +31,8 @@ class CheckedJournal:
     tree: JournalTree
     revisions: int = 0
     transactions: int = 0
+    tiles: int = 0
+    seals: int = 0
     uses: dict[int, rows.TableUse] = field(default_factory=dict)
     """What each table holds, by its number. The second pass counts the documents."""
 
@@ -115,9 +116,11 @@ class JournalCheck:
         self.report.blocks += 1
         for level, index, tile in self.result.tree.append(hashed):
             self.tiles[level, index] = tile
+            self.result.tiles += 1
             self._check_tile(level, index, tile)
         if header is not None and header.kind == "seal":
             tree = self.result.tree
+            self.result.seals += 1
             self.state.seal(where, header, tree.size, tree.root(tree.size))
 
     def _check_tile(self, level: int, index: int, tile: bytes) -> None:
@@ -148,6 +151,8 @@ class JournalCheck:
         for member, stored, expected in claims:
             if stored != expected:
                 self.report.add(f"{where} header", f"{member} is {stored}, but {expected} was computed")
+        if block.leaves and header.kind != "tx":
+            self.report.add(f"{where} header", f"a block of kind {header.kind} has no revisions")
         if header.kind == "correction":
             self.corrections = (*(each for each in self.corrections if each[1] < at), (seq, at))
         elif at < self.last_at:
@@ -285,21 +290,19 @@ class JournalCheck:
         self.report.compare(where, stored, expected)
 
 
-def check_journal(
-    engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
-) -> CheckedJournal:
+def check_journal(blocks: JournalCheck, progress: Progress) -> CheckedJournal:
     """Recomputes the chain, the leaves' roots, the revisions' commitments and the tiles."""
-    blocks = JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row))
+    engine, report, name, row, result = blocks.engine, blocks.report, blocks.name, blocks.row, blocks.result
     end = blocks.check_to_end(progress)
     if end is None:
-        return blocks.result
-    tree = blocks.result.tree
-    if tree.size:
-        report.roots[name] = tree.root(tree.size).hex()
+        return result
+    if result.tree.size:
+        report.roots[name] = result.tree.root(result.tree.size).hex()
     _check_genesis(report, name, row, engine)
     _count_rows(engine, report, name, row.number, b"B", end.size, "blocks")
-    _count_rows(engine, report, name, row.number, b"T", len(blocks.tiles), "tiles")
-    return blocks.result
+    _count_rows(engine, report, name, row.number, b"T", result.tiles, "tiles")
+    _count_rows(engine, report, name, row.number, b"Z", result.seals, "seals")
+    return result
 
 
 def _check_genesis(report: FsckReport, name: str, row: rows.LedgerRow, engine: Engine) -> None:

@@ -38,6 +38,11 @@ def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journ
     for table, use in journal.uses.items():
         where = f"ledger {name!r} use of table {table}"
         report.compare(where, engine.get(keys.table_use(number, table)), rows.encode_table_use(*use))
+    prefix = keys.of_ledger(b"U", number)
+    for key, _ in engine.scan(prefix, keys.end_of(prefix)):
+        table = int.from_bytes(key[len(prefix) :], "big")
+        if table not in journal.uses or key != keys.table_use(number, table):
+            report.add(f"ledger {name!r} use of table {table}", "no block has written to that table")
 
 
 def _check_first_answers(engine: Engine, report: FsckReport, name: str, number: int) -> None:

@@ -51,7 +51,6 @@ class ReplayedState:
         self._stored: dict[int, set[bytes]] = {}
         self._since_written: dict[bytes, bytes] = {}
         self.newest: rows.Sealed | None = None
-        self.seals = 0
 
     def _written_size(self) -> int:
         stored = self._engine.get(keys.state_written(self._row.number))
@@ -81,7 +80,6 @@ class ReplayedState:
                 f"{where} header",
                 f"state_root is {header.state_root}, but {self._map.root.hex()} was computed",
             )
-        self.seals += 1
         self.newest = rows.Sealed(size, root, self._map.root)
         stored = self._engine.get(keys.seal(self._row.number, size))
         self._report.compare(f"ledger {self._name!r} seal of size {size}", stored, rows.encode(self.newest))
@@ -91,7 +89,6 @@ class ReplayedState:
         where = f"ledger {self._name!r}"
         if end.sealed != self.newest:
             self._report.add(f"{where} end of journal", "it does not name the newest seal of the journal")
-        self._check_seal_rows(where)
         self._check_saved_tree(where)
         size = 0 if self.newest is None else self.newest.size
         if self._written > size:
@@ -150,12 +147,6 @@ class ReplayedState:
                 f"its buckets and the blocks from {self._written} on give root {found.root.hex()}, but the "
                 f"newest seal has {expected.hex()}",
             )
-
-    def _check_seal_rows(self, where: str) -> None:
-        prefix = keys.of_ledger(b"Z", self._row.number)
-        count = sum(1 for _ in self._engine.scan(prefix, keys.end_of(prefix)))
-        if count != self.seals:
-            self._report.add(f"{where} seals", f"{count} rows are stored, but the journal has {self.seals}")
 
 
 def _shown(bucket: bytes) -> bytes:

@@ -21,7 +21,6 @@ from storage.snapshot.received_rules import check_rules_kept
 from storage.statemap.buckets import WriteBack
 from storage.store import Store
 
-_ID_SIZE_BYTES = 16
 _KEY_LEDGER = "$system"
 _OWN_KINDS = (b"K", b"Q", b"V")
 """Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
@@ -136,7 +135,8 @@ def _carry_deleted_ids(store: Store, received: Engine, ledgers: Mapping[str, Led
 
 
 def _ids(row: bytes) -> list[bytes]:
-    return [row[start : start + _ID_SIZE_BYTES] for start in range(0, len(row), _ID_SIZE_BYTES)]
+    size_bytes = rows.LEDGER_ID_SIZE_BYTES
+    return [row[start : start + size_bytes] for start in range(0, len(row), size_bytes)]
 
 
 def _copy_own_values(source: Engine, received: Engine) -> None:

@@ -7,6 +7,7 @@ last block.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container
 from functools import cache
 
@@ -16,9 +17,8 @@ from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
 from storage.apply.recovery import load_map
 from storage.check.findings import FsckReport, Progress, no_progress
-from storage.check.fsck import check_store
+from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_journal import CheckedJournal, JournalCheck
-from storage.check.fsck_revisions import check_revisions
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import decode_leaf
@@ -53,8 +53,8 @@ def check_continued(
     """Check the ledger `found` in `received` against `own` in `disk`, and replace its state map.
 
     Compares each block and revision that this node has, and recomputes those that it has missed: all, if
-    `own` is None. Then checks the versions and the current row of each document. Raises RulesViolated,
-    InvariantBroken and StorageFailed.
+    `own` is None. Then runs the other passes of fsck. Raises RulesViolated, InvariantBroken and
+    StorageFailed.
     """
     report = _Refusal()
     known = CheckedJournal(new_tree(received, found.number))
@@ -62,11 +62,11 @@ def check_continued(
     journal = JournalCheck(received, report, found.name, found.row, state)
     if own is not None:
         _compare_blocks(disk, own, received, known, report)
+        _load_records(disk, own, received, known, report)
         _compare_revisions(disk, own, received, known, report)
         state.continue_after(disk, own)
         journal.continue_after(known, own)
-    journal.check_to_end(progress)
-    check_revisions(received, report, progress, found.name, found.number, journal.result)
+    check_ledger(journal, progress)
 
 
 class _Refusal(FsckReport):
@@ -80,13 +80,35 @@ def _compare_blocks(
     disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
 ) -> None:
     """Compare this node's journal, and load its tree into `known`."""
+    counts = Counter[str]()
     for kind, what in ((b"B", "block"), (b"T", "tile"), (b"Z", "seal")):
         prefix = keys.of_ledger(kind, own.number)
         for key, row, other in paired_rows(disk, received, prefix):
+            counts[what] += 1
             if other != row:
                 report.compare(f"ledger {own.name!r} {what} {key[len(prefix) :].hex()}", other, row)
     known.tree.load(own.size, lambda seq: leaf_hash(stored_block(disk, own.number, seq).header))
-    known.blocks_size_bytes = own.blocks_size_bytes
+    known.blocks_size_bytes, known.tiles, known.seals = own.blocks_size_bytes, counts["tile"], counts["seal"]
+
+
+def _load_records(
+    disk: Engine, own: LedgerState, received: Engine, known: CheckedJournal, report: FsckReport
+) -> None:
+    """Load what this node's blocks contribute to the rows beside the journal into `known`."""
+    prefix = keys.of_ledger(b"U", own.number)
+    for key, row in disk.scan(prefix, keys.end_of(prefix)):
+        # `check_revisions` counts all documents again.
+        known.uses[int.from_bytes(key[len(prefix) :])] = rows.decode_table_use(row)._replace(documents=0)
+    prefix = keys.of_ledger(b"E", own.number)
+    for key, row in disk.scan(prefix, keys.end_of(prefix)):
+        erasure = rows.decode_erasure(row)
+        known.erasures[int.from_bytes(key[len(prefix) :])] = erasure.table, erasure.key
+    prefix = keys.of_ledger(b"X", own.number)
+    for key, row, other in paired_rows(disk, received, prefix):
+        # Before UNIQUE_ID_VERSION, a missed block could have the same id. That block then counts the row.
+        if int.from_bytes(other or b"") < own.size:
+            report.compare(f"ledger {own.name!r} transaction {key[len(prefix) :].hex()}", other, row)
+            known.transactions += 1
 
 
 def _compare_revisions(
@@ -112,6 +134,8 @@ def _compare_revisions(
             report.compare(where, other, row)
         else:
             report.compare(where, other, rows.erased_revision(row, erased_by))
+            use = known.uses[number]
+            known.uses[number] = use._replace(size_bytes=use.size_bytes - len(revision.payload))
             known.erased.setdefault((id_of_table(number), document), {})[revision.version] = erased_by
 
 

@@ -8,23 +8,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
-from stele.format.errors import FormatError, InvalidName, InvalidSignedWrite
+from stele.format.errors import FormatError, InvalidName
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS, check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
-    SignerKey,
     erasure_statement,
     lacking,
     signers_of,
-    write_statement,
 )
 from storage import keys, limits, rows
 from storage.apply.well_formed import malformed
@@ -34,7 +32,7 @@ from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION
 from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
 from storage.errors import BlockBackdated, RulesViolated
-from storage.journal.blocks import Leaf, decode_leaf, table_number
+from storage.journal.blocks import decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
@@ -47,6 +45,7 @@ from storage.ledger_state import (
 )
 from storage.retention import DAY_US, Retention, holds_on, kept_until_us, ledger_kept_until_us
 from storage.snapshot.received_journal import check_continued, check_shared_rows
+from storage.snapshot.received_revisions import check_missed_revisions
 from storage.snapshot.received_rows import paired_rows
 from storage.snapshot.received_signatures import check_signatures
 from storage.snapshot.received_tables import (
@@ -69,7 +68,7 @@ def check_rules_kept(
     Raises RulesViolated, BlockBackdated, and what `LedgerMachine.check_time` raises if only
     the time could permit a loss.
     """
-    required = int.from_bytes(received.get(keys.REQUIRED_VERSION) or b"", "big")
+    required = _required_version(received)
     if required < store.required_version:
         raise RulesViolated(
             f"the leader's snapshot requires version {required} of the protocol, and the log has required "
@@ -91,6 +90,10 @@ def check_rules_kept(
         if is_new and is_used and store.required_version >= STRICT_VERSION:
             raise _lacking("an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
+
+
+def _required_version(received: Engine) -> int:
+    return int.from_bytes(received.get(keys.REQUIRED_VERSION) or b"", "big")
 
 
 def _check_well_formed(received: Engine, found: LedgerState) -> None:
@@ -147,6 +150,7 @@ def _check_ledger(
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
         check_continued(store.engine, own, received, found, progress)
+        check_missed_revisions(received, own, found, _required_version(received), progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and not (own is not None and own.row.importing):
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
@@ -351,7 +355,6 @@ class _Comparison:
 
     def check(self) -> None:
         own, found = self._own, self._found
-        self._check_writes(found)
         for number in self._tables():
             name = decode_leaf(stored_block(self._disk, own.number, number).leaves[0]).key
             retention, held = self._machine.rules_of(own, table_id(name, number), number)
@@ -362,48 +365,6 @@ class _Comparison:
 
     def _refused(self, what: str) -> RulesViolated:
         return _lacking(what, self._own)
-
-    def _check_writes(self, found: LedgerState) -> None:
-        """Check that the revisions made since have the approvals that their tables required."""
-        own = self._own
-        entries = (each.entry for name in found.tables for each in self._changes(name))
-        if not any(map(approval_rules, own.tables.values())) and not any(map(approval_rules, entries)):
-            return
-        approvals = {each.id: each.approvals for each in own.tables.values()}
-        for seq, block in stored_blocks(self._received, own.number, own.size, found.size):
-            for leaf in map(decode_leaf, block.leaves):
-                if leaf.table not in approvals:
-                    # Under another name, the rules would not apply, and the rows would be the table's.
-                    raise self._refused(f"the table {leaf.table!r} of block {seq}")
-                known = approvals[leaf.table]
-                rule = None if known is None else known.rule(leaf.op)
-                if rule is not None and lacking(rule, self._signers(leaf)):
-                    what = f"version {leaf.version} of document {leaf.key!r} in {leaf.table!r}"
-                    raise self._refused(f"approvals of {what}")
-                if leaf.table == table_id(CATALOGUE_TABLE, CATALOGUE_NUMBER):
-                    revision = _change(self._received, found, leaf.key, seq)
-                    number = table_changed(revision, seq)
-                    if number is not None:
-                        approvals[table_id(leaf.key, number)] = _decode_entry(revision.payload).approvals
-
-    def _signers(self, leaf: Leaf) -> tuple[SignerKey, ...]:
-        if leaf.signed is None:
-            return ()
-        op: Literal["put", "delete"] = "put" if leaf.op == "put" else "delete"
-        statement = write_statement(
-            self._own.row.id.hex(),
-            leaf.table,
-            leaf.key,
-            leaf.version,
-            op,
-            leaf.commitment,
-            leaf.signed.expires,
-            leaf.signed.nonce,
-        )
-        try:
-            return signers_of(statement, leaf.signed)
-        except InvalidSignedWrite:
-            return ()
 
     def _changes(self, name: str) -> Iterator[TableChange]:
         return changes_of(self._received, self._own.number, name, self._own.size)

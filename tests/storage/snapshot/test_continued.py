@@ -8,22 +8,38 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
+from stele.format.block import parse_header
+from stele.format.merkle import EMPTY_ROOT
 from storage import keys, limits, rows
-from storage.apply import catalogue
+from storage.apply import catalogue, transact
+from storage.apply.transition import Transition
 from storage.check import fsck
 from storage.command_versions import STRICT_VERSION
-from storage.commands import CorrectTime, CreateLedger, Erase, RequireVersion, SetRetention
+from storage.commands import (
+    BuildIndex,
+    CorrectTime,
+    CreateIndex,
+    CreateLedger,
+    DropIndex,
+    Erase,
+    Operation,
+    ReleaseHold,
+    RequireVersion,
+    SetRetention,
+    UndropTable,
+)
 from storage.errors import InvariantBroken, RulesViolated
-from storage.ledger_state import CatalogueEntry, LedgerState
+from storage.ledger_state import CatalogueEntry, LedgerState, TableState
 from storage.retention import DAY_US
 from storage.store import Store
 from tests.storage.apply.signing import signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot.test_protected import (
     ADA,
+    hold_simply,
     install,
     keep,
     leader_of,
@@ -162,9 +178,61 @@ def give_the_table_a_second_name(leader: Driver) -> None:
         committed(leader.one(leader.create_table("vans")))
 
 
+def hide_the_newest_change_of_tables(leader: Driver) -> None:
+    """A seal before that change would seem to show the present rules."""
+    catalogue_use = state_of(leader).tables["$tables"]
+    row = rows.encode_table_use(0, catalogue_use.documents, catalogue_use.revisions, catalogue_use.size_bytes)
+    set_row(leader, keys.table_use(state_of(leader).number, 0), row)
+
+
+def prepare_the_use_of_the_next_table(leader: Driver) -> None:
+    state = state_of(leader)
+    set_row(leader, keys.table_use(state.number, state.size), rows.encode_table_use(0, 0, 0, 0))
+
+
+def add_a_seal_of_no_block(leader: Driver) -> None:
+    """Replicas decide by their seals which keys a tree of $system names."""
+    sealed = state_of(leader).sealed
+    assert sealed is not None
+    set_row(leader, keys.seal(state_of(leader).number, 3), rows.encode(sealed))
+
+
+def leave_erased_content_in_the_files(leader: Driver) -> None:
+    """The row tells a node what to clear."""
+    seq = committed(leader.one(Erase(LEDGER, "notes", "n0", None, "asked for", *stamps(leader)[:3]))).seq
+    set_row(leader, keys.erasure(state_of(leader).number, seq), None)
+
+
+def hide_a_document_from_an_index(leader: Driver) -> None:
+    seq = committed(leader.one(CreateIndex(LEDGER, "notes", "by_n", ("n",), False, *stamps(leader)))).seq
+    while state_of(leader).tables["notes"].indexes["by_n"].progress.state != "ready":
+        leader.one(BuildIndex(LEDGER, "notes", seq))
+    prefix = keys.of_ledger(b"P", state_of(leader).number)
+    set_row(leader, next(leader.store.engine.scan(prefix, keys.end_of(prefix)))[0], None)
+
+
+def forget_a_transaction_id(leader: Driver) -> None:
+    prefix = keys.of_ledger(b"X", state_of(leader).number)
+    key, row = next(leader.store.engine.scan(prefix, keys.end_of(prefix)))
+    set_row(leader, key, None)
+    set_row(leader, prefix + b"x" * 16, row)
+
+
+def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
+    """The id of a ledger that is deleted later could then be used again."""
+    set_row(leader, keys.dropped_ledger("trial"), b"x")
+
+
 @pytest.mark.parametrize(
     "forge",
     [
+        hide_the_newest_change_of_tables,
+        prepare_the_use_of_the_next_table,
+        add_a_seal_of_no_block,
+        leave_erased_content_in_the_files,
+        hide_a_document_from_an_index,
+        forget_a_transaction_id,
+        misalign_the_ids_of_deleted_ledgers,
         give_the_table_a_second_name,
         reuse_the_number_for_the_next_ledger,
         give_the_ledger_a_second_name,
@@ -194,6 +262,72 @@ def test_a_forged_database_is_refused(tmp_path: Path, forge: Forge) -> None:
     forge(leader)
     leader.store.machine.write_back()
     with pytest.raises(RulesViolated):
+        install(leader, follower)
+
+
+def write_under_a_false_table_id(leader: Driver) -> None:
+    """Rows are found by the number, and the state map has the revision under the false id."""
+    table = state_of(leader).tables["cars"]
+    false = TableState("vans", table.number, table.ledger)
+    table.id, table.first_leaf_end, table.key_hash_prefix = (
+        false.id,
+        false.first_leaf_end,
+        false.key_hash_prefix,
+    )
+    put(leader, "cars", "a")
+
+
+def write_to_a_dropped_table(leader: Driver) -> None:
+    committed(leader.one(leader.drop_table("cars")))
+    state_of(leader).tables["cars"].active = True
+    put(leader, "cars", "a")
+
+
+def write_without_approvals(leader: Driver) -> None:
+    require(leader)
+    without_rules(leader)
+    put(leader, "cars", "a")
+
+
+@pytest.mark.parametrize("is_import", [False, True])
+@pytest.mark.parametrize(
+    "forge", [write_under_a_false_table_id, write_to_a_dropped_table, write_without_approvals]
+)
+def test_a_new_ledger_has_only_revisions_that_commands_write(
+    tmp_path: Path, forge: Forge, is_import: bool
+) -> None:
+    follower = Driver(tmp_path / "follower")
+    follower.one(CreateLedger("other", bytes(16), bytes(16), follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path)
+    leader.create("cars")
+    forge(leader)
+    row = msgspec.structs.replace(state_of(leader).row, importing=is_import)
+    set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
+    with pytest.raises(RulesViolated, match="lacks a valid block"):
+        install(leader, follower)
+
+
+def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would have the number of the catalogue, so that its documents would replace the rules of others."""
+    follower = Driver(tmp_path / "follower")
+    follower.one(CreateLedger("other", bytes(16), bytes(16), follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path)
+
+    def extend(
+        state: LedgerState, transition: Transition, header: bytes, block: rows.StoredBlock, at: int
+    ) -> None:
+        entry = Operation("put", "$tables", "aux", b'{"indexes":[],"name":"aux","state":"active"}', bytes(32))
+        tx = bytes.fromhex(parse_header(header).tx)
+        _, (leaf,), (root,) = transact._write_revisions(state, transition, tx, at, 0, [entry], ())
+        header = header.replace(b'"revision_count":0', b'"revision_count":1')
+        header = header.replace(EMPTY_ROOT.hex().encode(), root.hex().encode())
+        # A row has the commitment in binary, and the rest of the leaf.
+        block = rows.StoredBlock(header, block.information, bytes.fromhex(leaf[15:79].decode()), (leaf[79:],))
+        transact.extend_journal(state, transition, header, block, at)
+
+    monkeypatch.setattr("storage.apply.machine.extend_journal", extend)
+    leader.create()
+    with pytest.raises(RulesViolated, match="genesis has no revisions"):
         install(leader, follower)
 
 
@@ -256,17 +390,35 @@ def test_a_retention_that_arrives_by_a_snapshot_is_in_force(
 
 STEPS = st.lists(
     st.tuples(
-        st.sampled_from(["put", "many", "delete", "erase", "seal", "restart", "replace", "correct"]),
+        st.sampled_from(
+            [
+                "put",
+                "many",
+                "delete",
+                "erase",
+                "seal",
+                "restart",
+                "replace",
+                "correct",
+                "drop",
+                "undrop",
+                "index",
+                "unindex",
+                "hold",
+                "release",
+                "retain",
+            ]
+        ),
         st.integers(0, 3),
     ),
-    max_size=12,
+    max_size=16,
 )
 
 
 def take(driver: Driver, step: str, n: int) -> None:
     """A step may be refused, as by a real leader."""
     if step == "put":
-        put(driver, "cars", f"k{n}", n)
+        driver.one(driver.transact(driver.put("cars", f"k{n}", {"n": n})))
     elif step == "many":
         driver.one(driver.transact(*(driver.put("cars", f"m{n}-{each}", {}) for each in range(40))))
     elif step == "delete":
@@ -282,11 +434,30 @@ def take(driver: Driver, step: str, n: int) -> None:
     elif step == "restart":
         driver.reopen()
     else:
+        change_table(driver, step, n)
+
+
+def change_table(driver: Driver, step: str, n: int) -> None:
+    if step == "drop":
+        driver.one(driver.drop_table("cars"))
+    elif step == "undrop":
+        driver.one(UndropTable(LEDGER, "cars", state_of(driver).tables["cars"].id, *stamps(driver)))
+    elif step == "index":
+        driver.one(CreateIndex(LEDGER, "cars", f"i{n}", ("n",), n == 0, *stamps(driver)))
+    elif step == "unindex":
+        driver.one(DropIndex(LEDGER, "cars", f"i{n}", *stamps(driver)))
+    elif step == "hold":
+        hold_simply(driver)
+    elif step == "release":
+        for each in state_of(driver).tables["cars"].holds[:1]:
+            driver.one(ReleaseHold(LEDGER, "cars", each.id, (), *stamps(driver)))
+    elif step == "retain":
+        driver.one(SetRetention(LEDGER, "cars", 30, 30 + n if n else None, *stamps(driver)))
+    else:
         driver.one(driver.drop_table("cars"))
         driver.one(driver.create_table("cars"))
 
 
-@settings(max_examples=30, deadline=None)
 @given(before=STEPS, missed=STEPS, has_ledger=st.booleans())
 def test_an_honest_database_is_installed_and_sound(
     before: list[tuple[str, int]], missed: list[tuple[str, int]], has_ledger: bool

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from base64 import b64encode
 from collections.abc import Callable
 from contextlib import closing, nullcontext
 from pathlib import Path
@@ -11,6 +12,7 @@ import msgspec
 import pytest
 
 from stele.format.hold import Hold
+from stele.format.note import checkpoint_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
 from storage import keys, rows
@@ -213,7 +215,7 @@ def test_unapproved_writes_are_not_installed(follower: Driver, tmp_path: Path) -
     leader = leader_of(follower, tmp_path)
     without_rules(leader)
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
-    with pytest.raises(InvariantBroken, match="approvals of version 1 of document 'a'"):
+    with pytest.raises(InvariantBroken, match="document 'a' of 'cars@1': it lacks approvals"):
         install(leader, follower)
 
 
@@ -392,7 +394,7 @@ def test_rules_that_have_ended_since_are_checked_for_their_time(follower: Driver
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
     table.approvals = approvals
     committed(set_rules(leader, keys=[ADA], since=since))
-    with pytest.raises(RulesViolated, match="approvals of version 1"):
+    with pytest.raises(RulesViolated, match="it lacks approvals"):
         install(leader, follower)
 
 
@@ -578,9 +580,20 @@ def test_a_snapshot_does_not_change_the_origin_of_a_ledger(follower: Driver, tmp
 def test_a_snapshot_confirms_no_keys_in_the_name_of_its_receiver(follower: Driver, tmp_path: Path) -> None:
     follower.one(CreateLedger("$system", b"s" * 16, b"t" * 16, follower.tick(), "stele", True))
     number = follower.store.machine.ledgers["$system"].number
-    follower.store.checkpoints.keep_cosignatures([Cosignature(number, 1, b"1234", "demo/n1", "own")])
+
+    def cosign_as_n1(driver: Driver) -> None:
+        state = driver.store.machine.ledgers["$system"]
+        text = checkpoint_text("demo/$system", state.size, state.tree.root(state.size))
+        driver.store.checkpoints.keep([(number, state.size, text)])
+        line = f"\u2014 demo/n1 {b64encode(b'1234 unverified').decode()}\n"
+        driver.store.checkpoints.keep_cosignatures(
+            [Cosignature(number, state.size, b"1234", "demo/n1", line)]
+        )
+
+    cosign_as_n1(follower)
     leader = leader_of(follower, tmp_path)
-    leader.store.checkpoints.keep_cosignatures([Cosignature(number, 9, b"1234", "demo/n1", "junk")])
+    leader.one(CreateTable("$system", "keys", *stamps(leader)))
+    cosign_as_n1(leader)
     leader.store.checkpoints.keep_contradiction(
         Contradiction(number, 1, b"1234", "demo/n2", bytes(32), "junk")
     )

@@ -141,7 +141,7 @@ def test_misused_signatures_are_not_installed(
     monkeypatch.setattr("storage.apply.approved._check_nonce", lambda *_: None)
     monkeypatch.setattr("storage.apply.approved.signers_of", lambda *_: ())
     committed(leader.one(command))
-    with pytest.raises(RulesViolated, match="lacks valid signatures"):
+    with pytest.raises(RulesViolated, match="signature"):
         install(leader, follower)
 
 

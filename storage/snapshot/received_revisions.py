@@ -1,0 +1,54 @@
+"""Check the revisions that this node has missed, with the code that checks those of an import.
+
+A journal with sound hashes can still have revisions that no command writes, such as those of a table that
+does not exist. Rows, rules and proofs would then disagree.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+
+from stele.format.block import Header, parse_header
+from storage import keys, rows
+from storage.apply.revision_checks import INVALID, change_table, check_revision, checked_leaf
+from storage.check.findings import Progress
+from storage.check.fsck_journal import PROGRESS_EVERY_BLOCKS
+from storage.commands import ImportedRevision
+from storage.engine import Engine
+from storage.errors import RulesViolated
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, stored_blocks
+
+
+def check_missed_revisions(
+    received: Engine, own: LedgerState | None, found: LedgerState, required_version: int, progress: Progress
+) -> None:
+    """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
+
+    `check_continued` must have accepted their hashes and rows.
+    """
+    state = LedgerState(found.name, found.row, found.tree, found.map)  # Only its tables change.
+    if own is not None:
+        state.tables = {name: copy(table) for name, table in own.tables.items()}
+    for seq, block in stored_blocks(received, found.number, 0 if own is None else own.size, found.size):
+        try:
+            if block.leaves:
+                _check_block(received, state, parse_header(block.header), block, required_version)
+        except INVALID as error:
+            raise RulesViolated(
+                f"the leader's snapshot lacks a valid block {seq}, of ledger {found.name!r}: {error}"
+            ) from error
+        if seq % PROGRESS_EVERY_BLOCKS == 0:
+            progress(f"{found.name}: rules", seq, found.size)
+
+
+def _check_block(
+    received: Engine, state: LedgerState, header: Header, block: rows.StoredBlock, required_version: int
+) -> None:
+    for index, encoded in enumerate(block.leaves):
+        table, leaf = checked_leaf(state, header, encoded)
+        key = table.revisions_prefix + leaf.key.encode() + b"\0" + keys.revision_suffix(header.seq, index)
+        row = rows.decode_revision(received.get(key) or b"")
+        revision = ImportedRevision(encoded, row.salt, row.payload, row.erased_by)
+        check_revision(state, header, table, leaf, revision, required_version, lambda signatures: None)
+        if table.name == CATALOGUE_TABLE:
+            change_table(state, header.seq, row.payload)
