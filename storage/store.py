@@ -191,13 +191,11 @@ class Store:
 
         The row is this node's own, and need not survive a power cut.
         """
-        return int.from_bytes(self.engine.get(keys.MEMBERS_VERSION) or b"", "big")
+        return self._own_number(keys.MEMBERS_VERSION)
 
     @members_version.setter
     def members_version(self, version: int) -> None:
-        batch = Batch()
-        batch.put(keys.MEMBERS_VERSION, rows.U64.pack(version))
-        self.engine.write(batch)
+        self._keep_own_number(keys.MEMBERS_VERSION, version)
 
     @property
     def passed_time_us(self) -> int:
@@ -205,12 +203,18 @@ class Store:
 
         The row is this node's own, and need not survive a power cut.
         """
-        return int.from_bytes(self.engine.get(keys.PASSED_TIME) or b"", "big")
+        return self._own_number(keys.PASSED_TIME)
 
     @passed_time_us.setter
     def passed_time_us(self, at_us: int) -> None:
+        self._keep_own_number(keys.PASSED_TIME, at_us)
+
+    def _own_number(self, key: bytes) -> int:
+        return int.from_bytes(self.engine.get(key) or b"", "big")
+
+    def _keep_own_number(self, key: bytes, number: int) -> None:
         batch = Batch()
-        batch.put(keys.PASSED_TIME, rows.U64.pack(at_us))
+        batch.put(key, rows.U64.pack(number))
         self.engine.write(batch)
 
     def has_all_tables(self, ledger: str) -> bool:
