@@ -20,7 +20,7 @@ from stele.format.key_statement import (
 )
 from stele.format.note import SigningKey, checkpoint_text, sign_note
 from stele.verify.errors import InvalidKeyStatement, InvalidSignature, VerificationError
-from stele.verify.key_history import KeyHistory
+from stele.verify.key_history import KeyHistory, KeyStatement
 from stele.verify.note import VerifierKey, open_note
 
 ROOT = bytes(range(32))
@@ -120,6 +120,18 @@ def test_the_log_key_rotates_and_the_new_one_speaks_from_then_on() -> None:
     with pytest.raises(VerificationError):
         rotated.apply(SET_NEW)
     rotated.apply(sign_note(set_replica_text("n0", [NEW.vkey]), NEXT_LOG.plain, OLD.plain, NEW.plain))
+
+
+def test_a_key_with_the_id_of_a_former_one_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ids have only 32 bits, and replicas file cosignatures under them."""
+    made = history(SET_LOG, SET_OLD)
+    old, new = VerifierKey.parse(OLD.vkey), VerifierKey.parse(NEW.vkey)
+    statement = KeyStatement("set", "n0", (new,))
+    key_id = old.key_id
+    monkeypatch.setattr(KeyStatement, "parse", lambda text: statement)
+    monkeypatch.setattr(VerifierKey, "key_id", key_id)
+    with pytest.raises(InvalidKeyStatement, match="stood here before"):
+        made.apply(SET_NEW)
 
 
 def test_a_lost_log_key_is_reset_by_the_new_one_alone() -> None:

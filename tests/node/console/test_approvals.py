@@ -166,6 +166,25 @@ async def test_what_the_page_does_not_show_is_not_signed(
     assert node.ask("GET", path.replace("/console", "/v1")).json["signers"] == []
 
 
+async def test_a_document_in_the_salt_is_not_signed(
+    node: ServedNode, approvers: tuple[Watched, Watched]
+) -> None:
+    """The commitment is the hash of salt and document, so it stays the same."""
+    path = request(node, op="put", key="k", data={"owner": "Mallory"})
+    ada, _ = approvers
+    await ada.open(path)
+    await ada.page.evaluate(
+        """(hidden) => {
+            document.querySelector("[data-salt]").dataset.salt += hidden;
+            document.querySelector("[data-salt] [data-content]").remove();
+        }""",
+        b'{"owner":"Mallory"}'.hex(),
+    )
+    await ada.page.click("text=Approve with a passkey")
+    await ada.page.wait_for_selector("text=Not signed")
+    assert node.ask("GET", path.replace("/console", "/v1")).json["signers"] == []
+
+
 async def test_an_approver_sees_each_character_that_is_signed(
     node: ServedNode, approvers: tuple[Watched, Watched]
 ) -> None:

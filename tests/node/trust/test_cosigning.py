@@ -605,3 +605,34 @@ def test_an_unfinished_import_without_rules_is_cosigned(world: World) -> None:
     world.apply(Import(LEDGER, tuple([source.exported(seq) for seq in range(source.state.size)])))
     world.turn()
     assert [node.names() for node in world.nodes.values()] == [ALL] * 3
+
+
+async def test_an_import_that_ends_while_a_token_signs_is_cosigned(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = Replica()
+    source.apply(PlaceHold(LEDGER, "cars", None, None, "case 17", (), 0, b"h" * 16, 1, "tester", bytes(32)))
+    source.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
+    blocks = tuple([source.exported(seq) for seq in range(source.state.size)])
+    world.apply(SetLedger(LEDGER, False))
+    world.apply(DropLedger(LEDGER))
+    world.apply(Import(LEDGER, blocks))
+    world.seal_keys()
+    world.turn()
+    # To keep a cosignature of a new checkpoint, n0 signs that first.
+    world.apply(CreateTable(SYSTEM_LEDGER, "other", b"o" * 16, 1, "tester", bytes(32)))
+    world.seal_keys()
+    node = world["n0"]
+    at_once(world["n1"].cosigning.round())
+    for _, body in world["n1"].outbox:
+        node.cosigning.take("n1", body)
+
+    async def sign_with(signers: Iterable[object], work: Callable[[], T]) -> T:
+        if node.info.importing:
+            world.apply(Import(LEDGER, blocks, finish=True))
+        return work()
+
+    monkeypatch.setattr("node.trust.checkpoints.sign_with", sign_with)
+    for _ in range(2):
+        await node.cosigning.round()
+    assert node.names() == ["demo/n0"]
