@@ -12,6 +12,7 @@ import msgspec
 from storage import keys, rows
 from storage.apply.recovery import load_ledgers
 from storage.check.findings import Progress, no_progress
+from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.format_upgrade import STORE_FORMAT, upgrade_closed
@@ -21,7 +22,6 @@ from storage.snapshot.received_rules import check_rules_kept
 from storage.statemap.buckets import WriteBack
 from storage.store import Store
 
-_KEY_LEDGER = "$system"
 _OWN_KINDS = (b"K", b"Q", b"V")
 """Checkpoints, cosignatures and contradictions (storage/journal/checkpoints.py)."""
 
@@ -44,6 +44,12 @@ def check_received(path: Path, applied_index: int) -> None:
                 f"the snapshot's format is {engine.get(keys.FORMAT)!r}, not {STORE_FORMAT!r}: its sender has "
                 "a newer version of Stele; upgrade this node"
             )
+        required = int.from_bytes(engine.get(keys.REQUIRED_VERSION) or b"", "big")
+        if required > LATEST_VERSION:
+            raise FormatUnknown(
+                f"the snapshot requires version {required} of the protocol, and this node knows version "
+                f"{LATEST_VERSION}: install the version of Stele that the other nodes have"
+            )
         stored = engine.get(keys.APPLIED_INDEX)
         if stored is None or rows.U64.unpack(stored)[0] != applied_index:
             raise InvariantBroken(f"the snapshot is not of entry {applied_index}")
@@ -63,9 +69,9 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
     _copy_own_values(store.engine, received)
     ledgers = load_ledgers(received, WriteBack())
     _carry_deleted_ids(store, received, ledgers)
-    check_rules_kept(store, received, ledgers, progress)
     if store.machine.ledgers:  # A new node trusts the sender.
-        _delete_unverified(received, ledgers)
+        _delete_unverified(received)
+    check_rules_kept(store, received, ledgers, progress)
     for name, own in store.machine.ledgers.items():
         state = ledgers.get(name)
         if state is None or state.row.id != own.row.id:
@@ -79,17 +85,15 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
         _carry_erasures(store.engine, received, state)
 
 
-def _delete_unverified(received: Engine, ledgers: Mapping[str, LedgerState]) -> None:
-    """Delete those of the sender's own rows on which this node would act without verifying them.
+def _delete_unverified(received: Engine) -> None:
+    """Delete the sender's checkpoints, cosignatures and contradictions, which storage cannot verify.
 
-    Contradictions can stop it. Cosignatures of the ledger of keys tell it which keys are confirmed
-    (node/trust/keys/key_vetting.py); it asks its peers for the newest ones.
+    This node would act on them: they tell it which keys are confirmed and which journal it has signed, and
+    can stop it. It signs the newest checkpoints itself, and asks its peers for their cosignatures.
     """
     batch = received.batch()
-    for name, state in ledgers.items():
-        for kind in (b"Q", b"V") if name == _KEY_LEDGER else (b"V",):
-            prefix = keys.of_ledger(kind, state.number)
-            batch.delete_range(prefix, keys.end_of(prefix))
+    for kind in _OWN_KINDS:
+        batch.delete_range(kind, keys.end_of(kind))
     received.write(batch)
 
 
@@ -141,7 +145,7 @@ def _ids(row: bytes) -> list[bytes]:
 
 def _copy_own_values(source: Engine, received: Engine) -> None:
     batch = received.batch()
-    for key in (keys.COSIGNER, keys.PASSED_TIME):
+    for key in (keys.COSIGNER, keys.MEMBERS_VERSION, keys.PASSED_TIME):
         value = source.get(key)
         if value is None:
             batch.delete(key)
@@ -156,6 +160,7 @@ def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
     Until the sender had, its files may have held erased contents, so this node clears them again
     (docs/adr/0012).
     """
+    applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
     prefix = keys.of_ledger(b"E", state.number)
     for found in row_batches(received, prefix):
         batch = received.batch()
@@ -163,5 +168,9 @@ def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
             row = rows.decode_erasure(value)
             before = own.get(key)
             done = row.completed_at and before is not None and rows.decode_erasure(before).completed_at
-            batch.put(key, rows.encode(msgspec.structs.replace(row, completed_at=done or 0)))
+            # With a later entry, the node would wait for the log forever, and keep the contents.
+            index = min(row.raft_index, applied_index)
+            batch.put(
+                key, rows.encode(msgspec.structs.replace(row, raft_index=index, completed_at=done or 0))
+            )
         received.write(batch)

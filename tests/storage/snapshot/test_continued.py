@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 
 from stele.format.block import parse_header
 from stele.format.merkle import EMPTY_ROOT
+from stele.format.note import checkpoint_text
 from storage import keys, limits, rows
 from storage.apply import catalogue, transact
 from storage.apply.transition import Transition
@@ -211,6 +213,15 @@ def hide_a_document_from_an_index(leader: Driver) -> None:
     set_row(leader, next(leader.store.engine.scan(prefix, keys.end_of(prefix)))[0], None)
 
 
+def use_up_the_numbers_of_ledgers(leader: Driver) -> None:
+    """The next new ledger would stop every node."""
+    set_row(leader, keys.NEXT_LEDGER, rows.U64.pack(1 << 32))
+
+
+def add_an_erasure_of_no_block(leader: Driver) -> None:
+    set_row(leader, keys.erasure(state_of(leader).number, 1), rows.encode(rows.ErasureRow(1, -1, "k")))
+
+
 def forget_a_transaction_id(leader: Driver) -> None:
     prefix = keys.of_ledger(b"X", state_of(leader).number)
     key, row = next(leader.store.engine.scan(prefix, keys.end_of(prefix)))
@@ -231,6 +242,8 @@ def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
         add_a_seal_of_no_block,
         leave_erased_content_in_the_files,
         hide_a_document_from_an_index,
+        use_up_the_numbers_of_ledgers,
+        add_an_erasure_of_no_block,
         forget_a_transaction_id,
         misalign_the_ids_of_deleted_ledgers,
         give_the_table_a_second_name,
@@ -329,6 +342,25 @@ def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.Monk
     leader.create()
     with pytest.raises(RulesViolated, match="genesis has no revisions"):
         install(leader, follower)
+
+
+def test_the_sender_s_own_rows_do_not_stop_or_delay_a_node(tmp_path: Path) -> None:
+    follower = Driver(tmp_path / "follower")
+    follower.create("cars")
+    put(follower, "cars", "a")
+    leader = leader_of(follower, tmp_path)
+    number = state_of(leader).number
+    seq = committed(leader.one(Erase(LEDGER, "cars", "a", None, "asked for", *stamps(leader)[:3]))).seq
+    never = msgspec.structs.replace(state_of(leader).erasures[seq], raft_index=1 << 60)
+    set_row(leader, keys.erasure(number, seq), rows.encode(never))
+    set_row(leader, keys.checkpoint(number, 1), b"junk")
+    set_row(leader, keys.cosignature(number, 99, b"1234", "demo/n1"), b"junk")
+    leader.store.checkpoints.keep([(number, seq, checkpoint_text("x", seq, state_of(leader).tree.root(seq)))])
+    install(leader, follower)
+    assert fsck.check(leader.path).findings == []
+    with closing(Store.open(leader.path)) as installed:
+        assert installed.checkpoints.note(number, seq) is None
+        assert [each.raft_index for each in installed.clearing.pending()] == [installed.machine.applied_index]
 
 
 def test_a_retention_is_not_shortened_in_the_row_of_a_missed_change(tmp_path: Path) -> None:

@@ -133,7 +133,7 @@ def test_what_this_node_signed_is_kept(leader: Driver, tmp_path: Path) -> None:
     follower.reopen()
     assert follower.store.checkpoints.cosigner_keys() == "the follower's key"
     assert follower.store.checkpoints.cosignatures(number_of(follower), 50) == [kept]
-    assert [has_note(follower, size) for size in (7, 8, 50, 200)] == [1, 0, 1, 1]
+    assert [has_note(follower, size) for size in (7, 8, 50, 200)] == [1, 0, 1, 0]
     follower.store.close()
     assert fsck.check(follower.path).findings == []
 
