@@ -8,12 +8,14 @@ from typing import NamedTuple
 import msgspec
 
 from stele.format.signed_write import ApprovalRule, Approvals, Signature, SignerKey, lacking
+from storage.command_versions import LONG_NONCE_VERSION, MARKED_REQUEST_VERSION
 from storage.commands import ChangeApprovals, Erase, SetApprovals, Transact
 
 Wanted = Transact | Erase | SetApprovals | ChangeApprovals
 """Here a transaction has exactly one operation, and an erasure lists its versions."""
 
-_NONCE_PREFIX_LENGTH = 12
+_NONCE_PREFIX_LENGTH = 32
+_SHORT_NONCE_PREFIX_LENGTH = 12
 
 
 class _Statement(msgspec.Struct, frozen=True):
@@ -107,10 +109,13 @@ encode_request = msgspec.msgpack.Encoder().encode
 decode_request = msgspec.msgpack.Decoder(ApprovalRequest).decode
 
 
-def nonce_prefix(copy_id: str | None) -> str:
-    """The first digits of the nonces of all requests in one copy of a ledger.
+def nonce_prefix(copy_id: str | None, required_version: int) -> str:
+    """The beginning of the nonces of all requests in one copy of a ledger, by the version of the log.
 
     A snapshot has no trace of a request that was carried out. Only this prefix tells its signatures from
-    those of another copy, or of a part of a transaction.
+    those of another copy, or of a part of a transaction. Their nonces are hex digits, so none begins with r.
     """
-    return hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()[:_NONCE_PREFIX_LENGTH]
+    digest = hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()
+    if required_version >= LONG_NONCE_VERSION:
+        return f"r{digest[:_NONCE_PREFIX_LENGTH]}"
+    return digest[:_SHORT_NONCE_PREFIX_LENGTH] if required_version >= MARKED_REQUEST_VERSION else ""

@@ -83,7 +83,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 9
+LATEST_VERSION = 10
 """The version whose commands and fields this code knows."""
 
 STRICT_VERSION = 6
@@ -110,6 +110,9 @@ MARKED_REQUEST_VERSION = 9
 
 LATEST_TIME_VERSION = 9
 """Once the log requires this version, a ledger's retention counts from the latest time of its blocks."""
+
+LONG_NONCE_VERSION = 10
+"""Once the log requires this version, no search finds a copy whose requests seem to have a given nonce."""
 
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 

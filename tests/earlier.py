@@ -19,6 +19,7 @@ COMMITS = {
     6: "ac53cdfba2cca07b03ba43bcd56c690ff1de8216",
     7: "932c5ad7f9f3f11410450c0f2d5c79a42c2529f9",
     8: "5e1b887b619adf217b5c7df38042055588208b8e",
+    9: "209367f117c562f1a8b922d8eec9bc4e2400667d",
 }
 """By version of the protocol, the last released commit that spoke no newer one.
 

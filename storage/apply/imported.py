@@ -24,7 +24,7 @@ from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.block_times import keep_longer
 from storage.apply.catalogue import begin_indexes
-from storage.apply.erasure import chosen_revisions, count_erased_by, erase_rows
+from storage.apply.erasure import chosen_revisions, count_erased_by, erase_rows, find_table
 from storage.apply.retained import rules_of
 from storage.apply.revision_checks import (
     INVALID,
@@ -40,7 +40,7 @@ from storage.apply.transition import Transition
 from storage.command_versions import STRICT_VERSION
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
 from storage.index.definition import RESTORING
-from storage.journal.blocks import Leaf, table_number
+from storage.journal.blocks import Leaf
 from storage.ledger_state import (
     CATALOGUE_TABLE,
     LedgerState,
@@ -214,6 +214,11 @@ def _erasure(
     erasure = parse_erasure(block.information)
     if sum(last - first + 1 for first, last in erasure.versions) > limits.ERASURE_REVISIONS_MAX:
         raise BlockInvalid(f"block {header.seq} erases more than {limits.ERASURE_REVISIONS_MAX} revisions")
+    table = find_table(state, transition, erasure.table)
+    if table is None or table[0] != erasure.table:  # Commands may name a table, but blocks have its id.
+        raise BlockInvalid(
+            f"block {header.seq} erases from {erasure.table!r}, which is not the id of a table"
+        )
     command = Erase(
         state.name, erasure.table, erasure.key, tuple(erasure), erasure.reason, b"", header.at_us, ""
     )
@@ -223,7 +228,7 @@ def _erasure(
         raise _Busy(found.detail)
     if isinstance(found, Refused) and found.reason != "already-erased":
         raise BlockInvalid(f"block {header.seq} erases revisions that do not exist: {found.detail}")
-    number, signed = table_number(erasure.table), signatures_of_erasure(block.information)
+    number, signed = table[1], signatures_of_erasure(block.information)
     refused = erasure_refusal(state, transition, number, erasure, signed, header.at_us)
     if refused is not None:
         raise (_Busy if refused.reason == "overloaded" else BlockInvalid)(

@@ -39,7 +39,7 @@ from storage.approval_requests import (
     pending,
     table_of,
 )
-from storage.command_versions import MARKED_REQUEST_VERSION
+from storage.command_versions import LONG_NONCE_VERSION
 from storage.commands import (
     EndApproval,
     Erase,
@@ -91,8 +91,8 @@ def _nonce(state: LedgerState, transition: Transition, command: RequestApproval,
     """
     copy = (state.row.copy_id or "").encode()
     made = hashlib.sha256(copy + state.head + command.wanted.tx + index.to_bytes(8))
-    prefix = nonce_prefix(state.row.copy_id) if transition.required_version >= MARKED_REQUEST_VERSION else ""
-    return (prefix + made.hexdigest())[:_NONCE_LENGTH]
+    nonce = nonce_prefix(state.row.copy_id, transition.required_version) + made.hexdigest()[:_NONCE_LENGTH]
+    return nonce if transition.required_version >= LONG_NONCE_VERSION else nonce[:_NONCE_LENGTH]
 
 
 def _request(

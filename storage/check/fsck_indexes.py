@@ -79,15 +79,17 @@ class _Table:
         ready = [each for each in indexes if each.progress.state == "ready"]
         documents = self._check_documents(ready) if ready else 0
         for index in indexes:
+            if index.progress.state == "building" and index.progress.after:
+                self._check_documents([index], index.progress.after.encode() + b"\0")
             stored = sum(1 for _ in self._engine.scan(index.prefix, keys.end_of(index.prefix)))
             # A ready index has one entry per document. With the right count, none can be wrong.
             if index not in ready or stored != documents:
                 self._check_entries(index)
 
-    def _check_documents(self, indexes: Sequence[Index]) -> int:
-        """Checks that every document has its entries; returns how many documents there are."""
+    def _check_documents(self, indexes: Sequence[Index], before: bytes = keys.BEHIND_ALL) -> int:
+        """Checks that every document before that key has its entries; returns how many there are."""
         count, prefix = 0, self._table.current_prefix
-        for key, value in self._engine.scan(prefix, keys.end_of(prefix)):
+        for key, value in self._engine.scan(prefix, prefix + before):
             document = key[len(prefix) :]
             try:
                 expected = self._entries(indexes, document, value)

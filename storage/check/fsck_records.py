@@ -195,6 +195,8 @@ def _check_erasures(
         except msgspec.MsgspecError as error:
             report.add(f"ledger {name!r} erasure {seq}", f"the row is unreadable: {error}")
             continue
+        if len(key) != len(prefix) + rows.U64.size:
+            report.add(f"ledger {name!r} erasure {seq}", f"its key is {key.hex()}")
         stored[seq] = row.table, row.key
     for seq in sorted(stored.keys() | journal.erasures.keys()):
         if stored.get(seq) != journal.erasures.get(seq):

@@ -83,6 +83,7 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
     for state in ledgers.values():
         _carry_erasures(store.engine, received, state)
+    load_ledgers(received, WriteBack())  # As the next start will, when this node's database is gone.
 
 
 def _delete_unverified(received: Engine) -> None:

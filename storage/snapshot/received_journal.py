@@ -49,12 +49,12 @@ def check_continued(
     received: Engine,
     found: LedgerState,
     progress: Progress,
-) -> None:
+) -> int:
     """Check the ledger `found` in `received` against `own` in `disk`, and replace its state map.
 
     Compares each block and revision that this node has, and recomputes those that it has missed: all, if
-    `own` is None. Then runs the other passes of fsck. Raises RulesViolated, InvariantBroken and
-    StorageFailed.
+    `own` is None. Then runs the other passes of fsck. Returns how many revisions of an unfinished import
+    lack contents that no block has erased yet. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     report = _Refusal()
     known = CheckedJournal(new_tree(received, found.number))
@@ -67,6 +67,7 @@ def check_continued(
         state.continue_after(disk, own)
         journal.continue_after(known, own)
     check_ledger(journal, progress)
+    return sum(map(len, journal.result.erased.values()))
 
 
 class _Refusal(FsckReport):

@@ -149,13 +149,16 @@ def _check_ledger(
         _Comparison(store, received, own, found).check()
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
-        check_continued(store.engine, own, received, found, progress)
+        missing = check_continued(store.engine, own, received, found, progress)
+        # Only this count keeps an import from being finished without them. Earlier versions did not count.
+        if missing > found.row.awaited and store.required_version >= STRICT_VERSION:
+            raise _lacking(f"the contents of {missing} revisions", found)
         check_missed_revisions(received, own, found, _required_version(received), progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and not (own is not None and own.row.importing):
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
     if store.required_version >= MARKED_REQUEST_VERSION and not is_foreign:
-        check_signatures(received, own, found)
+        check_signatures(received, own, found, store.required_version)
     if has_rules and not is_foreign:
         for seq in _new_erasures(received, own, found):
             _check_erasure(store, received, found, seq)

@@ -26,6 +26,7 @@ from stele.format.signed_write import (
 from storage import rows
 from storage.apply.approved import check_names
 from storage.approval_requests import nonce_prefix
+from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf
@@ -33,12 +34,14 @@ from storage.ledger_state import LedgerState, stored_blocks, table_id
 from storage.snapshot.received_tables import TableChange, changes_of
 
 
-def check_signatures(received: Engine, own: LedgerState | None, found: LedgerState) -> None:
+def check_signatures(
+    received: Engine, own: LedgerState | None, found: LedgerState, required_version: int
+) -> None:
     """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
 
-    The log must have required MARKED_REQUEST_VERSION before them.
+    The log has required `required_version` before them, which must be at least MARKED_REQUEST_VERSION.
     """
-    signatures = _Signatures(own, found)
+    signatures = _Signatures(own, found, required_version)
     # The log accepts the nonce of any waiting request.
     if not all(signatures.is_of_request(each.nonce) for each in found.approval_requests.values()):
         raise RulesViolated(f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}")
@@ -64,11 +67,13 @@ def check_signatures(received: Engine, own: LedgerState | None, found: LedgerSta
 class _Signatures:
     """Checks the signatures in consecutive blocks. Its methods raise FormatError."""
 
-    def __init__(self, own: LedgerState | None, found: LedgerState) -> None:
+    def __init__(self, own: LedgerState | None, found: LedgerState, required_version: int) -> None:
         self._ledger = found.row.id.hex()
         self._copy_id = found.row.copy_id
         self._approvals = {} if own is None else {each.id: each.approvals for each in own.tables.values()}
-        # Requests from before MARKED_REQUEST_VERSION lack the prefix.
+        versions = range(required_version, LATEST_VERSION + 1)
+        self._prefixes = tuple([nonce_prefix(self._copy_id, each) for each in versions])
+        # Requests from before that version have another prefix, or none.
         self._waiting = set() if own is None else {each.nonce for each in own.approval_requests.values()}
 
     def check_block(self, block: rows.StoredBlock) -> None:
@@ -93,7 +98,7 @@ class _Signatures:
 
     def is_of_request(self, nonce: str | None) -> bool:
         """Whether a request in this copy of the ledger can have had the nonce."""
-        return (nonce or "").startswith(nonce_prefix(self._copy_id)) or nonce in self._waiting
+        return (nonce or "").startswith(self._prefixes) or nonce in self._waiting
 
     def _check_names(self, table: str, signers: Sequence[SignerKey]) -> None:
         check_names(table, self._approvals.get(table), signers)

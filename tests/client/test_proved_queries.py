@@ -65,7 +65,7 @@ async def test_rows_of_any_query(single: Cluster, cars: str) -> None:
                 2011,
                 None,
             ],
-            "SELECT VALUE make FROM Cars LIMIT 1": ["Saab"],
+            "SELECT VALUE MAKE FROM cars AS Cars LIMIT 1": ["Saab"],
         }.items():
             assert await ledger.query(statement, verify=True) == rows == await ledger.query(statement)
         before = await ledger.put("cars", "a", {"make": "Tatra"})
@@ -178,6 +178,13 @@ async def test_an_invented_table_in_place_of_a_missing_field(
     async with asking(single, cars, lie) as ledger:
         with pytest.raises(VerificationFailed, match="'owner', which does not exist"):
             await ledger.query("SELECT make FROM cars WHERE owner IS NOT MISSING", verify=True)
+
+
+async def test_a_verified_query_spells_its_tables_exactly(single: Cluster, cars: str) -> None:
+    """A compromised leader could create the table CARS, which no approval rule of cars covers."""
+    async with asking(single, cars) as ledger:
+        with pytest.raises(Invalid, match="spell tables exactly"):
+            await ledger.query("SELECT make FROM CARS", verify=True)
 
 
 async def test_a_table_whose_name_differs_only_in_case(single: Cluster, cars: str) -> None:

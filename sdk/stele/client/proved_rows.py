@@ -62,7 +62,8 @@ async def proved_rows(
             name: Table(partial(documents.read, name, sorted(set(keys))), partial(documents.one, name))
             for name, keys in reads.items()
         }
-        prepared = plan(statement, tables, strict=strict)
+        # A compromised leader could create a table with another spelling, which no approval rule covers.
+        prepared = plan(statement, tables, strict=strict, exact_tables=True)
         prepared.check_parameters(len(parameters))
         return [msgspec.json.decode(json_of(row)) for row in prepared.rows(tables, parameters)]
 

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from stele.format.block import parse_header
+from stele.format.erasure import erasure_information_bytes
 from stele.format.hold import release_key, release_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
@@ -26,6 +27,7 @@ from storage.commands import (
     DropTable,
     Erase,
     Import,
+    Operation,
     PlaceHold,
     PlaceHoldById,
     ReleaseHold,
@@ -36,6 +38,7 @@ from storage.commands import (
     SetRetention,
     SignApproval,
     SignedRelease,
+    Transact,
     UndropTable,
 )
 from storage.outcomes import Committed, Refused
@@ -280,6 +283,24 @@ def test_no_erasure_of_a_document_on_hold_is_imported(monkeypatch: pytest.Monkey
     _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, blocks))
     assert isinstance(outcome, Refused)
     assert "on hold" in outcome.detail
+
+
+@pytest.mark.parametrize("name", ["1", "2", "2024", "cars"])
+def test_an_imported_erasure_names_the_id_of_its_table(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """A name that is a number must not be taken for that of a table."""
+    source = Replica()
+    source.apply(CreateTable(LEDGER, name, b"c" * 16, source.now, "tester", bytes(32)))
+    written = Operation("put", name, "a", b"{}", bytes(32))
+    source.apply(Transact(LEDGER, b"w" * 16, source.now, "tester", (written,)))
+    monkeypatch.setattr(
+        "storage.apply.erasure.erasure_information_bytes",
+        lambda by, erasure, *rest: erasure_information_bytes(by, replace(erasure, table=name), *rest),
+    )
+    source.apply(Erase(LEDGER, name, "a", None, "asked for", b"e" * 16, source.now, "tester"))
+    blocks = tuple([source.exported(seq) for seq in range(source.state.size)])
+    (outcome,) = Replica(seed=2, source=Replica()).apply(Import(LEDGER, blocks))
+    assert isinstance(outcome, Refused)
+    assert "not the id of a table" in outcome.detail
 
 
 def test_no_imported_block_replaces_a_table_with_a_hold() -> None:

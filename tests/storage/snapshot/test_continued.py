@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -27,6 +27,7 @@ from storage.commands import (
     CreateLedger,
     DropIndex,
     Erase,
+    Import,
     Operation,
     ReleaseHold,
     RequireVersion,
@@ -34,11 +35,14 @@ from storage.commands import (
     UndropTable,
 )
 from storage.errors import InvariantBroken, RulesViolated
+from storage.index.definition import Progress, encode_progress
 from storage.ledger_state import CatalogueEntry, LedgerState, TableState
 from storage.retention import DAY_US
 from storage.store import Store
 from tests.storage.apply.signing import signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed
+from tests.storage.index.replica import LEDGER as IMPORTED
+from tests.storage.index.replica import TABLE, Replica
 from tests.storage.snapshot.test_protected import (
     ADA,
     hold_simply,
@@ -222,6 +226,22 @@ def add_an_erasure_of_no_block(leader: Driver) -> None:
     set_row(leader, keys.erasure(state_of(leader).number, 1), rows.encode(rows.ErasureRow(1, -1, "k")))
 
 
+def shorten_the_key_of_an_erasure(leader: Driver) -> None:
+    """A start reads only those of erasures that are not completed, which this node's will be."""
+    seq = committed(leader.one(Erase(LEDGER, "notes", "n0", None, "asked for", *stamps(leader)[:3]))).seq
+    state = state_of(leader)
+    set_row(leader, keys.erasure(state.number, seq), None)
+    completed = msgspec.structs.replace(state.erasures[seq], completed_at=1)
+    set_row(leader, keys.of_ledger(b"E", state.number) + seq.to_bytes(2), rows.encode(completed))
+
+
+def skip_documents_in_the_build_of_an_index(leader: Driver) -> None:
+    seq = committed(leader.one(CreateIndex(LEDGER, "notes", "by_n", ("n",), True, *stamps(leader)))).seq
+    state = state_of(leader)
+    key = keys.index_progress(state.number, state.tables["notes"].number, seq)
+    set_row(leader, key, encode_progress(Progress(after="zzz")))
+
+
 def forget_a_transaction_id(leader: Driver) -> None:
     prefix = keys.of_ledger(b"X", state_of(leader).number)
     key, row = next(leader.store.engine.scan(prefix, keys.end_of(prefix)))
@@ -244,6 +264,8 @@ def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
         hide_a_document_from_an_index,
         use_up_the_numbers_of_ledgers,
         add_an_erasure_of_no_block,
+        shorten_the_key_of_an_erasure,
+        skip_documents_in_the_build_of_an_index,
         forget_a_transaction_id,
         misalign_the_ids_of_deleted_ledgers,
         give_the_table_a_second_name,
@@ -317,6 +339,23 @@ def test_a_new_ledger_has_only_revisions_that_commands_write(
     row = msgspec.structs.replace(state_of(leader).row, importing=is_import)
     set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
     with pytest.raises(RulesViolated, match="lacks a valid block"):
+        install(leader, follower)
+
+
+@pytest.mark.parametrize("is_counted", [True, False])
+def test_an_import_counts_the_contents_that_it_lacks(tmp_path: Path, is_counted: bool) -> None:
+    """Otherwise it could be finished without them."""
+    source, follower = Replica(), Driver(tmp_path / "follower")
+    source.apply(source.write(("a", {"n": 1})))
+    source.apply(Erase(IMPORTED, TABLE, "a", None, "asked for", b"e" * 16, source.now, "tester"))
+    follower.one(RequireVersion(STRICT_VERSION))
+    follower.one(CreateLedger("other", b"o" * 16, bytes(16), follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(Import(IMPORTED, tuple(map(source.exported, range(source.state.size - 1))))))
+    if not is_counted:
+        row = msgspec.structs.replace(leader.store.machine.ledgers[IMPORTED].row, awaited=0)
+        set_row(leader, keys.ledger_row(IMPORTED), rows.encode(row))
+    with nullcontext() if is_counted else pytest.raises(RulesViolated, match="the contents of 1 rev"):
         install(leader, follower)
 
 

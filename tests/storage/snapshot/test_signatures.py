@@ -21,7 +21,7 @@ from stele.format.signed_write import (
 )
 from stele.format.signing import sign_statement
 from storage.approval_requests import nonce_prefix
-from storage.command_versions import LATEST_VERSION
+from storage.command_versions import LATEST_VERSION, MARKED_REQUEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -121,7 +121,9 @@ def relabelled(driver: Driver, act: Callable[[Driver, None], Command]) -> Comman
 MISUSED: dict[str, Callable[[Driver], Command]] = {
     "half of a transaction": lambda d: transfer(d, 1),
     "write in another copy": lambda d: put(d, OTHER_COPY),
-    "request in another copy": lambda d: put(d, nonce_prefix(OTHER_COPY).ljust(32, "0")),
+    "request in another copy": lambda d: put(d, nonce_prefix(OTHER_COPY, LATEST_VERSION) + "0" * 32),
+    # A leader can search for a copy id whose short prefix begins any given nonce.
+    "short prefix": lambda d: put(d, nonce_prefix(None, MARKED_REQUEST_VERSION).ljust(32, "0")),
     "erasure in another copy": lambda d: erasure(d, OTHER_COPY),
     "rules in another copy": lambda d: removal(d, OTHER_COPY),
     "expired": lambda d: put(d, None, "2001-01-01T00:00:00.000000Z"),
@@ -190,4 +192,17 @@ def test_rightful_signatures_are_installed(tmp_path: Path) -> None:
     committed(set_rules(leader, keys=[ADA], since=since))
     committed(leader.one(erasure(leader, None)))
     committed(leader.one(release(leader, None)))
+    install(leader, follower)
+
+
+def test_requests_from_before_and_after_a_missed_upgrade_are_installed(tmp_path: Path) -> None:
+    follower = Driver(tmp_path / "follower")
+    follower.create("cars")
+    follower.one(RequireVersion(MARKED_REQUEST_VERSION))
+    committed(set_rules(follower, rule("put", 1, [ADA])))
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(ask(leader, "earlier")))
+    ask(leader, "waiting")
+    leader.one(RequireVersion(LATEST_VERSION))
+    committed(leader.one(ask(leader, "later")))
     install(leader, follower)
