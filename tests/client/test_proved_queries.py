@@ -11,6 +11,8 @@ import pytest
 from aiohttp import web
 
 from stele.client import Client, Invalid, Ledger, Rollback, TrustPolicy, VerificationFailed
+from stele.client.proved_rows import proved_rows
+from stele.client.signed_statements import operations_of
 from tests.client.conftest import url_of
 from tests.client.served import serving
 from tests.cluster.cluster import Cluster
@@ -202,3 +204,38 @@ async def test_a_table_whose_name_differs_only_in_case(single: Cluster, cars: st
     async with asking(single, cars, lie) as ledger:
         with pytest.raises(VerificationFailed, match="another table than 'cars'"):
             await ledger.query(statement.format("cars"), verify=True)
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT (SELECT VALUE x.o.n FROM other AS x) AS n FROM orders AS o GROUP BY o.n GROUP AS other",
+        "SELECT VALUE n FROM orders WHERE EXISTS(other)",
+        "SELECT VALUE SIZE(other) FROM orders",
+        "SELECT VALUE c FROM orders AS o, o.lists AS other, other AS c",
+        "SELECT VALUE k FROM orders AS other, UNPIVOT other AS v AT k",
+        "SELECT VALUE x.n FROM (SELECT * FROM orders) AS other, other AS x",
+    ],
+)
+async def test_a_new_table_replaces_no_variable_or_field(statement: str) -> None:
+    """An administrator can create and fill it without the approvals that `orders` demands."""
+
+    async def prove(table: str, key: str) -> dict[str, Any]:
+        return {"n": 1, "lists": [[2]]} if table == "orders" else {"n": 666, "o": {"n": 666}}
+
+    alone = await proved_rows(statement, [], {"orders": ["k"]}, prove)
+    assert await proved_rows(statement, [], {"orders": ["k"], "other": []}, prove) == alone
+    with pytest.raises(Invalid, match="'other' is a table"):
+        await proved_rows(statement, [], {"orders": ["k"], "other": ["k"]}, prove)
+
+
+async def test_a_new_table_supplies_no_value_of_a_signed_statement() -> None:
+    async def page(table: str, after: str) -> list[tuple[str, dict[str, Any]]]:
+        return [("k", {"n": 1})]
+
+    async def get(table: str, key: str) -> tuple[str, dict[str, Any]]:
+        return key, {"n": 1}
+
+    statement = "UPDATE orders SET n = 2 WHERE EXISTS(clearances)"
+    evaluated = await operations_of(statement, [], ["orders", "clearances"], get, page)
+    assert evaluated[0] == []

@@ -119,7 +119,7 @@ class Approval(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
     by: str
     at: schemas.Moment
     expires: schemas.Moment
-    nonce: schemas.Hex32 | UnsetType = UNSET
+    nonce: schemas.Nonce | UnsetType = UNSET
     statement: str
     demanded: Rules
     signers: tuple[str, ...]

@@ -33,6 +33,7 @@ from storage.limits import (
 )
 
 Hex32 = Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
+Nonce = Annotated[str, Meta(pattern="^(?:r[0-9a-f]{32})?[0-9a-f]{32}$")]
 Hash = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 Moment = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
 Count = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
@@ -389,7 +390,7 @@ class SignedBody(Strict, kw_only=True, frozen=True):
 
     signatures: Annotated[tuple[SignatureBody, ...], Meta(min_length=1, max_length=SIGNATURES_PER_WRITE_MAX)]
     expires: Moment | None = None
-    nonce: Hex32 | None = None
+    nonce: Nonce | None = None
 
     def __post_init__(self) -> None:
         """Raises ValueError, to which msgspec adds the field's path."""

@@ -11,6 +11,7 @@ import msgspec
 
 from stele.client.errors import Invalid
 from stele.client.limits import PROOFS_AT_ONCE
+from stele.client.needed_tables import needed_tables
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.answers import json_of
@@ -58,12 +59,18 @@ async def proved_rows(
     documents = _Documents(prove)
 
     def evaluate() -> list[Any]:
+        needed = needed_tables(statement, reads)
+        ambiguous = next((name for name, keys in reads.items() if keys and name not in needed), None)
+        if ambiguous is not None:
+            raise Invalid(
+                f"{ambiguous!r} is a table, but could also be a variable or field here: rename the variable, "
+                "give the field a prefix, or read the table in a FROM clause"
+            )
         tables = {
-            name: Table(partial(documents.read, name, sorted(set(keys))), partial(documents.one, name))
-            for name, keys in reads.items()
+            name: Table(partial(documents.read, name, sorted(set(reads[name]))), partial(documents.one, name))
+            for name in needed
         }
-        # A compromised leader could create a table with another spelling, which no approval rule covers.
-        prepared = plan(statement, tables, strict=strict, exact_tables=True)
+        prepared = plan(statement, tables, strict=strict)
         prepared.check_parameters(len(parameters))
         return [msgspec.json.decode(json_of(row)) for row in prepared.rows(tables, parameters)]
 

@@ -16,6 +16,7 @@ from stele.client.encoding import encode_json, query_parameters
 from stele.client.errors import Invalid
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import Delete, Operation, Put
+from stele.client.needed_tables import needed_tables
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.names import check_table_name
 from stele.format.times import format_time
@@ -124,14 +125,13 @@ async def operations_of(
     now_us = time.time_ns() // 1_000
 
     def evaluate() -> Evaluated:
-        readable = {
-            name: Table(partial(all_of, name), partial(one, name)) for name in written.intersection(tables)
-        }
         if parse(statement).past_tables:
             raise Invalid(
                 "a signed statement reads only the present: query AS OF, history(), _ql_committed_… and "
                 "information_schema before, and pass the results as parameters"
             )
+        needed = needed_tables(statement, written.intersection(tables))
+        readable = {name: Table(partial(all_of, name), partial(one, name)) for name in needed}
         prepared = plan(statement, readable)
         prepared.check_parameters(len(parameters))
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()
