@@ -153,6 +153,9 @@ def _check_ledger(
         # Only this count keeps an import from being finished without them. Earlier versions did not count.
         if missing > found.row.awaited and store.required_version >= STRICT_VERSION:
             raise _lacking(f"the contents of {missing} revisions", found)
+        # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
+        if found.row.importing and not found.is_copy and (missing or found.row.awaited or has_rules):
+            raise _lacking("the origin of the import", found)
         check_missed_revisions(received, own, found, _required_version(received), progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and not (own is not None and own.row.importing):

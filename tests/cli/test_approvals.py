@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stele.client import Approval, ApprovalRules, BlockingLedger
 from tests.cli.conftest import Stele
+from tests.format.test_signed_write import Passkey
 
 
 def test_who_has_asked_is_told_why_it_was_refused(stele: Stele, ledger: str, tmp_path: Path) -> None:
@@ -42,6 +43,17 @@ def test_a_rule_that_one_lost_key_makes_permanent_is_reported(
     all_of_them = stele("approval", "require", ledger, "t", "delete", *approvers)
     assert all_of_them.code == 0
     assert "lost" in all_of_them.err
+
+
+def test_a_rule_that_passkeys_alone_can_meet_is_reported(stele: Stele, ledger: str, tmp_path: Path) -> None:
+    approvers = ["--approver", Passkey().key]
+    for name in ("ben", "cem"):
+        made = stele("approval", "key", "--sign-as", name, "--key-file", tmp_path / name, "-o", "json")
+        approvers += ["--approver", made.json["key"]]
+    for table, required in (("one", "1"), ("two", "2")):
+        assert stele("table", "create", ledger, table).code == 0
+        ruled = stele("approval", "require", ledger, table, *approvers, "--required", required)
+        assert (ruled.code, "passkeys alone" in ruled.err) == (0, required == "1")
 
 
 def test_a_change_of_rules_does_not_undo_another_one(

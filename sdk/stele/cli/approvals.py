@@ -17,7 +17,8 @@ from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.sources import read_data, read_whole
 from stele.cli.transactions import show_transaction
 from stele.client import Approval, ApprovalRule, BlockingLedger, NotFound
-from stele.format.signed_write import Guarded
+from stele.format.errors import InvalidSignedWrite
+from stele.format.signed_write import ED25519, Guarded, SignerKey
 from stele.verify.errors import Malformed
 from stele.verify.shape import refuse_repeated_members
 
@@ -80,7 +81,19 @@ def require_approvals(
             "warning: if one of these keys is lost, nobody can meet or change this rule any more: name more "
             "approvers than it requires"
         )
+    if _passkeys(approver) >= required:
+        complain(
+            "warning: passkeys alone can meet this rule, and a compromised node that serves the console can "
+            "have them sign any request: to withstand that, require more signatures than it has passkeys"
+        )
     _change_rules(session, ledger, table, chosen, [ApprovalRule(each, required, approver) for each in chosen])
+
+
+def _passkeys(approvers: Sequence[str]) -> int:
+    try:
+        return sum(SignerKey.parse(each).type != ED25519 for each in approvers)
+    except InvalidSignedWrite:
+        return 0  # The server names the invalid key.
 
 
 @approval_app.command(name="unrequire")

@@ -342,8 +342,8 @@ def test_a_new_ledger_has_only_revisions_that_commands_write(
         install(leader, follower)
 
 
-@pytest.mark.parametrize("is_counted", [True, False])
-def test_an_import_counts_the_contents_that_it_lacks(tmp_path: Path, is_counted: bool) -> None:
+@pytest.mark.parametrize("forged", ["nothing", "count", "origin"])
+def test_an_import_counts_the_contents_that_it_lacks(tmp_path: Path, forged: str) -> None:
     """Otherwise it could be finished without them."""
     source, follower = Replica(), Driver(tmp_path / "follower")
     source.apply(source.write(("a", {"n": 1})))
@@ -352,10 +352,13 @@ def test_an_import_counts_the_contents_that_it_lacks(tmp_path: Path, is_counted:
     follower.one(CreateLedger("other", b"o" * 16, bytes(16), follower.tick(), "tester", True))
     leader = leader_of(follower, tmp_path)
     committed(leader.one(Import(IMPORTED, tuple(map(source.exported, range(source.state.size - 1))))))
-    if not is_counted:
-        row = msgspec.structs.replace(leader.store.machine.ledgers[IMPORTED].row, awaited=0)
-        set_row(leader, keys.ledger_row(IMPORTED), rows.encode(row))
-    with nullcontext() if is_counted else pytest.raises(RulesViolated, match="the contents of 1 rev"):
+    state = leader.store.machine.ledgers[IMPORTED]
+    if forged == "count":
+        set_row(leader, keys.ledger_row(IMPORTED), rows.encode(msgspec.structs.replace(state.row, awaited=0)))
+    if forged == "origin":  # As a replay, the ledger would be the trusted base of the next snapshot.
+        state.replayed = 0
+        set_row(leader, keys.journal_end(state.number), state.end_row())
+    with nullcontext() if forged == "nothing" else pytest.raises(RulesViolated):
         install(leader, follower)
 
 
