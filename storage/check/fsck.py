@@ -38,9 +38,6 @@ __all__ = [
     "is_store",
 ]
 
-_LEDGER_NUMBER_MAX = 1 << 31
-"""Half of what a key can hold. No cluster creates that many ledgers, so a larger counter is forged."""
-
 
 def is_store(path: Path) -> bool:
     """Whether `path` is the data directory of a node."""
@@ -165,10 +162,6 @@ def _check_counters(engine: Engine, report: FsckReport, numbers: set[int]) -> No
     next_ledger = 1 if stored_next is None else int.from_bytes(stored_next, "big")
     if numbers and max(numbers) >= next_ledger:
         report.add("row Mnext-ledger", f"it says {next_ledger}, but ledger number {max(numbers)} exists")
-    if not 0 < next_ledger <= _LEDGER_NUMBER_MAX:
-        report.add(
-            "row Mnext-ledger", f"it says {next_ledger}, but numbers are from 1 to {_LEDGER_NUMBER_MAX}"
-        )
 
 
 def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> None:

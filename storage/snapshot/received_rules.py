@@ -75,6 +75,8 @@ def check_rules_kept(
             f"version {store.required_version}, with which commands are checked more strictly"
         )
     check_shared_rows(received, ledgers)
+    if store.required_version >= STRICT_VERSION:
+        _check_next_ledger(store, received, len(ledgers))
     # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
     known = {name: own for name, own in store.machine.ledgers.items() if not own.is_copy}
     for name, each in known.items():
@@ -90,6 +92,14 @@ def check_rules_kept(
         if is_new and is_used and store.required_version >= STRICT_VERSION:
             raise _lacking("an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
+
+
+def _check_next_ledger(store: Store, received: Engine, living: int) -> None:
+    """Check that ledgers account for the numbers used since: the last one would stop every node."""
+    own, found = (int.from_bytes(each.get(keys.NEXT_LEDGER) or b"\1") for each in (store.engine, received))
+    deleted = received.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
+    if found - own > living + sum(len(ids) for _, ids in deleted) // rows.LEDGER_ID_SIZE_BYTES:
+        raise RulesViolated(f"the leader's snapshot lacks the ledgers with the numbers {own} to {found - 1}")
 
 
 def _required_version(received: Engine) -> int:

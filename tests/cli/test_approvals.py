@@ -56,6 +56,21 @@ def test_a_rule_that_passkeys_alone_can_meet_is_reported(stele: Stele, ledger: s
         assert (ruled.code, "passkeys alone" in ruled.err) == (0, required == "1")
 
 
+def test_an_expiry_that_erases_without_approvals_is_reported(
+    stele: Stele, ledger: str, tmp_path: Path
+) -> None:
+    """A compromised leader can set it just before the first rule."""
+    made = stele("approval", "key", "--sign-as", "ada", "--key-file", tmp_path / "ada", "-o", "json")
+    assert (
+        stele("retention", "set", ledger, "t", "--keep-days", "0", "--erase-after-days", "1", "--yes").code
+        == 0
+    )
+    assert stele("policy", "make", ledger, "-o", tmp_path / "policy").code == 0
+    for command in (("require", ledger, "t", "--approver", made.json["key"]), ("rules", ledger, "t")):
+        shown = stele("approval", *command, "--policy", tmp_path / "policy")
+        assert (shown.code, "erased without approvals" in shown.err) == (0, True)
+
+
 def test_a_change_of_rules_does_not_undo_another_one(
     stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -17,6 +17,7 @@ from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.sources import read_data, read_whole
 from stele.cli.transactions import show_transaction
 from stele.client import Approval, ApprovalRule, BlockingLedger, NotFound
+from stele.client.models import ApprovalRules
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import ED25519, Guarded, SignerKey
 from stele.verify.errors import Malformed
@@ -48,7 +49,16 @@ def show_rules(
         reached = client.ledger(ledger)
         found = reached.approval_rules(table, verify=False if unverified else None)
         warn_if_importing(reached.info())
-        session.printer().items(found.rules, RULE_COLUMNS)
+        _show_rules(session, found)
+
+
+def _show_rules(session: Session, found: ApprovalRules) -> None:
+    if found.erase_after_days is not None and any(each.operation == "erase" for each in found.rules):
+        complain(
+            f"warning: contents that are unchanged for {found.erase_after_days} days are erased without "
+            "approvals; stele retention set --erase-after-days never ends that"
+        )
+    session.printer().items(found.rules, RULE_COLUMNS)
 
 
 @approval_app.command(name="require")
@@ -111,7 +121,7 @@ def _change_rules(
         kept = [each for each in present.rules if each.operation not in operations]
         waiting = reached.set_approval_rules(table, [*kept, *changed], since=present.since)
         if waiting is None:
-            session.printer().items(reached.approval_rules(table).rules, RULE_COLUMNS)
+            _show_rules(session, reached.approval_rules(table))
         else:
             _show_waiting(session, waiting)
 

@@ -55,6 +55,7 @@ class Approvals(SignedWrites):
                 since=None if present is None else present.since,
                 rules=() if present is None else present.rules,
                 read_seq=proven.checkpoint.size - 1,
+                erase_after_days=None if proven.retention is None else proven.retention.erase_after_days,
             )
         return (await self._call(Request("GET", self._table_path(table) + "/approval-rules"))).decode(
             ApprovalRules

@@ -75,7 +75,8 @@ class TableRules(msgspec.Struct, frozen=True):
 class ApprovalRules(msgspec.Struct, frozen=True):
     """The operations on a table's documents that need signatures.
 
-    `since` is the block of the rules.
+    `since` is the block of the rules. Proved rules have the table's `erase_after_days`, after which contents
+    are erased without approvals.
     """
 
     ledger_id: str
@@ -83,6 +84,7 @@ class ApprovalRules(msgspec.Struct, frozen=True):
     since: int | None
     rules: tuple[ApprovalRule, ...]
     read_seq: int = -1
+    erase_after_days: int | None = None
 
 
 class Approval(msgspec.Struct, frozen=True):

@@ -287,6 +287,7 @@ def misalign_the_ids_of_deleted_ledgers(leader: Driver) -> None:
 )
 def test_a_forged_database_is_refused(tmp_path: Path, forge: Forge) -> None:
     follower = Driver(tmp_path / "follower")
+    follower.one(RequireVersion(STRICT_VERSION))
     follower.create("cars", "notes")
     put(follower, "cars", "a")
     for n in range(260):
