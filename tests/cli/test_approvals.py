@@ -40,6 +40,8 @@ def test_a_rule_that_one_lost_key_makes_permanent_is_reported(
         approvers += ["--approver", made.json["key"]]
     enough = stele("approval", "require", ledger, "t", "put", *approvers, "--required", "1")
     assert (enough.code, enough.err) == (0, "")
+    again = stele("approval", "require", ledger, "t", "put", *approvers, "--required", "1")
+    assert (again.code, "nothing changed" in again.err) == (0, True)
     all_of_them = stele("approval", "require", ledger, "t", "delete", *approvers)
     assert all_of_them.code == 0
     assert "lost" in all_of_them.err

@@ -121,7 +121,13 @@ def _change_rules(
         kept = [each for each in present.rules if each.operation not in operations]
         waiting = reached.set_approval_rules(table, [*kept, *changed], since=present.since)
         if waiting is None:
-            _show_rules(session, reached.approval_rules(table))
+            found = reached.approval_rules(table)
+            if found.rules and found.since == present.since:
+                complain(
+                    f"nothing changed: the table has these rules since block {found.since}. If they were "
+                    "removed after that, this node shows an old state: ask another one"
+                )
+            _show_rules(session, found)
         else:
             _show_waiting(session, waiting)
 
