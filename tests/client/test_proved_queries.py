@@ -224,7 +224,8 @@ async def test_a_new_table_replaces_no_variable_or_field(statement: str) -> None
         return {"n": 1, "lists": [[2]]} if table == "orders" else {"n": 666, "o": {"n": 666}}
 
     alone = await proved_rows(statement, [], {"orders": ["k"]}, prove)
-    assert await proved_rows(statement, [], {"orders": ["k"], "other": []}, prove) == alone
+    for name in ("other", "Other", "Orders"):
+        assert await proved_rows(statement, [], {"orders": ["k"], name: []}, prove) == alone
     with pytest.raises(Invalid, match="'other' is a table"):
         await proved_rows(statement, [], {"orders": ["k"], "other": ["k"]}, prove)
 

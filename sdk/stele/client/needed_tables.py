@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stele.query.errors import QueryInvalid
+from stele.query.names import fold
 from stele.query.selection import plan
 
 
@@ -16,12 +17,20 @@ def needed_tables(statement: str, tables: Iterable[str]) -> list[str]:
     another case.
     """
     needed = sorted(tables)
-    plan(statement, needed, exact_tables=True)
+    # All spellings at once, so that a field may resemble a table that the statement does not read.
+    for folded in sorted(set(map(fold, needed))):
+        others = [each for each in needed if fold(each) != folded]
+        needed = others if _is_valid(statement, others, exact_tables=False) else needed
     for table in tuple(needed):
         others = [each for each in needed if each != table]
-        try:
-            plan(statement, others, exact_tables=True)
-        except QueryInvalid:
-            continue
-        needed = others
+        needed = others if _is_valid(statement, others, exact_tables=True) else needed
+    plan(statement, needed, exact_tables=True)
     return needed
+
+
+def _is_valid(statement: str, tables: Iterable[str], *, exact_tables: bool) -> bool:
+    try:
+        plan(statement, tables, exact_tables=exact_tables)
+    except QueryInvalid:
+        return False
+    return True
