@@ -754,6 +754,7 @@ def test_requests_with_blocks_of_another_journal(node: ServedNode, journal: Jour
         answer = node.ask("POST", path, b"\n".join(lines))
         return "" if answer.status == 200 else str(answer.json["detail"])
 
+    assert "$.at" in send(0, line(0, "", "a").replace(b"1600000000000000", b"%d" % 2**70))
     assert send(0, line(0, "", "a"), line(1, "a", "b")) == ""
     assert "block 2 does not follow block 1" in send(2, line(2, "x", "c"))
     assert "has another block 1 of this journal" in send(1, line(1, "a", "x"), line(2, "x", "c"))

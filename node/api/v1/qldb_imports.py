@@ -38,7 +38,7 @@ from storage.commands import (
     Replay,
     ReplayedTransaction,
 )
-from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
+from storage.limits import IMPORTED_TIME_US_MAX, OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
@@ -80,7 +80,7 @@ class _Line(msgspec.Struct, frozen=True):
     """A transaction. `at` is in microseconds since the epoch, `block` is Ion text."""
 
     tx: _Id
-    at: Annotated[int, Meta(ge=1)]
+    at: Annotated[int, Meta(ge=1, le=IMPORTED_TIME_US_MAX)]
     block: str
     revisions: list[_Revision]
 
