@@ -230,6 +230,19 @@ async def test_a_new_table_replaces_no_variable_or_field(statement: str) -> None
         await proved_rows(statement, [], {"orders": ["k"], "other": ["k"]}, prove)
 
 
+async def test_more_tables_change_nothing_of_that() -> None:
+    """With some of these, the statement is invalid for other reasons."""
+
+    async def prove(table: str, key: str) -> dict[str, Any]:
+        return {"n": 1, "tags": ["paid"], "items": [1], "blocks": []}
+
+    statement = "SELECT VALUE n FROM orders WHERE NOT EXISTS(blocks) AND SIZE(items) > 0 AND 'paid' IN tags"
+    decoys = {name: list[str]() for name in ("iTEMS", "items", "Tags", "TAGS", "tags", "blocks")}
+    assert await proved_rows(statement, [], {"orders": ["k"], **decoys}, prove) == [1]
+    with pytest.raises(Invalid, match="'blocks' is a table"):
+        await proved_rows(statement, [], {"orders": ["k"], **decoys, "blocks": ["k"]}, prove)
+
+
 async def test_a_new_table_supplies_no_value_of_a_signed_statement() -> None:
     async def page(table: str, after: str) -> list[tuple[str, dict[str, Any]]]:
         return [("k", {"n": 1})]

@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from stele.query.errors import QueryInvalid
-from stele.query.names import fold
+from stele.query.parser import parse
 from stele.query.selection import plan
+from stele.query.tree import names_in
 
 
-def needed_tables(statement: str, tables: Iterable[str]) -> list[str]:
+def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
     """Those of `tables` without which the statement is invalid.
 
     Any administrator can create a table with the name of a variable or field, and would then supply its
-    values. So only the text decides what a name means. Raises QueryInvalid, also for a table's name in
-    another case.
+    values. So planning begins without tables, and adds one only for a name that it cannot resolve. Raises
+    QueryInvalid, also for a table's name in another case: that spelling could get a table of its own.
     """
-    needed = sorted(tables)
-    # All spellings at once, so that a field may resemble a table that the statement does not read.
-    for folded in sorted(set(map(fold, needed))):
-        others = [each for each in needed if fold(each) != folded]
-        needed = others if _is_valid(statement, others, exact_tables=False) else needed
-    for table in tuple(needed):
-        others = [each for each in needed if each != table]
-        needed = others if _is_valid(statement, others, exact_tables=True) else needed
-    plan(statement, needed, exact_tables=True)
-    return needed
-
-
-def _is_valid(statement: str, tables: Iterable[str], *, exact_tables: bool) -> bool:
-    try:
-        plan(statement, tables, exact_tables=exact_tables)
-    except QueryInvalid:
-        return False
-    return True
+    names = {each.at: each for each in names_in(parse(statement).tree)}
+    needed: list[str] = []
+    while True:
+        try:
+            plan(statement, needed)
+        except QueryInvalid as error:
+            name = names.get(error.at)
+            same = [] if name is None else [each for each in tables if name.matches(each)]
+            if name is None or not set(same) - set(needed) or name.text in needed:
+                raise
+            if name.text not in same:
+                message = f"a verified or signed statement must spell tables exactly: write {same[0]}"
+                raise QueryInvalid(message, statement, name.at) from error
+            needed.append(name.text)
+        else:
+            return needed

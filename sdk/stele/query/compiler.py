@@ -178,7 +178,6 @@ class Compiler:
         self.are_exact = False
         """Whether values may be of class Exact."""
 
-        self.exact_tables = False
         self.unreadable: frozenset[str] = frozenset()
         """The tables that the statement may change, but not read."""
 
@@ -453,7 +452,6 @@ class Compiler:
         # In `FROM Orders AS orders, orders.items` the second name is the first source's variable.
         is_variable = table != node.text and variable is not None and variable.name == node.text
         if table is not None and scope.in_from and not is_variable:
-            self.check_table(node, scope.tables)
             return lambda row: row[0].table(table)
         if scope.is_hidden(node):
             raise self.wrong(_not_grouped(node), node)
@@ -659,10 +657,8 @@ class Compiler:
             raise self.wrong(f"{quoted(node.text)} can mean {fields}: write which", node)
 
     def check_table(self, name: Name, tables: Iterable[str]) -> None:
-        """Refuse the name of a table in another case if several tables have it, or with `exact_tables`."""
+        """Refuse the name of a table in another case if several tables have it."""
         same = [each for each in tables if name.matches(each)]
-        if self.exact_tables and len(same) == 1 and name.text not in same:
-            raise self.wrong(f"a verified query must spell tables exactly: write {quoted(same[0])}", name)
         if len(same) > 1 and name.text not in same:
             names = " and ".join(map(quoted, same))
             raise self.wrong(f"tables {names} differ only in case: write the exact name of one", name)

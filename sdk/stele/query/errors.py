@@ -9,6 +9,7 @@ class QueryError(Exception):
     def __init__(self, message: str, text: str | None = None, at: int = 0) -> None:
         """The message begins with the line and column of the character `at` in the statement's `text`."""
         self.is_placed = text is not None
+        self.at = at
         if text is not None:
             line = text.count("\n", 0, at) + 1
             column = at - (text.rfind("\n", 0, at) + 1) + 1

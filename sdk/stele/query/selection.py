@@ -169,14 +169,12 @@ def plan(
     *,
     dropped: Iterable[str] = (),
     strict: bool = False,
-    exact_tables: bool = False,
 ) -> Plan:
     """Compile a statement for these tables. Raises QueryInvalid.
 
     It may read only `tables`, and change only `writable`, by default all of them. `indexes` are those of each
     table. `literals` defines the literals, by default those of JSON. `dropped` tables can be read as of the
-    past. `strict`: a wrong type or a missing field is an error. `exact_tables`: so is a table's name in
-    another case.
+    past. `strict`: a wrong type or a missing field is an error.
     """
     tree, parameters, past_tables = parse(text, literals)
     scope = Scope(tuple(tables))
@@ -185,7 +183,6 @@ def plan(
         compiler.are_exact, compiler.read_decimal = literals.are_exact, literals.fraction
         compiler.edited = literals.edited
     compiler.strict = Strict(text) if strict else None
-    compiler.exact_tables = exact_tables
     compiler.unreadable = frozenset(writable or ()).difference(scope.tables)
     past = {name: past_of(each, compiler, scope, dropped) for name, each in past_tables.items()}
     if not isinstance(tree, Explain):
