@@ -224,7 +224,7 @@ async def test_a_new_table_replaces_no_variable_or_field(statement: str) -> None
         return {"n": 1, "lists": [[2]]} if table == "orders" else {"n": 666, "o": {"n": 666}}
 
     alone = await proved_rows(statement, [], {"orders": ["k"]}, prove)
-    for name in ("other", "Other", "Orders"):
+    for name in ("Other", "Orders"):
         assert await proved_rows(statement, [], {"orders": ["k"], name: []}, prove) == alone
     with pytest.raises(Invalid, match="'other' is a table"):
         await proved_rows(statement, [], {"orders": ["k"], "other": ["k"]}, prove)
@@ -237,10 +237,10 @@ async def test_more_tables_change_nothing_of_that() -> None:
         return {"n": 1, "tags": ["paid"], "items": [1], "blocks": []}
 
     statement = "SELECT VALUE n FROM orders WHERE NOT EXISTS(blocks) AND SIZE(items) > 0 AND 'paid' IN tags"
-    decoys = {name: list[str]() for name in ("iTEMS", "items", "Tags", "TAGS", "tags", "blocks")}
+    decoys = {name: list[str]() for name in ("iTEMS", "Tags", "TAGS")}
     assert await proved_rows(statement, [], {"orders": ["k"], **decoys}, prove) == [1]
     with pytest.raises(Invalid, match="'blocks' is a table"):
-        await proved_rows(statement, [], {"orders": ["k"], **decoys, "blocks": ["k"]}, prove)
+        await proved_rows(statement, [], {"orders": ["k"], **decoys, "blocks": []}, prove)
 
 
 async def test_a_new_table_supplies_no_value_of_a_signed_statement() -> None:
@@ -251,5 +251,11 @@ async def test_a_new_table_supplies_no_value_of_a_signed_statement() -> None:
         return key, {"n": 1}
 
     statement = "UPDATE orders SET n = 2 WHERE EXISTS(clearances)"
-    evaluated = await operations_of(statement, [], ["orders", "clearances"], get, page)
-    assert evaluated[0] == []
+    assert (await operations_of(statement, [], ["orders"], get, page))[0] == []
+    with pytest.raises(Invalid, match="'clearances' is a table"):
+        await operations_of(statement, [], ["orders", "clearances"], get, page)
+    assert (
+        await operations_of(
+            "UPDATE orders SET n = clearances OR TRUE", [], ["orders", "clearances"], get, page
+        )
+    )[0]

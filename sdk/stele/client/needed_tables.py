@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from stele.query.errors import QueryInvalid
 from stele.query.parser import parse
@@ -32,4 +32,18 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
                 raise QueryInvalid(message, statement, name.at) from error
             needed.append(name.text)
         else:
-            return needed
+            break
+    # A node would read these, so the statement would silently mean something else here.
+    named = {each.text for each in names.values()}.intersection(tables)
+    check_unambiguous(plan(statement, named).collection_tables, needed)
+    return needed
+
+
+def check_unambiguous(read: Iterable[str], needed: Collection[str]) -> None:
+    """Raise QueryInvalid if a node reads a table whose name the client takes for a variable or field."""
+    name = min(set(read).difference(needed), default=None)
+    if name is not None:
+        raise QueryInvalid(
+            f"{name!r} is a table, but could also be a variable or field here: rename the variable, give the "
+            "field a prefix, or read the table in a FROM clause"
+        )

@@ -11,7 +11,7 @@ import msgspec
 
 from stele.client.errors import Invalid
 from stele.client.limits import PROOFS_AT_ONCE
-from stele.client.needed_tables import needed_tables
+from stele.client.needed_tables import check_unambiguous, needed_tables
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.answers import json_of
@@ -60,12 +60,7 @@ async def proved_rows(
 
     def evaluate() -> list[Any]:
         needed = needed_tables(statement, reads)
-        ambiguous = next((name for name, keys in reads.items() if keys and name not in needed), None)
-        if ambiguous is not None:
-            raise Invalid(
-                f"{ambiguous!r} is a table, but could also be a variable or field here: rename the variable, "
-                "give the field a prefix, or read the table in a FROM clause"
-            )
+        check_unambiguous([name for name, keys in reads.items() if keys], needed)
         tables = {
             name: Table(partial(documents.read, name, sorted(set(reads[name]))), partial(documents.one, name))
             for name in needed

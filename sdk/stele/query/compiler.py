@@ -179,6 +179,7 @@ class Compiler:
         """Whether values may be of class Exact."""
 
         self.unreadable: frozenset[str] = frozenset()
+        self.collection_tables: set[str] = set()
         """The tables that the statement may change, but not read."""
 
         self.fields_like_tables: set[int] = set()
@@ -659,6 +660,7 @@ class Compiler:
     def check_table(self, name: Name, tables: Iterable[str]) -> None:
         """Refuse the name of a table in another case if several tables have it."""
         same = [each for each in tables if name.matches(each)]
+        self.collection_tables.update(same)
         if len(same) > 1 and name.text not in same:
             names = " and ".join(map(quoted, same))
             raise self.wrong(f"tables {names} differ only in case: write the exact name of one", name)

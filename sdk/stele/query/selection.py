@@ -106,6 +106,9 @@ class Plan:
     readings: Sequence[Reading] = ()
     """How the plan reads tables."""
 
+    collection_tables: frozenset[str] = frozenset()
+    """The tables whose names the statement has in FROM, or where else a collection can be."""
+
     key_parameters: Mapping[int, bool] = field(default_factory=dict)
     """The parameters that are compared with the key of a document; True for a list of keys."""
 
@@ -191,6 +194,7 @@ def plan(
             made,
             past_tables=past,
             readings=compiler.steps.readings,
+            collection_tables=frozenset(compiler.collection_tables),
             key_parameters=compiler.key_parameters,
         )
     _plan(tree.statement, parameters, compiler, scope, past, writable)
