@@ -162,8 +162,14 @@ def test_when_all_disks_are_nearly_full_only_writes_end(members: Members) -> Non
     for node_id in members.http.keys() - {first}:
         fill(ballasts[node_id])
     members.until(lambda: put() == "urn:stele:problem:disk-space-short", "writes are refused")
-    assert members.ask("n0", "GET", f"{document}?consistency=strong")[0] == 200
-    assert "disk-low" in {each["kind"] for each in members.ask("n0", "GET", "/v1/cluster")[1]["warnings"]}
+
+    def is_warned() -> bool:
+        warnings = (members.ask("n0", "GET", "/v1/cluster")[1] or {}).get("warnings", ())
+        return "disk-low" in {each["kind"] for each in warnings}
+
+    # The leader may still hand over to a node that has not measured its disk again.
+    members.until(lambda: members.ask("n0", "GET", f"{document}?consistency=strong")[0] == 200, "reads work")
+    members.until(is_warned, "the cluster warns")
     for ballast in ballasts.values():
         ballast.unlink()
     members.until(lambda: put() == "", "there is room again")
