@@ -24,6 +24,7 @@ from storage.commands import (
     CreateLedger,
     CreateTable,
     DropLedger,
+    Erase,
     Import,
     PlaceHold,
     ReleaseHold,
@@ -575,6 +576,20 @@ def test_no_seal_is_cosigned_that_names_an_invented_replica(world: World) -> Non
     assert cosigners(size) == 0
     assert cosigners(world.seal_keys()) == 3
     assert cosigners(size) == 0
+
+
+def test_no_seal_is_cosigned_after_a_statement_was_erased(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The leader could still show it to clients, who would add the invented replica."""
+    invented = CosignerKeys.generate("demo/x0")
+    world.state(sign_note(set_replica_text("x0", invented.verifier_keys), world.log, invented.plain))
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    world.apply(Erase(SYSTEM_LEDGER, "keys", "key", (4,), "hide it", b"e" * 16, 1, "tester"))
+    size = world.seal_keys()
+    world.turn(lost=lambda source, target, notice: target not in world.nodes)
+    assert "x0" not in world["n1"].keys.history().replicas
+    assert signers_of_keys(world["n1"], size) == []
 
 
 def test_a_former_key_that_a_replica_never_had_confirms_nothing(unnamed: World) -> None:

@@ -143,7 +143,9 @@ def test_misused_signatures_are_not_installed(
     monkeypatch.setattr("storage.apply.approved._check_nonce", lambda *_: None)
     monkeypatch.setattr("storage.apply.approved.signers_of", lambda *_: ())
     committed(leader.one(command))
-    with pytest.raises(RulesViolated, match="signature"):
+    # The check of revisions comes first, and refuses these two.
+    first = {"expired": "the signatures expired", "other content": "is not of this write"}
+    with pytest.raises(RulesViolated, match=first.get(misused, "lacks valid signatures")):
         install(leader, follower)
 
 
