@@ -344,7 +344,86 @@ def test_another_import_is_not_finished_with_a_shorter_file(
     )
     assert stele("document", "put", ledger, "t", "a", "{}").code == 4  # It is still being imported.
     assert stele("import", export).code == 0
-    assert stele("import", short).code == 0  # The finished ledger has all its blocks.
+
+
+@pytest.fixture
+def target_policy(stele: Stele, other: ServedNode, tmp_path: Path) -> Path:
+    path = tmp_path / "other.policy"
+    assert stele("policy", "make", "$system", "-o", path, "--endpoints", other.url).code == 0
+    return path
+
+
+@pytest.fixture
+def held(stele: Stele, ledger: str, tmp_path: Path) -> tuple[Path, Path]:
+    """An export with a hold, and a longer one in which the hold was released and placed again."""
+    honest, longer = tmp_path / "honest.ndjson", tmp_path / "longer.ndjson"
+    assert stele("document", "put", ledger, "t", "a", "{}").code == 0
+    hold = stele("hold", "create", ledger, "t", "--reason", "court", "-o", "json").json["id"]
+    assert stele("export", ledger, "-o", honest).code == 0
+    assert stele("hold", "release", ledger, "t", hold).code == 0
+    assert stele("erasure", "create", ledger, "t", "a", "--all", "--reason", "none").code == 0
+    assert stele("hold", "create", ledger, "t", "--reason", "court").code == 0
+    assert stele("export", ledger, "-o", longer).code == 0
+    return honest, longer
+
+
+@pytest.mark.parametrize("end", [(), ("--until-seq", "2")])
+def test_an_import_is_proved(
+    stele: Stele, held: tuple[Path, Path], other: ServedNode, target_policy: Path, end: tuple[str, ...]
+) -> None:
+    command = "import", held[0], *end, "--endpoints", other.url
+    for _ in range(2):
+        done = stele(*command, "--target-policy", target_policy)
+        assert done.code == 0, done.err
+        assert re.search("proved.*true", done.out)
+    assert "not proved" in stele(*command).err
+
+
+def test_a_policy_of_another_cluster_proves_no_import(
+    stele: Stele, ledger: str, held: tuple[Path, Path], other: ServedNode, tmp_path: Path
+) -> None:
+    policy = tmp_path / "source.policy"
+    assert stele("policy", "make", ledger, "-o", policy).code == 0
+    done = stele("import", held[0], "--endpoints", other.url, "--target-policy", policy, "--timeout-s", "2")
+    assert done.code != 0
+    assert "is of this cluster" in done.err
+
+
+def test_blocks_that_an_administrator_has_added_to_an_import_are_found(
+    stele: Stele, held: tuple[Path, Path], other: ServedNode, target_policy: Path
+) -> None:
+    honest, longer = held
+    assert stele("import", longer, "--endpoints", other.url).code == 0
+    for options in [(), ("--target-policy", target_policy)]:
+        done = stele("import", honest, "--endpoints", other.url, *options)
+        assert (done.code, "also later ones" in done.err) == (4, True), done.err
+
+
+@pytest.mark.parametrize("fault", ["substituted", "extended", "unfinished", "dropped"])
+def test_a_node_that_lies_about_an_import_is_found(
+    stele: Stele,
+    ledger: str,
+    held: tuple[Path, Path],
+    other: ServedNode,
+    target_policy: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    fault: str,
+) -> None:
+    honest, longer = [each.read_bytes().splitlines()[1:] for each in held]
+    path = f"/v1/ledgers/{ledger}"
+    if fault == "substituted":
+        assert other.ask("POST", f"{path}/import?finish=true", honest[0]).status == 200
+        for number in range(len(honest)):
+            assert stele("table", "create", ledger, f"t{number}", "--endpoints", other.url).code == 0
+    elif fault == "extended":
+        assert other.ask("POST", f"{path}/import?finish=true", b"\n".join(longer)).status == 200
+    elif fault == "unfinished":
+        assert other.ask("POST", f"{path}/import", b"\n".join(honest)).status == 200
+    monkeypatch.setattr(BlockingLedger, "import_blocks", lambda *_, **__: len(honest))
+    options = "--target-policy", target_policy, "--timeout-s", "3"
+    done = stele("import", held[0], "--endpoints", other.url, *options)
+    expected = {"extended": 4, "unfinished": Exit.UNAVAILABLE}.get(fault, 6)
+    assert (done.code, "the original ledger" in done.err) == (expected, True), done.err
 
 
 def test_another_ledger_with_the_same_name_and_more_blocks(

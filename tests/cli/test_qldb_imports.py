@@ -82,6 +82,18 @@ def exported(stele: Stele, ledger: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in found.out.splitlines()[1:]]
 
 
+def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
+    stele: Stele, journal: Journal, blocks: list[Block], tmp_path: Path
+) -> None:
+    write_export(tmp_path / "export", journal, blocks)
+    policy = tmp_path / "policy"
+    assert stele("policy", "make", "$system", "-o", policy).code == 0
+    for options, proved in [(("--policy", policy), False), ((), False), (("--policy", policy), True)]:
+        done = stele("import", "qldb", tmp_path / "export", *options, "-o", "json")
+        assert done.code == 0, done.err
+        assert done.json["proved"] == proved
+
+
 def test_documents_keep_ids_versions_times_and_blocks(
     stele: Stele, node: ServedNode, journal: Journal, blocks: list[Block], tmp_path: Path
 ) -> None:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 import msgspec
 from cyclopts import App
@@ -13,7 +16,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
 from stele.cli.verification import journal_lines, policy_of, verify_export_file
-from stele.client import BlockingLedger, Conflict, IndexInfo, NotFound, Unavailable
+from stele.client import BlockingLedger, Conflict, IndexInfo, NotFound, Unavailable, VerificationFailed
 from stele.client.export import ExportHead
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
@@ -55,13 +58,15 @@ def import_journal(
     *,
     until_seq: int | None = None,
     until_time: str | None = None,
+    target_policy: Path | None = None,
     session: Session = SESSION,
 ) -> None:
     """Import an export into another cluster.
 
     The ledger keeps its ids, times, hashes and receipts. The file is verified first, against --policy or
     --verifier-key if given, and the cluster verifies each block again. Repeat an interrupted import to resume
-    it. --until-seq and --until-time restore the ledger as of a block or time.
+    it. --until-seq and --until-time restore the ledger as of a block or time. If the ledger has other blocks
+    than seals after the imported ones, the exit code is 4.
 
     Parameters
     ----------
@@ -71,6 +76,9 @@ def import_journal(
         The last block to import.
     until_time
         Import blocks committed up to this time, such as 2026-12-22T18:00:00Z.
+    target_policy
+        A trust policy of the cluster that takes the import, for any of its ledgers. With it, the result is
+        proved. Without it, a compromised node can import another journal unnoticed.
     """
     if until_seq is not None and until_time is not None:
         raise UsageError("give either --until-seq or --until-time")
@@ -80,6 +88,8 @@ def import_journal(
         until_us = None if until_time is None else parse_time(until_time)
     except InvalidTime as error:
         raise UsageError(f"--until-time: {error}") from error
+    target = replace(session, policy=target_policy, verifier_key=None)
+    target.trust()  # Refuse an unreadable policy before the long work.
     report = verify_export_file(file, policy_of(session, session.verifier_key))
     withheld, end_seq = report.withheld, report.first_seq + report.blocks - 1
     if until_seq is not None and until_seq > end_seq:
@@ -96,7 +106,7 @@ def import_journal(
         if not source.rewindable:
             raise InputError("an export is read twice: give a file")
         last_seq = None if is_whole else _last_seq(journal_lines(source), until_seq, until_us)
-    with opened(file) as source, session.open() as client:
+    with opened(file) as source, target.open() as client:
         lines = journal_lines(source)
         head = ExportHead.parse(next(lines))
         ledger = client.ledger(head.name)
@@ -116,8 +126,55 @@ def import_journal(
                 raise InputError(f"{file} has no block from before that end")
             # The last block once more: the cluster finishes the ledger only if it ends with this block.
             size = ledger.import_blocks(last_line, finish=True)
+        last = msgspec.json.decode(last_line)["header"]
+        if target.trusts:
+            _prove_result(ledger, last)
+        else:
+            _check_only_seals(ledger, last["seq"], size)
+            complain("without --target-policy the result is not proved: it is what one node says")
         _wait_for_unique_indexes(ledger)
-    session.printer().item({"ledger": head.name, "ledger_id": head.ledger, "size": size})
+    result = {"ledger": head.name, "ledger_id": head.ledger, "size": size, "proved": target.trusts}
+    session.printer().item(result)
+
+
+def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
+    """Prove that the ledger has the block with the header `last`, and only seals after it.
+
+    A header has the hash of the block before it, so this covers the whole file. A node cannot hide later
+    imported blocks behind an old checkpoint: replicas cosign rules only with all blocks of a finished import.
+    Raises VerificationFailed, Conflict, Unavailable.
+    """
+    seq, advice = last["seq"], "Keep the original ledger"
+    try:
+        if ledger.block(seq)["header"] != last:
+            raise VerificationFailed(f"the cluster has another block {seq} than the file")
+        _check_only_seals(ledger, seq, None)
+    except (VerificationFailed, NotFound) as error:
+        raise VerificationFailed(
+            f"the import is not proved: {error}. {advice}. If --target-policy is of this cluster, the node "
+            "that took the import may be compromised"
+        ) from error
+    except Unavailable as error:
+        raise Unavailable(
+            f"the import is not proved yet: {error}. {advice}, check that --target-policy is of this "
+            "cluster, and repeat the command"
+        ) from error
+
+
+def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
+    """Raise Conflict for other blocks than seals after `last_seq`, among the first `size` or all blocks.
+
+    Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
+    import has ended. An administrator could import the file first, with blocks of their own added.
+    """
+    for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
+        header = block["header"]
+        if header["seq"] > last_seq and header["kind"] != "seal":
+            raise Conflict(
+                f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
+                f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
+                "them, keep the original ledger, and import into another cluster"
+            )
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
@@ -179,8 +236,7 @@ def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | Non
 def _chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
     """The blocks that the cluster lacks, or the last block if it lacks none.
 
-    Its own last one comes first, which shows whether they fit. Raises Conflict when the cluster has blocks
-    after the end: blocks are never removed from a ledger.
+    Its own last one comes first, which shows whether they fit.
     """
     pending: list[bytes] = []
     known = b""
@@ -188,10 +244,6 @@ def _chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator
     for line in lines:
         header = _decode(line).header
         if last_seq is not None and header.seq > last_seq:
-            if header.seq < size:
-                raise Conflict(
-                    f"the ledger has {size} blocks already, and none can be removed: use another cluster"
-                )
             break
         if header.seq < size - 1:
             known, last = line, header.seq

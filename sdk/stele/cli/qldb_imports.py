@@ -100,7 +100,7 @@ def import_qldb(
                 raise UsageError("no manifest names the ledger: give --ledger")
             lines = _read(source, listing, journal, Wanted(lines=True, json=json, partial=partial))
             with session.open() as client:
-                imported = _import(client.ledger(name), journal, lines, listing)
+                imported = _import(client.ledger(name), journal, lines, listing, trusts=session.trusts)
     except QldbFormatError as error:
         raise InputError(str(error)) from error
     report = journal.report()
@@ -157,11 +157,12 @@ def _read(source: ExportPlace, listing: Listing, journal: Journal, wanted: Wante
 
 
 def _import(
-    ledger: BlockingLedger, journal: Journal, found: Iterable[list[bytes]], listing: Listing
+    ledger: BlockingLedger, journal: Journal, found: Iterable[list[bytes]], listing: Listing, *, trusts: bool
 ) -> dict[str, object]:
     """Send the blocks that the ledger lacks, then finish the ledger. `journal` reads them meanwhile.
 
-    Raises Conflict if the ledger has other blocks than the export.
+    `trusts`: the client reads blocks with proofs. Raises Conflict if the ledger has other blocks than the
+    export.
     """
     known = ledger.import_qldb(b"", strand=journal.strand, first=journal.first)
     held, last = None, listing.files[-1].last
@@ -207,7 +208,9 @@ def _import(
         listing.notes.extend(tables.define())
         ledger.import_blocks(b"", finish=True)
     info = ledger.info()
-    return {"ledger": info.name, "ledger_id": info.id, "size": info.size}
+    # A node can avoid the comparison by claiming to lack blocks.
+    proved = trusts and known.next == last + 1
+    return {"ledger": info.name, "ledger_id": info.id, "size": info.size, "proved": proved}
 
 
 def _check_end(ledger: str, following: int, last: int) -> None:
