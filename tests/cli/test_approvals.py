@@ -73,6 +73,33 @@ def test_an_expiry_that_erases_without_approvals_is_reported(
         assert (shown.code, "erased without approvals" in shown.err) == (0, True)
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+def test_an_expiry_is_reported_when_a_rule_for_erasures_is_added(
+    stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_late: bool
+) -> None:
+    ada = ("--sign-as", "ada", "--key-file", tmp_path / "ada")
+    approver = "--approver", stele("approval", "key", *ada, "-o", "json").json["key"]
+    policy = "--policy", tmp_path / "policy"
+    assert stele("approval", "require", ledger, "t", "put", *approver).code == 0
+    assert stele("policy", "make", ledger, "-o", tmp_path / "policy").code == 0
+
+    def expire(_session: object, reached: BlockingLedger, *_: object) -> bool:
+        reached.set_retention("t", keep_days=0, erase_after_days=1)
+        return True
+
+    if is_late:
+        monkeypatch.setattr("stele.cli.approvals.is_confirmed", expire)
+    else:
+        days = "--keep-days", "0", "--erase-after-days", "1"
+        assert stele("retention", "set", ledger, "t", *days, "--yes").code == 0
+    asked = stele("approval", "require", ledger, "t", "erase", *approver, *policy, "-o", "json")
+    assert (asked.code, "erased without approvals" in asked.err) == (0, not is_late)
+    signed = stele(
+        "approval", "sign", ledger, asked.json["id"], *ada, *policy, *([] if is_late else ["--yes"])
+    )
+    assert (signed.code, signed.err.count("erased without approvals")) == (0, 1)
+
+
 def test_a_change_of_rules_does_not_undo_another_one(
     stele: Stele, ledger: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -53,12 +53,16 @@ def show_rules(
 
 
 def _show_rules(session: Session, found: ApprovalRules) -> None:
-    if found.erase_after_days is not None and any(each.operation == "erase" for each in found.rules):
+    _warn_of_expiry(found.rules, found.erase_after_days)
+    session.printer().items(found.rules, RULE_COLUMNS)
+
+
+def _warn_of_expiry(rules: Sequence[ApprovalRule], erase_after_days: int | None) -> None:
+    if erase_after_days is not None and any(each.operation == "erase" for each in rules):
         complain(
-            f"warning: contents that are unchanged for {found.erase_after_days} days are erased without "
+            f"warning: contents that are unchanged for {erase_after_days} days are erased without "
             "approvals; stele retention set --erase-after-days never ends that"
         )
-    session.printer().items(found.rules, RULE_COLUMNS)
 
 
 @approval_app.command(name="require")
@@ -118,8 +122,8 @@ def _change_rules(
     with session.open() as client:
         reached = client.ledger(ledger)
         present = reached.approval_rules(table)
-        kept = [each for each in present.rules if each.operation not in operations]
-        waiting = reached.set_approval_rules(table, [*kept, *changed], since=present.since)
+        rules = [*(each for each in present.rules if each.operation not in operations), *changed]
+        waiting = reached.set_approval_rules(table, rules, since=present.since)
         if waiting is None:
             found = reached.approval_rules(table)
             if found.rules and found.since == present.since:
@@ -129,6 +133,7 @@ def _change_rules(
                 )
             _show_rules(session, found)
         else:
+            _warn_of_expiry(rules, present.erase_after_days)
             _show_waiting(session, waiting)
 
 
@@ -260,11 +265,23 @@ def sign_request(
     with session.open() as client:
         reached: BlockingLedger = client.ledger(ledger)
         request = shown or reached.approval(id)
+        days = _proved_expiry(session, reached, request)
+        _warn_of_expiry(request.rules, days)
         if shown is None and not yes and not is_confirmed(session, reached, request, key.name):
             complain("nothing was signed")
             return Exit.ERROR
         session.printer().item(reached.approve(request, key))
+        # Until the rule is in force, one administrator can set an expiry, also while the approver reads.
+        if (later := _proved_expiry(session, reached, request)) != days:
+            _warn_of_expiry(request.rules, later)
     return Exit.OK
+
+
+def _proved_expiry(session: Session, ledger: BlockingLedger, request: Approval) -> int | None:
+    """The `erase_after_days` of the table whose rules a request sets; None without a policy."""
+    if request.op != "rules" or not session.trusts:
+        return None
+    return ledger.approval_rules(request.table).erase_after_days
 
 
 def _read_shown(path: str) -> Approval:
