@@ -220,14 +220,27 @@ def test_the_salt_has_20_bytes_by_default() -> None:
     assert verified(Token(is_pss=True, parameters=pss_parameters(salt=None), salt_size_bytes=20).encoded())
 
 
-def test_the_signer_may_have_a_key_for_pss_only() -> None:
+def for_pss_only(holder: Holder, issuer: Holder) -> Holder:
     """The library does not build such certificates."""
     algorithm = der(0x30, oid("1.2.840.113549.1.1.10"), PSS_PARAMETERS)
-    public = SIGNER.key.public_key()
+    public = holder.key.public_key()
     plain = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     restricted = der(0x30, algorithm, der(3, b"\0", public.public_bytes(Encoding.DER, PublicFormat.PKCS1)))
-    signed = der(0x30, SIGNER.certificate.tbs_certificate_bytes[4:].replace(plain, restricted))
-    encoded = der(0x30, signed, algorithm, der(3, b"\0", ISSUER.key.sign(signed, PSS, SHA256())))
-    signer = Holder(x509.load_der_x509_certificate(encoded), SIGNER.key)
-    assert signer.certificate.public_key_algorithm_oid.dotted_string == "1.2.840.113549.1.1.10"
-    assert verified(Token(is_pss=True, signer=signer).encoded())
+    signed = der(0x30, holder.certificate.tbs_certificate_bytes[4:].replace(plain, restricted))
+    encoded = der(0x30, signed, algorithm, der(3, b"\0", issuer.key.sign(signed, PSS, SHA256())))
+    certificate = x509.load_der_x509_certificate(encoded)
+    assert certificate.public_key_algorithm_oid.dotted_string == "1.2.840.113549.1.1.10"
+    return Holder(certificate, holder.key)
+
+
+def test_the_signer_may_have_a_key_for_pss_only() -> None:
+    assert verified(Token(is_pss=True, signer=for_pss_only(SIGNER, ISSUER)).encoded())
+
+
+@pytest.mark.parametrize("name", ["root", "issuer"])
+def test_an_authority_with_a_key_for_pss_only_is_named(name: str) -> None:
+    root = for_pss_only(ROOT, ROOT) if name == "root" else ROOT
+    issuer = for_pss_only(ISSUER, ROOT) if name == "issuer" else ISSUER
+    assert verify_timestamp(Token(issuer=issuer).encoded(), TEXT, [root.certificate])
+    with pytest.raises(InvalidTimestamp, match=f"'CN={name}' has a key of the type RSA-PSS"):
+        verify_timestamp(Token(is_pss=True, issuer=issuer).encoded(), TEXT, [root.certificate])

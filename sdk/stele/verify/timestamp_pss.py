@@ -12,8 +12,15 @@ from cryptography.hazmat import asn1
 from cryptography.hazmat.primitives.asymmetric.padding import MGF1, PSS
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.hashes import HashAlgorithm
-from cryptography.x509.oid import ExtendedKeyUsageOID
-from cryptography.x509.verification import Criticality, ExtensionPolicy, Policy, PolicyBuilder, Store
+from cryptography.x509.oid import ExtendedKeyUsageOID, PublicKeyAlgorithmOID
+from cryptography.x509.verification import (
+    Criticality,
+    ExtensionPolicy,
+    Policy,
+    PolicyBuilder,
+    Store,
+    VerificationError,
+)
 
 from stele.verify.timestamp_der import Attributes, PssParameters, SignerInfo
 
@@ -56,11 +63,23 @@ def check_chain(
 ) -> None:
     """Check that one of `authorities` had certified `signer` for timestamps at that time.
 
-    Raises cryptography's VerificationError.
+    Raises ValueError and cryptography's VerificationError.
     """
     builder = PolicyBuilder().store(Store(list(authorities))).time(at)
     verifier = builder.extension_policies(ca_policy=_ISSUERS, ee_policy=_SIGNER).build_client_verifier()
-    verifier.verify(signer, list(others))
+    try:
+        verifier.verify(signer, list(others))
+    except VerificationError as error:
+        # The library refuses issuers with such keys, and has no setting to permit them.
+        issuers = {each.issuer for each in (signer, *others)}
+        for each in (*authorities, *others):
+            if each.subject in issuers and each.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
+                raise ValueError(
+                    f"the certificate authority {each.subject.rfc4514_string()!r} has a key of the type "
+                    "RSA-PSS, which is not supported for timestamps that are signed with RSASSA-PSS: use an "
+                    "authority that signs with ECDSA or PKCS #1 v1.5, or has other keys in its chain"
+                ) from error
+        raise
 
 
 def _declared_salt_size(info: SignerInfo) -> int:
