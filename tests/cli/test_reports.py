@@ -353,8 +353,14 @@ def test_a_report_has_what_happened_while_the_clock_was_ahead(
             assert node.ask("PUT", f"/v1/ledgers/{name}/tables/cars/documents/a", {}).status == 201
         assert report() == (2, True)
         assert "may have ended early" in stele("verify", name, "--endpoints", node.url).err
+        audit = "audit", name, "--copy", tmp_path / "copy", "--endpoints", node.url
+        for _ in ("new blocks", "saved replay"):
+            audited = stele(*audit)
+            assert (audited.code, "may have ended early" in audited.err) == (0, True)
         assert stele("ledger", "correct-time", name, "--reason", "ahead", "--endpoints", node.url).code == 0
         assert report() == (2, False)
+        audited = stele(*audit)
+        assert (audited.code, "may have ended early" in audited.err) == (0, False)
     finally:
         node.stop()
 

@@ -36,12 +36,13 @@ class AuditReport:
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
     content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
     was copied, by a block that the copy has not reached yet.
-    `unsigned_releases` and `early_erasures` as in `stele.verify.export.ExportReport`.
+    `last_at`, `unsigned_releases` and `early_erasures` as in `stele.verify.export.ExportReport`.
     """
 
     ledger: str
     size: int
     root: bytes
+    last_at: str
     revisions: int
     withheld: int
     unsigned_releases: int
@@ -161,6 +162,7 @@ class Auditor:
             ledger=self._ledger.name,
             size=self._chain.next_seq,
             root=self._chain.tree.root(),
+            last_at=self._chain.last_at,
             revisions=self._chain.revisions,
             withheld=self._chain.withheld + self._chain.erasures.awaited - erased_late,
             unsigned_releases=self._chain.approvals.unsigned_releases,

@@ -12,7 +12,7 @@ from stele.audit.journal_copy import CopyDamaged, CopyHead, JournalCopy
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
-from stele.cli.verification import except_withheld, warn_of_early_erasures
+from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_future_blocks
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
@@ -86,8 +86,10 @@ async def _audit(name: str, directory: Path, how: _How, session: Session) -> Non
 async def _follow_on(auditor: Auditor, output: Output, interval_s: float | None) -> None:
     keep_at_s = 0.0
     warned: set[int] = set()
+    is_first = True
     while True:
-        await _follow(auditor, output, warned, once=interval_s is None)
+        if await _follow(auditor, output, warned, once=interval_s is None, is_first=is_first):
+            is_first = False
         if monotonic() >= keep_at_s:
             auditor.keep()
             keep_at_s = monotonic() + KEEP_S
@@ -96,18 +98,22 @@ async def _follow_on(auditor: Auditor, output: Output, interval_s: float | None)
         await asyncio.sleep(interval_s)
 
 
-async def _follow(auditor: Auditor, output: Output, warned: set[int], *, once: bool) -> None:
+async def _follow(auditor: Auditor, output: Output, warned: set[int], *, once: bool, is_first: bool) -> bool:
+    """Check the new blocks. Returns whether the cluster answered."""
     try:
         report = await auditor.follow_once()
     except (Unavailable, ServerFailed) as error:
         if once:
             raise
         complain(f"the cluster does not answer, trying again: {error}")
-        return
+        return False
     warn_of_early_erasures([seq for seq in report.early_erasures if seq not in warned])
     warned.update(report.early_erasures)
+    if is_first or report.new_blocks:
+        warn_of_future_blocks(report.last_at)
     if once or report.new_blocks:
         output.printer().item(_item(report))
+    return True
 
 
 def _item(report: AuditReport) -> dict[str, Any]:

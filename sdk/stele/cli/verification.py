@@ -113,8 +113,7 @@ def verify(
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             report = _verify_ledger(client, str(what), session)
-    if report.last_at > time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX):
-        complain(f"warning: blocks are dated up to {report.last_at}, so retentions may have ended early")
+    warn_of_future_blocks(report.last_at)
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     warn_of_early_erasures(report.early_erasures)
@@ -125,6 +124,12 @@ def verify(
             "role reader, after any import of it is finished"
         )
     session.printer().item(_report_item(report))
+
+
+def warn_of_future_blocks(last_at: str) -> None:
+    """Warn if the time of a journal's last block is ahead of this machine's clock."""
+    if last_at > time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX):
+        complain(f"warning: blocks are dated up to {last_at}, so retentions may have ended early")
 
 
 def warn_of_early_erasures(blocks: Sequence[int]) -> None:
