@@ -133,6 +133,7 @@ class Services:
     forwarder: Forwarder
     registry: Registry
     approvers: Approvers
+    deletions: Deletions
     aws_credentials: AwsCredentials
     gate: Gate
     stamps: Stamps
@@ -334,7 +335,7 @@ class Node:
         replica.on_leadership(upgrading.leadership)
         machine.on_applied(lambda: upgrading.written() if store.machine.changed else None)
 
-        approvers, deletions = Approvers(config.approvers_file, store), Deletions(store, replica.status)
+        approvers = Approvers(config.approvers_file, store)
 
         # A new leader has not applied all proposals of the previous one yet.
         quotas = Quotas(store, lambda key: replica.is_new_leader or committer.is_pending(key))
@@ -342,7 +343,6 @@ class Node:
         def admit(command: Command) -> None:
             upgrading.admit(command)
             approvers.admit(command)
-            deletions.admit(command)
             quotas.admit(command)
             disk_space.admit(command)
 
@@ -392,6 +392,7 @@ class Node:
             forwarder=forwarder,
             registry=registry,
             approvers=approvers,
+            deletions=Deletions(store, committer, reads, replica.status, forwarder.get),
             aws_credentials=AwsCredentials(registry, signing.log_key, clocks.steady_us),
             gate=Gate(config, registry, node_requests, replica, reads, forwarder),
             stamps=stamps,

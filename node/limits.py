@@ -363,6 +363,10 @@ MEMBER_SILENCE_S_MAX = 3.0
 """A member that the leader has not heard from for this long is unhealthy. Heartbeats are sent ten times a
 second."""
 
+DELETION_CONFIRM_TIMEOUT_S = 3.0
+DELETION_POLL_S = 0.05
+"""How long a deletion waits for members to apply the end of its ledger's rules, and how often it asks."""
+
 MEMBERSHIP_SETTLE_TIMEOUT_S = 3.0
 """How long a membership change waits for the previous one."""
 

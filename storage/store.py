@@ -315,18 +315,21 @@ class Store:
                 found[table.name] = ProtectedTable(table.id, min(until_us, limits.KEPT_UNTIL_US_MAX))
         return found
 
-    def ever_needed_signatures(self, ledger: str) -> bool:
-        """Whether a table has or had approval rules, or a hold whose release needs signatures.
+    def last_signed_rules(self, ledger: str, ledger_id: bytes) -> tuple[bytes, int] | None:
+        """The ledger's id, and the last block that left a table with approval rules or a signed hold.
 
-        Raises LedgerUnknown.
+        None if there is no such block, or no ledger with this name and, unless it is empty, this id.
         """
-        catalogue = keys.revisions_of_table(self._state(ledger).number, CATALOGUE_NUMBER)
-        for _, row in self.engine.scan(catalogue, keys.end_of(catalogue)):
+        state = self.machine.ledgers.get(ledger)
+        if state is None or ledger_id not in (b"", state.row.id):
+            return None
+        catalogue, blocks = keys.revisions_of_table(state.number, CATALOGUE_NUMBER), []
+        for key, row in self.engine.scan(catalogue, keys.end_of(catalogue)):
             entry = msgspec.json.decode(rows.decode_revision(row).payload, type=CatalogueEntry)
             rules = () if entry.approvals is None else entry.approvals.rules
             if rules or any(each.release_quorum for each in entry.holds):
-                return True
-        return False
+                blocks.append(keys.place_of(key[-keys.REVISION_SUFFIX_SIZE_BYTES :])[0])
+        return (state.row.id, max(blocks)) if blocks else None
 
     def approval_requests(self, ledger: str) -> list[bytes]:
         """The ids of requests that wait for approvals, the oldest first. Raises LedgerUnknown.

@@ -1,54 +1,105 @@
-"""Refuses to delete ledgers that had approval rules while a member could not verify the deletion.
+"""Deletes a ledger that had approval rules only after every member has applied their end.
 
-A deletion removes the signatures that ended the rules. A node that was down then, and gets a snapshot,
-cannot tell it from an attack, and stops (storage/snapshot/received_rules.py).
+A deletion removes the signatures that ended the rules. A node that still has the rules, and gets a snapshot,
+cannot tell it from an attack, and stops (storage/snapshot/received_rules.py). It compares the snapshot with
+its store, so having the entries in its log is not enough.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
-from consensus.config import MemberStatus, ReplicaStatus
-from node.ledger.committer import CommitError
-from storage.commands import Command, DropLedger
-from storage.errors import LedgerUnknown
+import msgspec
+
+from consensus.config import ReplicaStatus
+from consensus.errors import NotLeader
+from node import limits
+from node.ledger.committer import CommitError, Committer, CommitUnknown, Overloaded
+from node.ledger.reads import Reads
+from storage.commands import DropLedger
+from storage.outcomes import Outcome
 from storage.store import Store
-
-_SILENCE_S_MAX = 1.0
-"""A member that hangs keeps its connection, and may lack only a few entries."""
 
 
 class MembersBehind(CommitError):
     """A member may not have applied the end of the ledger's rules. Nothing was written."""
 
 
+class _Progress(msgspec.Struct):
+    """Two fields of GET /v1/cluster."""
+
+    node: str
+    applied_index: int
+
+
+@dataclass
 class Deletions:
-    """Admits deletions on the leader."""
+    """Commits deletions of ledgers, on the leader. `get` is `Forwarder.get`."""
 
-    def __init__(self, store: Store, status: Callable[[], ReplicaStatus]) -> None:
-        self._store = store
-        self._status = status
+    store: Store
+    committer: Committer
+    reads: Reads
+    status: Callable[[], ReplicaStatus]
+    get: Callable[[str, str, float], Awaitable[bytes | None]]
 
-    def admit(self, command: Command) -> None:
-        """Raise MembersBehind for a deletion that has to wait for a member."""
-        if not isinstance(command, DropLedger):
-            return
-        status = self._status()
-        behind = [each.id for each in status.members if not _follows(each)]
-        if not behind or status.leader_id != status.node_id:
-            return
+    async def submit(self, command: DropLedger) -> Outcome:
+        """Commit a deletion; return its outcome, also if it was refused.
+
+        Raises MembersBehind, and what Reads.strong and Committer.submit raise.
+        """
+        await self.reads.strong()  # After a change of leader, the store may lag behind.
+        ledger, confirmed = command.ledger, None
+        # Rules may begin and end again during the wait.
+        while (signed := self.store.last_signed_rules(ledger, command.ledger_id)) not in (None, confirmed):
+            # Not left to `apply`, which might follow a removal of the rules that is in progress.
+            refused = self.store.machine.refusal_of_deletion(ledger)
+            if refused is not None:
+                return refused
+            await self._confirm(ledger)
+            confirmed = signed
+        return await self.committer.submit(command)
+
+    async def _confirm(self, ledger: str) -> None:
+        """Wait until every member has durably applied all that this node has."""
+        status = self.status()
+        behind = {each.id for each in status.members} - {status.node_id}
         try:
-            needed_signatures = self._store.ever_needed_signatures(command.ledger)
-        except LedgerUnknown:  # `apply` refuses the command.
-            return
-        if needed_signatures:
+            async with asyncio.timeout(limits.DELETION_CONFIRM_TIMEOUT_S):
+                await asyncio.gather(*(self._ask(each, status.applied_index, behind) for each in behind))
+                # Applying does not sync. A member's next write to its log does (consensus/state_machine.py).
+                await self.committer.settle()
+                index = self.status().applied_index
+                while behind := self._lacking(index):  # noqa: ASYNC110
+                    await asyncio.sleep(limits.LEADER_POLL_S)
+        except (TimeoutError, CommitUnknown) as error:
+            if not behind:
+                raise Overloaded("earlier writes were not confirmed in time; nothing was deleted") from error
             raise MembersBehind(
-                f"ledger {command.ledger!r} had approval rules or holds that need signatures, and "
-                f"{', '.join(behind)} may not know that they ended: delete it once `stele cluster status "
-                "--wait` succeeds, or after removing the lost node from the cluster"
-            )
+                f"ledger {ledger!r} had approval rules or holds that need signatures, and "
+                f"{', '.join(sorted(behind))} may not know that they ended: delete it once `stele cluster "
+                "status --wait` succeeds and the leader reaches the HTTP address of every node, or after "
+                "removing the lost node from the cluster"
+            ) from None
 
+    async def _ask(self, node_id: str, index: int, behind: set[str]) -> None:
+        """Remove a member from `behind` once it has applied `index`, which Raft's messages do not tell."""
+        while not await self._has_applied(node_id, index):  # noqa: ASYNC110
+            await asyncio.sleep(limits.DELETION_POLL_S)
+        behind.remove(node_id)
 
-def _follows(member: MemberStatus) -> bool:
-    is_heard = member.last_heard_s is not None and member.last_heard_s <= _SILENCE_S_MAX
-    return member.connected and member.caught_up and is_heard
+    async def _has_applied(self, node_id: str, index: int) -> bool:
+        body = await self.get(node_id, "/v1/cluster?consistency=snapshot", limits.DELETION_CONFIRM_TIMEOUT_S)
+        try:
+            told = msgspec.json.decode(body or b"", type=_Progress)
+        except msgspec.MsgspecError:
+            return False
+        return told.node == node_id and told.applied_index >= index
+
+    def _lacking(self, index: int) -> set[str]:
+        """The members whose log is not known to have this entry. Raises NotLeader."""
+        status = self.status()
+        if status.leader_id != status.node_id:
+            raise NotLeader(status.leader_id)
+        return {each.id for each in status.members if (each.match_index or 0) < index}

@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from node import limits
 from node.access.aws_signature import parse_signature
+from node.access.deletions import Deletions
 from node.api.edge.answers import Response, WholeAnswer
 from node.api.edge.gate import require
 from node.api.edge.parameters import RawQuery
@@ -95,6 +96,7 @@ class Ledgers:
 
     reads: Reads
     writer: Writer
+    deletions: Deletions
     strands: Strands
     properties: LedgerProperties
     conversions: Conversions
@@ -221,7 +223,7 @@ class Ledgers:
     async def delete(self, call: Call, name: str) -> None:
         await self.known(call, name)
         require(call.principal, "define", name)
-        outcome = await self.writer.committer.submit(DropLedger(name))
+        outcome = await self.deletions.submit(DropLedger(name))
         if isinstance(outcome, Refused) and outcome.reason == "deletion-protected":
             raise QldbError("ResourcePreconditionNotMetException", outcome.detail, ResourceName=name)
         self.writer.accepted(DropLedger(name), outcome)

@@ -27,7 +27,7 @@ from storage.apply.requested import (
     end_requests_to_write,
     is_outdated,
 )
-from storage.apply.retained import ledger_kept, rules_of
+from storage.apply.retained import deletion_protected, ledger_kept, rules_of, tables_kept
 from storage.apply.seal import forget_unsealed, seal, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
@@ -176,6 +176,11 @@ class LedgerMachine:
         waiting = sorted(state.approval_requests.items())
         return [tx for tx, request in waiting if not is_outdated(state, transition, request)]
 
+    def refusal_of_deletion(self, ledger: str) -> Refused | None:
+        """The refusal to delete an existing ledger because of its protection, holds or approval rules."""
+        state = self.ledgers[ledger]
+        return deletion_protected(state) or (None if state.is_copy else tables_kept(state))
+
     def refusal_of_id(self, name: str, ledger_id: str, dropped: Mapping[str, bytes]) -> Refused | None:
         """The refusal to import a ledger with the id (in hex) that one of another name has or had.
 
@@ -279,7 +284,7 @@ class LedgerMachine:
             return correct_time(state, transition, command)
         if isinstance(command, ForgetRequests):
             return forget_requests(state, transition, command)
-        return self._drop_ledger(state, transition, command, index)
+        return self._drop_ledger(state, transition, index)
 
     def _require_version(self, transition: Transition, command: RequireVersion) -> Outcome:
         """Raises FormatUnknown if this code may not know all fields of later commands."""
@@ -366,15 +371,8 @@ class LedgerMachine:
         self.ledgers[name] = state
         return state
 
-    def _drop_ledger(
-        self, state: LedgerState, transition: Transition, command: DropLedger, index: int
-    ) -> Outcome:
-        if state.row.deletion_protection:
-            detail = (
-                f"ledger {command.ledger!r} is protected from deletion; turn deletion_protection off first"
-            )
-            return Refused("deletion-protected", detail)
-        refused = ledger_kept(state, transition)
+    def _drop_ledger(self, state: LedgerState, transition: Transition, index: int) -> Outcome:
+        refused = deletion_protected(state) or ledger_kept(state, transition)
         if refused is not None:
             return refused
         self._remove(transition, state, index)

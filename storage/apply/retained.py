@@ -82,10 +82,16 @@ def rules_of(
     raise InvariantBroken(f"ledger {state.number}: the catalogue lacks table {table_id!r}")
 
 
-def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
-    """The refusal to delete a ledger that has contents under retention or hold, or approval rules."""
-    if state.is_copy and transition.required_version >= IMPORT_DELETION_VERSION:
+def deletion_protected(state: LedgerState) -> Refused | None:
+    """The refusal to delete a ledger whose deletion protection is on."""
+    if not state.row.deletion_protection:
         return None
+    detail = f"ledger {state.name!r} is protected from deletion; turn deletion_protection off first"
+    return Refused("deletion-protected", detail)
+
+
+def tables_kept(state: LedgerState) -> Refused | None:
+    """The refusal to delete a ledger that has holds or approval rules."""
     for _, table in sorted(state.tables.items()):  # Their order in memory changes with a restart.
         refused = rules_in_force(table, f"deleting ledger {state.name!r}")
         if refused is not None:
@@ -94,6 +100,16 @@ def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
             hold = table.holds[0]
             detail = f"table {table.name!r} has holds, such as {hold.id} ({hold.reason}): release them first"
             return Refused("held", detail)
+    return None
+
+
+def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
+    """The refusal to delete a ledger that has contents under retention or hold, or approval rules."""
+    if state.is_copy and transition.required_version >= IMPORT_DELETION_VERSION:
+        return None
+    refused = tables_kept(state)
+    if refused is not None:
+        return refused
     kept_us = ledger_kept_until_us(state.row, state.last_at)
     if not kept_us:
         return None

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
+import signal
 import time
 
 import aiohttp
@@ -70,5 +72,29 @@ def test_every_node_sees_the_end_of_signed_rules_before_their_ledger_is_deleted(
         with pytest.raises(Conflict, match=f"{absent} may not know that they ended"):
             client.delete_ledger("held")
         members.start(absent)
+        members.until_whole()
+        client.delete_ledger("held")
+
+
+def test_a_node_that_has_just_begun_to_hang_prevents_the_deletion(members: Members) -> None:
+    judge = SigningKey("judge", Ed25519PrivateKey.generate())
+    leader = members.leader()
+    hung = next(each for each in members.http if each != leader)
+    with BlockingClient(f"http://127.0.0.1:{members.http[leader]}") as client:
+        client.create_ledger("held", deletion_protection=False)
+        held = client.ledger("held")
+        held.create_table("cars")
+        hold = held.place_hold(
+            "cars", reason="case 17", release_keys=[judge.verifier_key()], release_quorum=1
+        )
+        signature = held.sign_release("cars", hold.id, judge)
+        members.until_whole()
+        os.kill(members.pid(hung), signal.SIGSTOP)
+        try:
+            held.release_hold("cars", hold.id, [signature])
+            with pytest.raises(Conflict, match=f"{hung} may not know that they ended"):
+                client.delete_ledger("held")
+        finally:
+            os.kill(members.pid(hung), signal.SIGCONT)
         members.until_whole()
         client.delete_ledger("held")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 from msgspec import UNSET
 
+from node.access.deletions import Deletions
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery
@@ -165,12 +166,13 @@ async def correct_time(
     permission="define",
     problems=("deletion-protected", "approval-required", "held", "retained", "member-not-caught-up"),
 )
-async def delete_ledger(call: Call, query: LedgerQuery, writer: Writer) -> web.Response:
+async def delete_ledger(call: Call, query: LedgerQuery, writer: Writer, deletions: Deletions) -> web.Response:
     """Delete a ledger. Its deletion protection must be off."""
     # The command has no transaction id. It is only for a 503 outcome-unknown: looking it up waits until the
     # outcome is final, and then the ledger exists or not.
     writer.stamp(call)
-    await writer.submit(DropLedger(call.names[0], query.wanted_ledger))
+    command = DropLedger(call.names[0], query.wanted_ledger)
+    writer.accepted(command, await deletions.submit(command))
     return web.Response(status=204)
 
 
