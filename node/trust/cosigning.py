@@ -334,13 +334,16 @@ class Cosigning:
         return trees
 
     def _seal_to_cosign(self, info: LedgerInfo) -> Sealed | None:
-        """The ledger's newest seal, unless it may show rules, and imported blocks may follow it.
+        """The ledger's newest seal, unless an import may lack contents, or add blocks after rules.
 
-        Clients rely on this node to enforce the rules that it has cosigned. It checks imported blocks less,
-        and a compromised leader can make any new ledger an import. No row that it could not forge tells where
-        an import has ended, so all blocks count that the ledger had when this process first saw it finished.
+        Clients rely on this node to have the contents, and to enforce the rules, that it has cosigned. It
+        checks imported blocks less, and a compromised leader can make any new ledger an import. No row that
+        it could not forge tells where an import has ended, so all blocks count that the ledger had when this
+        process first saw it finished.
         """
         sealed, state = self._store.sealed(info.name), self._store.machine.ledgers[info.name]
+        if state.is_copy:
+            return None
         if info.importing:  # The import of a QLDB journal makes proved reads.
             is_current = sealed is not None and state.tables[CATALOGUE_TABLE].last_seq < sealed.size
             return sealed if is_current and not state.has_rules else None

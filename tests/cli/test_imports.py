@@ -17,6 +17,7 @@ from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
 from stele.cli.exits import Exit
 from stele.client import BlockingLedger
+from stele.format.canonical import canonicalize
 from storage.apply.imported import import_blocks
 from storage.check import fsck
 from storage.outcomes import Outcome
@@ -377,6 +378,29 @@ def test_an_import_is_proved(
         assert done.code == 0, done.err
         assert re.search("proved.*true", done.out)
     assert "not proved" in stele(*command).err
+
+
+def test_an_import_without_contents_is_not_proved(
+    stele: Stele,
+    ledger: str,
+    other: ServedNode,
+    target_policy: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+) -> None:
+    """The ledger has no rules. Until an import is finished, contents may wait for their erasure."""
+    export = tmp_path / "export.ndjson"
+    assert stele("document", "put", ledger, "t", "a", "{}").code == 0
+    assert stele("export", ledger, "-o", export).code == 0
+    found = [json.loads(line) for line in export.read_bytes().splitlines()[1:]]
+    (put,) = [each for block in found for each in block["revisions"] if each["leaf"]["key"] == "a"]
+    del put["salt"], put["data"]
+    put["erased"] = 9999
+    lines = b"\n".join(map(canonicalize, found))
+    assert other.ask("POST", f"/v1/ledgers/{ledger}/import", lines).status == 200
+    monkeypatch.setattr(BlockingLedger, "import_blocks", lambda *_, **__: len(found))
+    options = "--target-policy", target_policy, "--timeout-s", "3"
+    assert stele("import", export, "--endpoints", other.url, *options).code == Exit.UNAVAILABLE
 
 
 def test_a_policy_of_another_cluster_proves_no_import(

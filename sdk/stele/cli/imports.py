@@ -140,8 +140,8 @@ def import_journal(
 def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
     """Prove that the ledger has the block with the header `last`, and only seals after it.
 
-    A header has the hash of the block before it, so this covers the whole file. A node cannot hide later
-    imported blocks behind an old checkpoint: replicas cosign rules only with all blocks of a finished import.
+    A header has the hash of the block before it, so this covers the whole file. Replicas cosign only
+    a finished import, with all its blocks and contents, so a node cannot hide any behind an old checkpoint.
     Raises VerificationFailed, Conflict, Unavailable.
     """
     seq, advice = last["seq"], "Keep the original ledger"

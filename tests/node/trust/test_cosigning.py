@@ -28,6 +28,7 @@ from storage.commands import (
     Import,
     PlaceHold,
     ReleaseHold,
+    Replay,
     Seal,
     SetLedger,
 )
@@ -611,13 +612,14 @@ def test_a_former_key_that_a_replica_never_had_confirms_nothing(unnamed: World) 
     assert node.store.checkpoints.last_cosigned_by(info.number, "demo/n1") == 0
 
 
-def test_an_unfinished_import_without_rules_is_cosigned(world: World) -> None:
+def test_an_unfinished_import_from_qldb_is_cosigned(world: World) -> None:
     """`stele import qldb` with a trust policy makes proved reads before it finishes."""
     source = Replica()
-    source.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
     world.apply(SetLedger(LEDGER, False))
     world.apply(DropLedger(LEDGER))
-    world.apply(Import(LEDGER, tuple([source.exported(seq) for seq in range(source.state.size)])))
+    world.apply(Import(LEDGER, (source.exported(0),)))
+    world.apply(Replay(LEDGER, 0, ()))
+    world.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
     world.turn()
     assert [node.names() for node in world.nodes.values()] == [ALL] * 3
 
