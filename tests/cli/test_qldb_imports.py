@@ -22,6 +22,7 @@ from stele.cli import qldb_imports
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.models import QldbImported
 from stele.format.block import genesis_header_bytes
+from stele.format.canonical import canonicalize
 from stele.format.times import format_time
 from stele.qldb.export.block import check_block
 from stele.qldb.ion import read_text, write_text
@@ -82,6 +83,11 @@ def exported(stele: Stele, ledger: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in found.out.splitlines()[1:]]
 
 
+def is_proved(stele: Stele, journal: Journal, export: Path) -> bool:
+    key = stele("ledger", "show", journal.name, "-o", "json").json["verifier_key"]
+    return bool(stele("import", "qldb", export, "--verifier-key", key, "-o", "json").json["proved"])
+
+
 def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
     stele: Stele, journal: Journal, blocks: list[Block], tmp_path: Path
 ) -> None:
@@ -92,6 +98,69 @@ def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
         done = stele("import", "qldb", tmp_path / "export", *options, "-o", "json")
         assert done.code == 0, done.err
         assert done.json["proved"] == proved
+
+
+@pytest.mark.parametrize("change", ["document", "retention", "dropped", "replaced", "added"])
+def test_a_ledger_that_was_changed_after_its_import_is_not_proved(
+    stele: Stele, journal: Journal, blocks: list[Block], tmp_path: Path, change: str
+) -> None:
+    write_export(tmp_path / "export", journal, blocks)
+    name, policy = journal.name, tmp_path / "policy"
+    assert stele("import", "qldb", tmp_path / "export").code == 0
+    assert stele("policy", "make", name, "-o", policy).code == 0
+    commands: dict[str, list[tuple[str, ...]]] = {
+        "document": [("document", "put", name, "Bike", "new", "{}")],
+        "retention": [("retention", "set", name, "Bike", "--keep-days", "1", "--yes")],
+        "dropped": [("table", "drop", name, "Bike")],
+        "replaced": [("table", "drop", name, "Bike"), ("table", "create", name, "Bike")],
+        "added": [("table", "create", name, "Other")],
+    }
+    for command in commands[change]:
+        assert stele(*command).code == 0
+    done = stele("import", "qldb", tmp_path / "export", "--policy", policy, "-o", "json")
+    assert (done.code, done.json["proved"]) == (0, False)
+    assert "has all blocks of the export, but" in done.json["notes"][-1]
+
+
+@pytest.mark.parametrize("forgery", ["earlier", "later", "split"])
+def test_a_ledger_with_other_times_or_tables_under_the_true_hashes(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forgery: str
+) -> None:
+    """An earlier time would end a retention early, and a second table hides the documents of the first."""
+    write_export(tmp_path, journal, [journal.put("T", CAR, {"n": 1}), journal.put("T", BIKE, {"n": 2})])
+    send = BlockingLedger.import_qldb
+
+    def forge(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
+        found = [json.loads(line) for line in lines.splitlines()]
+        for each in found:
+            each["at"] += {"earlier": -1_000, "later": 1_000}.get(forgery, 0)
+        if found and forgery == "split":
+            found[0]["revisions"][0]["table_id"] = made_id("another table")
+        return send(self, b"\n".join(map(canonicalize, found)), strand=strand, first=first)
+
+    with monkeypatch.context() as forging:
+        forging.setattr(BlockingLedger, "import_qldb", forge)
+        assert stele("import", "qldb", tmp_path).code == 0
+    refused = stele("import", "qldb", tmp_path)
+    assert (refused.code, "as it is in the export" in refused.err) == (4, True)
+
+
+def test_a_foreign_block_between_those_of_qldb(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_export(tmp_path, journal, [journal.put("T", CAR, {"n": 1}), journal.put("T", BIKE, {"n": 2})])
+    assert stele("import", "qldb", tmp_path).code == 0
+    read = BlockingLedger.blocks
+
+    def with_another(self: BlockingLedger, from_seq: int) -> Iterator[dict[str, Any]]:
+        for block in read(self, from_seq):
+            yield block
+            if any(each["leaf"]["key"] == CAR for each in block["revisions"]):
+                yield block | {"info": {"by": "mallory"}}
+
+    monkeypatch.setattr(BlockingLedger, "blocks", with_another)
+    refused = stele("import", "qldb", tmp_path)
+    assert (refused.code, "is not from QLDB" in refused.err) == (4, True)
 
 
 def test_documents_keep_ids_versions_times_and_blocks(
@@ -394,6 +463,7 @@ def test_a_table_in_place_of_one_that_was_dropped(stele: Stele, journal: Journal
         ("T", "active"),
         ("U", "dropped"),
     ]
+    assert is_proved(stele, journal, tmp_path)
 
 
 @pytest.mark.parametrize("is_changed", [False, True])
@@ -415,6 +485,7 @@ def test_a_table_that_was_restored_after_another_one_had_its_name(
     assert stele("document", "get", journal.name, "T", BIKE).code == 3
     tables = stele("query", journal.name, "SELECT * FROM information_schema.user_tables", "-o", "json").json
     assert len(tables) == 3
+    assert is_proved(stele, journal, tmp_path)
 
 
 def test_a_restored_table_that_was_dropped_again(stele: Stele, journal: Journal, tmp_path: Path) -> None:
@@ -425,6 +496,7 @@ def test_a_restored_table_that_was_dropped_again(stele: Stele, journal: Journal,
     write_export(tmp_path, journal, blocks)
     assert stele("import", "qldb", tmp_path).code == 0
     assert stele("document", "get", journal.name, "T", CAR).code == 3
+    assert is_proved(stele, journal, tmp_path)
 
 
 def test_an_import_that_was_killed_at_its_end_replaces_no_table_twice(

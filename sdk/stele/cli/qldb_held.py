@@ -13,18 +13,22 @@ from msgspec import Raw
 from stele.client import Conflict
 from stele.client.blocking import BlockingLedger
 from stele.format.canonical import canonicalize
+from stele.format.times import parse_time
 from stele.qldb.errors import QldbFormatError
 from stele.qldb.export.block import check_block
+from stele.qldb.export.definitions import Definitions
 from stele.qldb.ids import id_bytes
 from stele.qldb.ion import read_text
 from stele.qldb.original import REDACTED, original_block, with_documents
 from stele.qldb.outline import imported_block_hash
 from stele.verify.errors import VerificationError
+from stele.verify.history import CATALOGUE
 
 Block = dict[str, Any]
 """A block as served: header, info, revisions."""
 
 _COMMANDS_SHOWN_MAX = 100
+_RULES = frozenset(("retention", "holds", "approvals"))
 
 _sequence_no = re.compile(r"\bsequenceNo:(\d+)").search
 
@@ -32,6 +36,7 @@ _sequence_no = re.compile(r"\bsequenceNo:(\d+)").search
 class _Revision(msgspec.Struct):
     id: str
     table: str
+    table_id: str
     data: Raw = Raw()
 
 
@@ -39,6 +44,7 @@ class _Line(msgspec.Struct):
     """The members of a line for POST …/import/qldb that are compared."""
 
     tx: str
+    at: int
     block: str
     revisions: list[_Revision]
 
@@ -64,6 +70,13 @@ class HeldBlocks:
         self._finished = finished
         self._blocks = ledger.blocks(1)
         self._imported = self._only_imported()
+        self._latest_us = 0
+        self._active: dict[str, str] = {}
+        """By name: the id of each table that exists, as of the last block read."""
+
+        self._filled: dict[str, tuple[str, str]] = {}
+        """By name: QLDB's id and the ledger's id of the table that was last written to."""
+
         self.erased = self.redacted = 0
         self._unredacted: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         """By table and document: versions whose content only the ledger has."""
@@ -91,20 +104,72 @@ class HeldBlocks:
                     deque(self._blocks, maxlen=0)  # The client proves erasures after the last block.
         return lines[known:]
 
-    def _only_imported(self) -> Iterator[Block]:
+    def later_change(self, wanted: Definitions) -> str | None:
+        """How the ledger differs from the export apart from its blocks; None if it does not.
+
+        Call this after the last block was compared, if no content is erased.
+        """
         for block in self._blocks:
-            outline = block["info"].get("qldb")
-            if block["header"]["kind"] == "tx" and outline and imported_block_hash(outline) is not None:
+            if not self._follow_tables(block):
+                return f"it was changed from block {block['header']['seq']} on"
+        filled = {name for name, (_, table) in self._filled.items() if self._active.get(name) == table}
+        if filled != wanted.filled.keys() or not self._active.keys() <= wanted.tables.keys():
+            return "it has other tables"
+        return None
+
+    def _only_imported(self) -> Iterator[Block]:
+        """Raises Conflict at a block between them that no import makes."""
+        foreign: int | None = None
+        for block in self._blocks:
+            header, outline = block["header"], block["info"].get("qldb")
+            if header["kind"] == "tx" and outline and imported_block_hash(outline) is not None:
+                if foreign is not None:
+                    raise Conflict(
+                        f"block {foreign} of ledger {self._ledger.name!r} is not from QLDB, although later "
+                        "ones are: find out who has imported it. Import the export into another ledger, "
+                        "with --ledger"
+                    )
                 yield block
+            elif not self._follow_tables(block) and foreign is None:
+                foreign = header["seq"]
+
+    def _follow_tables(self, block: Block) -> bool:
+        """Record a block's changes of tables. Returns False if it changes documents or rules."""
+        header = block["header"]
+        for each in block["revisions"]:
+            name, entry = each["leaf"]["key"], each.get("data")
+            if each["leaf"]["table"] != CATALOGUE or entry is None or not _RULES.isdisjoint(entry):
+                return False
+            self._active.pop(name, None)
+            if entry["state"] == "active":
+                self._active[name] = f"{name}@{entry.get('created_seq', header['seq'])}"
+        return header["kind"] in ("tx", "seal")
+
+    def _is_on_time(self, line: _Line, held: Block) -> bool:
+        """A block that would not be later than the one before it is dated one microsecond after that."""
+        self._latest_us = max(self._latest_us, line.at)
+        return bool(line.at <= parse_time(held["header"]["at"]) <= self._latest_us + held["header"]["seq"])
+
+    def _has_tables_of(self, line: _Line, held: Block) -> bool:
+        """Whether a new table takes a name exactly where one did in QLDB."""
+        for wanted, each in zip(line.revisions, held["revisions"], strict=True):
+            ids = wanted.table_id, each["leaf"]["table"]
+            before = self._filled.get(wanted.table, ("", ""))
+            if (ids[0] == before[0]) != (ids[1] == before[1]):
+                return False
+            self._filled[wanted.table] = ids
+        return True
 
     def _is_same(self, line: _Line, held: Block) -> bool:
-        if held["header"]["tx"] != id_bytes(line.tx).hex():
+        if held["header"]["tx"] != id_bytes(line.tx).hex() or not self._is_on_time(line, held):
             return False
         revisions = held["revisions"]
         if [(each.table, each.id, "put" if each.data else "delete") for each in line.revisions] != [
             (each["leaf"]["table"].partition("@")[0], each["leaf"]["key"], each["leaf"]["op"])
             for each in revisions
         ]:
+            return False
+        if not self._has_tables_of(line, held):
             return False
         if any(each["leaf"]["op"] == "put" and not {"data", "erased"} & each.keys() for each in revisions):
             return False  # Withheld content cannot be compared.

@@ -207,9 +207,15 @@ def _import(
         tables.check()
         listing.notes.extend(tables.define())
         ledger.import_blocks(b"", finish=True)
-    info = ledger.info()
+    proved = False
     # A node can avoid the comparison by claiming to lack blocks.
-    proved = trusts and known.next == last + 1
+    is_compared = known.finished and known.next == last + 1
+    if trusts and is_compared and held is not None and not (held.erased or held.redacted):
+        change = held.later_change(journal.definitions)
+        proved = change is None
+        if change is not None:
+            listing.notes.append(f"the ledger has all blocks of the export, but {change}")
+    info = ledger.info()
     return {"ledger": info.name, "ledger_id": info.id, "size": info.size, "proved": proved}
 
 
