@@ -403,6 +403,11 @@ def test_an_import_without_contents_is_not_proved(
     assert stele("import", export, "--endpoints", other.url, *options).code == Exit.UNAVAILABLE
 
 
+def test_the_original_is_not_taken_for_its_copy(stele: Stele, export: Path) -> None:
+    done = stele("import", export)
+    assert (done.code, "is the original of the export" in done.err) == (4, True)
+
+
 def test_a_policy_of_another_cluster_proves_no_import(
     stele: Stele, ledger: str, held: tuple[Path, Path], other: ServedNode, tmp_path: Path
 ) -> None:

@@ -53,7 +53,7 @@ class SoftHsm:
             "--so-pin",
             "12345678",
         ]
-        subprocess.run(command, check=True, capture_output=True)
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # pytest shows standard error.
         [self._folders[label]] = set(self._tokens.iterdir()) - set(self._folders.values())
         return label
 

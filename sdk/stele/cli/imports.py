@@ -15,9 +15,18 @@ from stele.cli.connection import SESSION, InputArgument, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
-from stele.cli.verification import journal_lines, policy_of, verify_export_file
-from stele.client import BlockingLedger, Conflict, IndexInfo, NotFound, Unavailable, VerificationFailed
+from stele.cli.verification import journal_lines, policy_of, verify_export_file, warn_of_future_blocks
+from stele.client import (
+    BlockingLedger,
+    Conflict,
+    IndexInfo,
+    LedgerInfo,
+    NotFound,
+    Unavailable,
+    VerificationFailed,
+)
 from stele.client.export import ExportHead
+from stele.client.trust import name_of
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
 
@@ -111,9 +120,12 @@ def import_journal(
         head = ExportHead.parse(next(lines))
         ledger = client.ledger(head.name)
         try:
-            size = ledger.info().size
+            info = ledger.info()
         except NotFound:
             size = 0
+        else:
+            size = info.size
+            _check_not_original(info, head)
         if head.from_seq > size:
             raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
         last_line = b""
@@ -135,6 +147,20 @@ def import_journal(
         _wait_for_unique_indexes(ledger)
     result = {"ledger": head.name, "ledger_id": head.ledger, "size": size, "proved": target.trusts}
     session.printer().item(result)
+
+
+def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
+    """Raise Conflict if the ledger is the exported one itself, which its owner may be about to delete."""
+    origin = (head.checkpoint or "").partition("\n")[0]
+    if (
+        info.id == head.ledger
+        and not (info.importing or info.copy_id)
+        and origin == name_of(info.verifier_key)
+    ):
+        raise Conflict(
+            f"ledger {head.name!r} of this cluster is the original of the export, so there is nothing to "
+            "import: give the other cluster's addresses with --endpoints"
+        )
 
 
 def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
@@ -167,14 +193,17 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
     import has ended. An administrator could import the file first, with blocks of their own added.
     """
+    last_at = ""
     for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
         header = block["header"]
+        last_at = header["at"]
         if header["seq"] > last_seq and header["kind"] != "seal":
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
                 f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
                 "them, keep the original ledger, and import into another cluster"
             )
+    warn_of_future_blocks(last_at)
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:
