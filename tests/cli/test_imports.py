@@ -408,6 +408,23 @@ def test_the_original_is_not_taken_for_its_copy(stele: Stele, export: Path) -> N
     assert (done.code, "is the original of the export" in done.err) == (4, True)
 
 
+def test_a_seal_in_the_future_that_an_administrator_has_added_is_found(
+    stele: Stele, other: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path, {"seal_interval_s": 1000}).start()
+    name, export = node.ledger("sealed-ahead"), tmp_path / "export.ndjson"
+    try:
+        end = node.size(name)
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
+            assert stele("export", name, "-o", export, "--endpoints", node.url).code == 0
+    finally:
+        node.stop()
+    assert stele("import", export, "--endpoints", other.url).code == 0
+    done = stele("import", export, "--until-seq", end - 1, "--endpoints", other.url)
+    assert (done.code, "also later ones" in done.err) == (4, True)
+
+
 def test_a_policy_of_another_cluster_proves_no_import(
     stele: Stele, ledger: str, held: tuple[Path, Path], other: ServedNode, tmp_path: Path
 ) -> None:

@@ -122,7 +122,7 @@ def test_a_ledger_that_was_changed_after_its_import_is_not_proved(
     assert "has all blocks of the export, but" in done.json["notes"][-1]
 
 
-@pytest.mark.parametrize("forgery", ["earlier", "later", "split"])
+@pytest.mark.parametrize("forgery", ["earlier", "later", "split", "content"])
 def test_a_ledger_with_other_times_or_tables_under_the_true_hashes(
     stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forgery: str
 ) -> None:
@@ -136,6 +136,10 @@ def test_a_ledger_with_other_times_or_tables_under_the_true_hashes(
             each["at"] += {"earlier": -1_000, "later": 1_000}.get(forgery, 0)
         if found and forgery == "split":
             found[0]["revisions"][0]["table_id"] = made_id("another table")
+        if found and forgery == "content":
+            block = read_text(found[0]["block"])
+            block["revisions"] = [{"hash": each["hash"]} for each in block["revisions"]]
+            found[0]["block"], found[0]["revisions"][0]["data"] = write_text(block), {"n": 9}
         return send(self, b"\n".join(map(canonicalize, found)), strand=strand, first=first)
 
     with monkeypatch.context() as forging:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from stele.cli.connection import SESSION, InputArgument, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
-from stele.cli.verification import journal_lines, policy_of, verify_export_file, warn_of_future_blocks
+from stele.cli.verification import journal_lines, policy_of, verify_export_file
 from stele.client import (
     BlockingLedger,
     Conflict,
@@ -29,6 +30,7 @@ from stele.client.export import ExportHead
 from stele.client.trust import name_of
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
+from stele.verify.limits import CLOCKS_DIFFER_MAX
 
 import_app = App(name="import")
 import_app.command(
@@ -188,22 +190,23 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
 
 
 def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
-    """Raise Conflict for other blocks than seals after `last_seq`, among the first `size` or all blocks.
+    """Raise Conflict unless only seals of the present follow `last_seq`, among `size` or all blocks.
 
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
     import has ended. An administrator could import the file first, with blocks of their own added.
     """
-    last_at = ""
+    latest_us = (time.time_ns() // 1_000) + CLOCKS_DIFFER_MAX // timedelta(microseconds=1)
     for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
         header = block["header"]
-        last_at = header["at"]
-        if header["seq"] > last_seq and header["kind"] != "seal":
+        at_us = parse_time(header["at"])
+        # A seal with a later time would make signatures expire, and prolong retentions.
+        if header["seq"] > last_seq and (header["kind"] != "seal" or at_us > latest_us):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
                 f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
                 "them, keep the original ledger, and import into another cluster"
             )
-    warn_of_future_blocks(last_at)
+        latest_us = max(latest_us, at_us + 1)
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:

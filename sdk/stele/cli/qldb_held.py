@@ -174,11 +174,16 @@ class HeldBlocks:
         if any(each["leaf"]["op"] == "put" and not {"data", "erased"} & each.keys() for each in revisions):
             return False  # Withheld content cannot be compared.
         self.erased += sum("erased" in each for each in revisions)
-        if held["info"]["qldb"] == line.block and all(
-            "erased" in each or not wanted.data or canonicalize(each["data"]) == bytes(wanted.data)
+        different = [
+            (canonicalize(each["data"]), bytes(wanted.data))
             for wanted, each in zip(line.revisions, revisions, strict=True)
-        ):
+            if "erased" not in each and wanted.data and canonicalize(each["data"]) != bytes(wanted.data)
+        ]
+        if held["info"]["qldb"] == line.block and not different:
             return True
+        # The hash of the block does not cover a document of which the stored text has only the hash.
+        if any(REDACTED not in contents for contents in different):
+            return False
         # Another format of the export has other text for the same block.
         try:
             contents = [bytes(each.data) for each in line.revisions]
