@@ -263,10 +263,11 @@ async def test_no_node_chooses_the_table_that_a_statement_changes(
     replaced = "INSERT INTO cars VALUE {'n': 0} AT 'a' ON CONFLICT DO REPLACE EXCLUDED"
     for shown, statement, error in (
         (["Cars"], "UPDATE cars SET n = 0", "hides table 'cars'"),
-        (["Cars"], replaced, "there is no table"),
+        (["Cars"], replaced, "spell tables exactly"),
         (["cars"], total, "hides table 'default'"),
         (["cars", "owner"], "UPDATE cars SET n = 0 WHERE owner IS NOT MISSING", "invents table 'owner'"),
-        (["cars"], "UPDATE CARS SET n = 0", "write cars exactly like this"),
+        (["cars"], "UPDATE CARS SET n = 0", "spell tables exactly: write cars"),
+        (["cars", "default"], "DELETE FROM cars WHERE SIZE(Default) IS MISSING", "could also be a variable"),
     ):
         tables[:] = shown
         with pytest.raises((Invalid, VerificationFailed), match=error):

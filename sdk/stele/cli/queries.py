@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
-from stele.cli.exits import UsageError
+from stele.cli.exits import UsageError, complain
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.sources import read_whole
 from stele.query.tokens import first_word, may_change
@@ -61,8 +62,18 @@ def query(
         if verify or (session.trusts and not unverified and can_be_proved(text)):
             rows: Iterable[Any] = found.query(text, *values, verify=True, **view)
         else:
+            if session.trusts and not unverified and signer is None:
+                warn_of_unproved_rows(text)
             rows = found.rows(text, *values, **view)
         session.printer().rows(rows, columns_of(text))
+
+
+def warn_of_unproved_rows(statement: str) -> None:
+    """Warn if an unsigned write returns contents, which a user with a policy would take for proved."""
+    if may_change(statement) and re.search(r"\bRETURNING\b", statement, re.IGNORECASE):
+        complain(
+            "warning: the rows of RETURNING are not proved: sign the statement, or query them afterwards"
+        )
 
 
 def can_be_proved(statement: str) -> bool:

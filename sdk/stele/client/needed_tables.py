@@ -35,6 +35,8 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
             break
     # A node would read these, so the statement would silently mean something else here.
     named = {each.text for each in names.values()}.intersection(tables)
+    inexact = [each for each in names.values() if each.text not in named]
+    named |= {table for table in tables if any(each.matches(table) for each in inexact)}
     check_unambiguous(plan(statement, named).collection_tables, needed)
     return needed
 

@@ -99,8 +99,6 @@ async def operations_of(
 
     Raises Invalid, and the errors of reading.
     """
-    written = _names(_parsed(statement))
-    others = sorted(set(tables) - written)
     loop = asyncio.get_running_loop()
 
     def wait(reading: Awaitable[T]) -> T:
@@ -130,7 +128,7 @@ async def operations_of(
                 "a signed statement reads only the present: query AS OF, history(), _ql_committed_… and "
                 "information_schema before, and pass the results as parameters"
             )
-        needed = needed_tables(statement, written.intersection(tables))
+        needed = needed_tables(statement, tables)
         readable = {name: Table(partial(all_of, name), partial(one, name)) for name in needed}
         prepared = plan(statement, readable)
         prepared.check_parameters(len(parameters))
@@ -153,6 +151,4 @@ async def operations_of(
         # In a thread: evaluation is slow, and blocks while documents are read.
         return await asyncio.to_thread(evaluate)
     except (QueryError, CanonicalError) as error:
-        near = [name for name in others if name.lower() in map(str.lower, written)]
-        hint = f"; in a signed statement, write {' and '.join(near)} exactly like this" if near else ""
-        raise Invalid(f"{error}{hint}") from error
+        raise Invalid(str(error)) from error

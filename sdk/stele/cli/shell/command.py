@@ -41,7 +41,14 @@ def shell(
     with session.open(first_use=True) as client:
         verifies = session.trusts and not unverified
         reached = client.ledger(ledger, signer=signer)
-        found = Shell(client, reached, session, verifies=verifies, is_interactive=is_interactive)
+        found = Shell(
+            client,
+            reached,
+            session,
+            verifies=verifies,
+            signs=signer is not None,
+            is_interactive=is_interactive,
+        )
         code = _typed(found) if is_interactive else _script(found, file or STANDARD_INPUT)
         if found.transaction is not None:
             found.transaction.abort()

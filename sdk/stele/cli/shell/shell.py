@@ -15,7 +15,7 @@ from stele.cli.documents import REVISION_COLUMNS
 from stele.cli.exits import UsageError, complain
 from stele.cli.ledgers import TABLE_COLUMNS
 from stele.cli.output import Format, Printer, item_of
-from stele.cli.queries import can_be_proved, columns_of
+from stele.cli.queries import can_be_proved, columns_of, warn_of_unproved_rows
 from stele.cli.shell.pager import paged
 from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
@@ -45,7 +45,8 @@ class Command(NamedTuple):
 class Shell:
     """A session with one ledger.
 
-    `verifies`: verify answers that have proofs. `is_interactive`: show long output in a pager.
+    `verifies`: verify answers that have proofs. `signs`: the ledger signs writes. `is_interactive`: show long
+    output in a pager.
     """
 
     def __init__(
@@ -55,6 +56,7 @@ class Shell:
         session: Session,
         *,
         verifies: bool,
+        signs: bool = False,
         is_interactive: bool,
     ) -> None:
         """`client` has a trust policy.
@@ -73,6 +75,7 @@ class Shell:
         self._session = session
         self._format: Format = session.format
         self._verifies = verifies
+        self._signs = signs
         self._is_interactive = is_interactive
         self._shows_time = False
         self._last_statement = ""
@@ -155,6 +158,8 @@ class Shell:
             elif self._verifies and can_be_proved(statement):
                 rows = self._ledger.query(statement, verify=True, **self._moment())
             else:
+                if self._verifies and not self._signs:
+                    warn_of_unproved_rows(statement)
                 rows = self._ledger.rows(statement, **self._moment())
             for row in rows:
                 count += 1
