@@ -66,8 +66,9 @@ class Deletions:
         status = self.status()
         behind = {each.id for each in status.members} - {status.node_id}
         try:
-            async with asyncio.timeout(limits.DELETION_CONFIRM_TIMEOUT_S):
-                await asyncio.gather(*(self._ask(each, status.applied_index, behind) for each in behind))
+            async with asyncio.timeout(limits.DELETION_CONFIRM_TIMEOUT_S) as limit:
+                applied = status.applied_index
+                await asyncio.gather(*(self._ask(each, applied, behind, limit) for each in behind))
                 # Applying does not sync. A member's next write to its log does (consensus/state_machine.py).
                 await self.committer.settle()
                 index = self.status().applied_index
@@ -83,9 +84,11 @@ class Deletions:
                 "removing the lost node from the cluster"
             ) from None
 
-    async def _ask(self, node_id: str, index: int, behind: set[str]) -> None:
+    async def _ask(self, node_id: str, index: int, behind: set[str], limit: asyncio.Timeout) -> None:
         """Remove a member from `behind` once it has applied `index`, which Raft's messages do not tell."""
-        while not await self._has_applied(node_id, index):  # noqa: ASYNC110
+        while not await self._has_applied(node_id, index):
+            if limit.expired():  # A request that times out at the same moment swallows the cancellation.
+                raise TimeoutError
             await asyncio.sleep(limits.DELETION_POLL_S)
         behind.remove(node_id)
 

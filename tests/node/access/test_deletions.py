@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, cast
@@ -82,6 +84,26 @@ async def test_a_member_that_was_just_heard_can_prevent_the_deletion(
     with pytest.raises(MembersBehind, match="n1"):
         await leader.delete()
     assert leader.submitted == []
+
+
+async def test_the_wait_ends_if_a_request_swallows_its_cancellation(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """aiohttp reports it as a timeout if the request's own one ends at the same moment."""
+    asked: list[str] = []
+
+    async def get(node_id: str, _path: str, _timeout_s: float) -> None:
+        asked.append(node_id)
+        assert len(asked) == 1
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(limits, "DELETION_CONFIRM_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(leader, "get", get)
+    leader.unrequire()
+    with pytest.raises(MembersBehind, match="n1"):
+        await leader.delete()
+    assert asked == ["n1"]
 
 
 async def test_the_deletion_waits_for_a_member_that_catches_up(leader: Leader) -> None:
