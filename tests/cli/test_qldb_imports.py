@@ -100,7 +100,9 @@ def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
         assert done.json["proved"] == proved
 
 
-@pytest.mark.parametrize("change", ["document", "retention", "dropped", "replaced", "added"])
+@pytest.mark.parametrize(
+    "change", ["document", "retention", "dropped", "replaced", "added", "empty", "unique"]
+)
 def test_a_ledger_that_was_changed_after_its_import_is_not_proved(
     stele: Stele, journal: Journal, blocks: list[Block], tmp_path: Path, change: str
 ) -> None:
@@ -113,6 +115,8 @@ def test_a_ledger_that_was_changed_after_its_import_is_not_proved(
         "retention": [("retention", "set", name, "Bike", "--keep-days", "1", "--yes")],
         "dropped": [("table", "drop", name, "Bike")],
         "replaced": [("table", "drop", name, "Bike"), ("table", "create", name, "Bike")],
+        "empty": [("table", "drop", name, "Unused")],
+        "unique": [("index", "create", name, "Bike", "b", "--unique")],
         "added": [("table", "create", name, "Other")],
     }
     for command in commands[change]:

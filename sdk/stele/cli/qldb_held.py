@@ -74,6 +74,9 @@ class HeldBlocks:
         self._active: dict[str, str] = {}
         """By name: the id of each table that exists, as of the last block read."""
 
+        self._unique: dict[str, set[tuple[str, ...]]] = {}
+        """By name: the fields of a table's unique indexes."""
+
         self._filled: dict[str, tuple[str, str]] = {}
         """By name: QLDB's id and the ledger's id of the table that was last written to."""
 
@@ -113,8 +116,11 @@ class HeldBlocks:
             if not self._follow_tables(block):
                 return f"it was changed from block {block['header']['seq']} on"
         filled = {name for name, (_, table) in self._filled.items() if self._active.get(name) == table}
-        if filled != wanted.filled.keys() or not self._active.keys() <= wanted.tables.keys():
+        if filled != wanted.filled.keys() or self._active.keys() != wanted.tables.keys():
             return "it has other tables"
+        for name, indexes in wanted.tables.items():
+            if not self._unique[name] <= {each.fields for each in indexes if each.unique}:
+                return f"table {name} has a unique index that the export lacks"
         return None
 
     def _only_imported(self) -> Iterator[Block]:
@@ -141,6 +147,7 @@ class HeldBlocks:
             if each["leaf"]["table"] != CATALOGUE or entry is None or not _RULES.isdisjoint(entry):
                 return False
             self._active.pop(name, None)
+            self._unique[name] = {tuple(index["fields"]) for index in entry["indexes"] if index["unique"]}
             if entry["state"] == "active":
                 self._active[name] = f"{name}@{entry.get('created_seq', header['seq'])}"
         return header["kind"] in ("tx", "seal")
