@@ -153,6 +153,42 @@ def test_a_ledger_with_other_times_or_tables_under_the_true_hashes(
     assert (refused.code, "as it is in the export" in refused.err) == (4, True)
 
 
+def test_a_table_that_was_dropped_in_the_past_and_restored_is_not_proved(
+    stele: Stele, node: ServedNode, journal: Journal, unfinished: Path
+) -> None:
+    """Reads as of any time between the two would prove that its documents did not exist."""
+    path = f"/v1/ledgers/{journal.name}"
+    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
+    assert node.ask("DELETE", f"{path}/tables/Bike", b"", of_import).status == 200
+    assert node.ask("POST", f"{path}/import?finish=true", b"").status == 200
+    restored = stele("query", journal.name, "SELECT * FROM information_schema.user_tables", "-o", "json").json
+    (table_id,) = [each["tableId"] for each in restored if each["name"] == "Bike"]
+    assert stele("query", journal.name, f'UNDROP TABLE "{table_id}"').code == 0
+    assert not is_proved(stele, journal, unfinished)
+
+
+def test_a_table_that_was_replaced_too_early_is_not_proved(
+    stele: Stele, node: ServedNode, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blocks = [journal.put("T", CAR, {"n": 1}), journal.put("U", CAR, {"n": 2})]
+    write_export(tmp_path, journal, [*blocks, journal.drop_table("T"), journal.put("T", BIKE, {"n": 3})])
+    send, path = BlockingLedger.import_qldb, f"/v1/ledgers/{journal.name}"
+
+    def dropping(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
+        if not lines:
+            return send(self, lines, strand=strand, first=first)
+        head, _, rest = lines.partition(b"\n")
+        send(self, head, strand=strand, first=first)
+        of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
+        assert node.ask("DELETE", f"{path}/tables/T", b"", of_import).status == 200
+        return send(self, rest, strand=strand, first=first + 1)
+
+    with monkeypatch.context() as forging:
+        forging.setattr(BlockingLedger, "import_qldb", dropping)
+        assert stele("import", "qldb", tmp_path).code == 0
+    assert not is_proved(stele, journal, tmp_path)
+
+
 def test_a_foreign_block_between_those_of_qldb(
     stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

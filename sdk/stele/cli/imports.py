@@ -195,18 +195,24 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
     import has ended. An administrator could import the file first, with blocks of their own added.
     """
-    latest_us = (time.time_ns() // 1_000) + CLOCKS_DIFFER_MAX // timedelta(microseconds=1)
+    last_us = 0
     for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
         header = block["header"]
         at_us = parse_time(header["at"])
         # A seal with a later time would make signatures expire, and prolong retentions.
-        if header["seq"] > last_seq and (header["kind"] != "seal" or at_us > latest_us):
+        is_ahead = is_future(at_us) and at_us > last_us + 1
+        if header["seq"] > last_seq and (header["kind"] != "seal" or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
                 f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
                 "them, keep the original ledger, and import into another cluster"
             )
-        latest_us = max(latest_us, at_us + 1)
+        last_us = at_us
+
+
+def is_future(at_us: int) -> bool:
+    """Whether a time, in microseconds since the epoch, is further ahead than clocks may differ."""
+    return at_us > time.time_ns() // 1_000 + CLOCKS_DIFFER_MAX // timedelta(microseconds=1)
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:

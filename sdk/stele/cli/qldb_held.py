@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
+from stele.cli.imports import is_future
 from stele.client import Conflict
 from stele.client.blocking import BlockingLedger
 from stele.format.canonical import canonicalize
@@ -71,6 +72,14 @@ class HeldBlocks:
         self._blocks = ledger.blocks(1)
         self._imported = self._only_imported()
         self._latest_us = 0
+        self._last_us: int | None = None
+        self._is_in_step = True
+        self._misplaced: int | None = None
+        """A block that changes what the ledger had at some time, although its documents are the same."""
+
+        self._dropped: dict[str, int] = {}
+        """By name: the block that has dropped a table since the last block of QLDB."""
+
         self._active: dict[str, str] = {}
         """By name: the id of each table that exists, as of the last block read."""
 
@@ -115,6 +124,8 @@ class HeldBlocks:
         for block in self._blocks:
             if not self._follow_tables(block):
                 return f"it was changed from block {block['header']['seq']} on"
+        if self._misplaced is not None:
+            return f"no import changes a table, or the time, as its block {self._misplaced} does"
         filled = {name for name, (_, table) in self._filled.items() if self._active.get(name) == table}
         if filled != wanted.filled.keys() or self._active.keys() != wanted.tables.keys():
             return "it has other tables"
@@ -135,20 +146,34 @@ class HeldBlocks:
                         "ones are: find out who has imported it. Import the export into another ledger, "
                         "with --ledger"
                     )
+                self._last_us, self._is_in_step = parse_time(header["at"]), True
                 yield block
+                # An import drops a table only for another one, to which the next block writes.
+                for name, seq in self._dropped.items():
+                    if name in self._filled and self._active.get(name) != self._filled[name][1]:
+                        self._misplaced = seq
+                self._dropped.clear()
             elif not self._follow_tables(block) and foreign is None:
                 foreign = header["seq"]
 
     def _follow_tables(self, block: Block) -> bool:
         """Record a block's changes of tables. Returns False if it changes documents or rules."""
         header = block["header"]
+        # Until its end, an import dates blocks of its own one microsecond after the block before.
+        at_us = parse_time(header["at"])
+        self._is_in_step &= self._last_us in (None, at_us - 1)
+        self._last_us = at_us
+        if not self._is_in_step and (block["revisions"] or is_future(at_us)):
+            self._misplaced = header["seq"]
         for each in block["revisions"]:
             name, entry = each["leaf"]["key"], each.get("data")
             if each["leaf"]["table"] != CATALOGUE or entry is None or not _RULES.isdisjoint(entry):
                 return False
             self._active.pop(name, None)
             self._unique[name] = {tuple(index["fields"]) for index in entry["indexes"] if index["unique"]}
-            if entry["state"] == "active":
+            if entry["state"] != "active":
+                self._dropped[name] = header["seq"]
+            else:
                 self._active[name] = f"{name}@{entry.get('created_seq', header['seq'])}"
         return header["kind"] in ("tx", "seal")
 
