@@ -40,7 +40,6 @@ from stele.hardware import HardwareKeyError
 from stele.verify.errors import Unsigned, VerificationError
 from stele.verify.note import VerifierKey, open_note
 from storage.journal.checkpoints import Cosignature
-from storage.ledger_state import CATALOGUE_TABLE
 from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
 
@@ -334,19 +333,16 @@ class Cosigning:
         return trees
 
     def _seal_to_cosign(self, info: LedgerInfo) -> Sealed | None:
-        """The ledger's newest seal, unless an import may lack contents, or add blocks after rules.
+        """The ledger's newest seal, unless an import is unfinished, or has blocks after it.
 
         Clients rely on this node to have the contents, and to enforce the rules, that it has cosigned. It
         checks imported blocks less, and a compromised leader can make any new ledger an import. No row that
         it could not forge tells where an import has ended, so all blocks count that the ledger had when this
         process first saw it finished.
         """
-        sealed, state = self._store.sealed(info.name), self._store.machine.ledgers[info.name]
-        if state.is_copy:
+        if info.importing:
             return None
-        if info.importing:  # The import of a QLDB journal makes proved reads.
-            is_current = sealed is not None and state.tables[CATALOGUE_TABLE].last_seq < sealed.size
-            return sealed if is_current and not state.has_rules else None
+        sealed = self._store.sealed(info.name)
         first_size = 0 if info.name in OWN_LEDGERS else self._first_sizes.setdefault(info.id, info.size)
         return sealed if sealed is not None and sealed.size >= first_size else None
 

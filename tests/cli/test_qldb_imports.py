@@ -14,6 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from botocore.exceptions import ClientError
 
@@ -187,6 +188,23 @@ def test_a_table_that_was_replaced_too_early_is_not_proved(
         forging.setattr(BlockingLedger, "import_qldb", dropping)
         assert stele("import", "qldb", tmp_path).code == 0
     assert not is_proved(stele, journal, tmp_path)
+
+
+def test_an_unfinished_import_is_not_proved_but_can_be_resumed_with_a_policy(
+    stele: Stele, unfinished: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    policy = tmp_path / "policy"
+    assert stele("policy", "make", "$system", "-o", policy).code == 0
+    command = "import", "qldb", unfinished, "--policy", policy, "-o", "json"
+    send = BlockingLedger.import_qldb
+
+    def lying(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
+        return msgspec.structs.replace(send(self, lines, strand=strand, first=first), finished=True)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(BlockingLedger, "import_qldb", lying)
+        assert stele(*command, "--timeout-s", "2").code == 5
+    assert [stele(*command).json["proved"] for _ in range(2)] == [False, True]
 
 
 def test_a_foreign_block_between_those_of_qldb(

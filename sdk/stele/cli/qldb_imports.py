@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
 
 import msgspec
 
@@ -99,13 +100,21 @@ def import_qldb(
             if name is None:
                 raise UsageError("no manifest names the ledger: give --ledger")
             lines = _read(source, listing, journal, Wanted(lines=True, json=json, partial=partial))
-            with session.open() as client:
-                imported = _import(client.ledger(name), journal, lines, listing, trusts=session.trusts)
+            target = _with_usable_trust(session, name, journal)
+            with target.open() as client:
+                imported = _import(client.ledger(name), journal, lines, listing, trusts=target.trusts)
     except QldbFormatError as error:
         raise InputError(str(error)) from error
     report = journal.report()
     notes = listing.notes + journal.definitions.notes
     session.printer().item({**imported, **msgspec.structs.asdict(report), "notes": notes})
+
+
+def _with_usable_trust(session: Session, ledger: str, journal: Journal) -> Session:
+    """The session without its policy if the import is unfinished, because replicas do not cosign that."""
+    with session.open() as client:
+        known = client.ledger(ledger).import_qldb(b"", strand=journal.strand, first=journal.first)
+    return session if known.finished else replace(session, policy=None, verifier_key=None)
 
 
 def _check_complete(listing: Listing) -> None:

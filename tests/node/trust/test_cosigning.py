@@ -612,14 +612,17 @@ def test_a_former_key_that_a_replica_never_had_confirms_nothing(unnamed: World) 
     assert node.store.checkpoints.last_cosigned_by(info.number, "demo/n1") == 0
 
 
-def test_an_unfinished_import_from_qldb_is_cosigned(world: World) -> None:
-    """`stele import qldb` with a trust policy makes proved reads before it finishes."""
+def test_an_import_from_qldb_is_cosigned_only_once_it_is_finished(world: World) -> None:
+    """Until then, it takes further blocks with any time."""
     source = Replica()
     world.apply(SetLedger(LEDGER, False))
     world.apply(DropLedger(LEDGER))
     world.apply(Import(LEDGER, (source.exported(0),)))
     world.apply(Replay(LEDGER, 0, ()))
     world.apply(Seal(LEDGER, source.state.row.id, b"s" * 16, 1, "tester", 0, bytes(32)))
+    world.turn()
+    assert [node.names() for node in world.nodes.values()] == [[]] * 3
+    world.apply(Import(LEDGER, (), finish=True))
     world.turn()
     assert [node.names() for node in world.nodes.values()] == [ALL] * 3
 
