@@ -403,6 +403,18 @@ def test_an_import_without_contents_is_not_proved(
     assert stele("import", export, "--endpoints", other.url, *options).code == Exit.UNAVAILABLE
 
 
+def test_the_report_of_a_moved_ledger_says_what_it_lacks(
+    stele: Stele, ledger: str, export: Path, other: ServedNode, tmp_path: Path
+) -> None:
+    assert stele("import", export, "--endpoints", other.url).code == 0
+    for where, is_copy in (((), False), (("--endpoints", other.url), True)):
+        options = "--begin", "2020-01-01", "--file", tmp_path / "report", *where
+        done = stele("report", "create", ledger, *options)
+        assert (done.code, "is a copy" in done.err) == (0, is_copy), done.err
+        assert ("is a copy" in (tmp_path / "report.html").read_text()) == is_copy
+        assert bool(json.loads((tmp_path / "report.json").read_text())["copy_id"]) == is_copy
+
+
 def test_the_original_is_not_taken_for_its_copy(stele: Stele, export: Path) -> None:
     done = stele("import", export)
     assert (done.code, "is the original of the export" in done.err) == (4, True)

@@ -205,7 +205,7 @@ def test_a_report_of_a_ledger_whose_checkpoint_is_refused(stele: Stele, ledger: 
     html = (tmp_path / "report.html").read_text()
     assert "no block could be verified" in html
     # The report claims nothing about a journal that was not read.
-    assert not any(claim in html for claim in ("Nothing was", "was not corrected", "No key was changed"))
+    assert not any(claim in html for claim in ("Nothing was", "was not corrected", "No key of"))
 
 
 def test_a_report_without_the_journal_of_keys_is_not_verified(
@@ -244,7 +244,7 @@ def test_a_report_without_the_contents_of_keys_is_not_verified(
     assert made.code == 6, made.err
     html = (tmp_path / "report.html").read_text()
     assert "withholds" in html
-    assert "No key was changed" not in html
+    assert "No key of" not in html
 
 
 @pytest.mark.parametrize("period", ["--begin 2026-01-01 --end 2025-01-01", "--begin 2999-01-01"])

@@ -113,6 +113,8 @@ def create_report(
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.importing:
         complain("the ledger's import is unfinished, so its rules do not protect it: see the report")
+    if report.copy_id and not report.recoveries.count:
+        complain("the ledger is a copy: the report lacks access, keys and recoveries of its former cluster")
     if report.recoveries.count:
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
     if report.unknown_replicas:
@@ -167,6 +169,7 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
             "verdict": verified if report.is_verified else "NOT VERIFIED",
             "recoveries": report.recoveries.count,
             **({"importing": True} if report.importing else {}),
+            **({"copy_id": report.copy_id} if report.copy_id else {}),
             "html": _check_page(Path(path).with_suffix(".html"), report.page_sha256),
         }
     )
@@ -232,6 +235,7 @@ def _examined(
     # After wrong clocks, any recovery may be later than the ledger's first block.
     begun_at = "" if journal.corrections or journal.ahead else journal.begun_at
     trust = "--policy FILE" if connection.policy else f"--verifier-key {journal.log_key or 'KEY'}"
+    info = client.ledger(ledger).info() if journal.checked else None
     return Report(
         cluster=Origin.parse(parse_key(journal.log_key).name).cluster if journal.log_key else status.cluster,
         made_at=made_at,
@@ -239,7 +243,8 @@ def _examined(
         period=period,
         trust="policy" if connection.policy else "verifier key" if connection.verifier_key else "first use",
         journal=journal,
-        importing=journal.checked > 0 and client.ledger(ledger).info().importing,
+        importing=info is not None and info.importing,
+        copy_id="" if info is None else info.copy_id or "",
         uncleared=_uncleared(client, journal),
         keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
         access=_own(client, "$access", period, made_at),

@@ -167,6 +167,11 @@ class Report(msgspec.Struct, kw_only=True):
     journal: JournalReport
     importing: bool = False
     """Whether the server says that the ledger's import is unfinished. Its rules then do not protect it."""
+    copy_id: str = ""
+    """Set if the server says that the ledger was imported or recovered.
+
+    `keys` and `access` are of this cluster, and so lack what happened in another one before an import.
+    """
     uncleared: list[str] = []
     """The nodes that have not confirmed that the contents of all listed erasures have left their files."""
     keys: JournalReport | None = None
