@@ -168,6 +168,18 @@ def test_a_table_that_was_dropped_in_the_past_and_restored_is_not_proved(
     assert not is_proved(stele, journal, unfinished)
 
 
+def test_a_table_that_no_import_creates_is_not_proved(
+    stele: Stele, node: ServedNode, journal: Journal, unfinished: Path
+) -> None:
+    """With the name of a dropped table, it would get that one's retention and holds."""
+    path = f"/v1/ledgers/{journal.name}"
+    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
+    assert node.ask("PUT", f"{path}/tables/Decoy", b"", of_import).status == 201
+    assert node.ask("DELETE", f"{path}/tables/Decoy", b"", of_import).status == 200
+    assert stele("import", "qldb", unfinished).code == 0
+    assert not is_proved(stele, journal, unfinished)
+
+
 def test_a_table_that_was_replaced_too_early_is_not_proved(
     stele: Stele, node: ServedNode, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -77,6 +77,9 @@ class HeldBlocks:
         self._misplaced: int | None = None
         """A block that changes what the ledger had at some time, although its documents are the same."""
 
+        self._created: dict[str, int] = {}
+        """By id: the block that has created or restored a table since the last block of QLDB."""
+
         self._dropped: dict[str, int] = {}
         """By name: the block that has dropped a table since the last block of QLDB."""
 
@@ -124,6 +127,7 @@ class HeldBlocks:
         for block in self._blocks:
             if not self._follow_tables(block):
                 return f"it was changed from block {block['header']['seq']} on"
+        self._check_created(set(self._active.values()))
         if self._misplaced is not None:
             return f"no import changes a table, or the time, as its block {self._misplaced} does"
         filled = {name for name, (_, table) in self._filled.items() if self._active.get(name) == table}
@@ -153,8 +157,17 @@ class HeldBlocks:
                     if name in self._filled and self._active.get(name) != self._filled[name][1]:
                         self._misplaced = seq
                 self._dropped.clear()
+                # It creates a table only for the next block, or at its end.
+                written = {each["leaf"]["table"] for each in block["revisions"]}
+                self._check_created(written)
             elif not self._follow_tables(block) and foreign is None:
                 foreign = header["seq"]
+
+    def _check_created(self, needed: set[str]) -> None:
+        """Any other new table could take the place of one with documents, in reads and for rules."""
+        for table in self._created.keys() - needed:
+            self._misplaced = self._created[table]
+        self._created.clear()
 
     def _follow_tables(self, block: Block) -> bool:
         """Record a block's changes of tables. Returns False if it changes documents or rules."""
@@ -169,12 +182,14 @@ class HeldBlocks:
             name, entry = each["leaf"]["key"], each.get("data")
             if each["leaf"]["table"] != CATALOGUE or entry is None or not _RULES.isdisjoint(entry):
                 return False
-            self._active.pop(name, None)
+            before = self._active.pop(name, None)
             self._unique[name] = {tuple(index["fields"]) for index in entry["indexes"] if index["unique"]}
             if entry["state"] != "active":
                 self._dropped[name] = header["seq"]
             else:
                 self._active[name] = f"{name}@{entry.get('created_seq', header['seq'])}"
+                if self._active[name] != before:
+                    self._created[self._active[name]] = header["seq"]
         return header["kind"] in ("tx", "seal")
 
     def _is_on_time(self, line: _Line, held: Block) -> bool:
