@@ -454,3 +454,15 @@ def test_an_auditor_s_report_has_the_newest_writes(
             assert scope or f"granted to auditor{count}" in report["access"]["changes"]["events"][-1]["what"]
     finally:
         node.stop()
+
+
+def test_the_report_names_a_deleted_ledger_with_the_same_name(stele: Stele, tmp_path: Path) -> None:
+    name = "reported-twice"
+    for is_second in (False, True):
+        assert stele("ledger", "create", name, "--no-deletion-protection").code == 0
+        key = stele("ledger", "show", name, "-o", "json").json["verifier_key"]
+        options = "--begin", "2020-01-01", "--file", tmp_path / "report", "--verifier-key", key
+        done = stele("report", "create", name, *options)
+        assert (done.code, "was deleted" in done.err) == (0, is_second), done.err
+        assert ("with this name was deleted" in (tmp_path / "report.html").read_text()) == is_second
+        assert stele("ledger", "delete", name).code == 0

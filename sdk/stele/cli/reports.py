@@ -113,6 +113,8 @@ def create_report(
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.importing:
         complain("the ledger's import is unfinished, so its rules do not protect it: see the report")
+    if report.has_predecessor:
+        complain("an earlier ledger with this name was deleted: the report is only about the present one")
     if report.copy_id and not report.recoveries.count:
         complain("the ledger is a copy: the report lacks access, keys and recoveries of its former cluster")
     if report.recoveries.count:

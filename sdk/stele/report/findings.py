@@ -20,6 +20,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
+from stele.verify.origin import Origin
 from stele.verify.withheld import LateErasure, WithheldPlaces
 
 LISTED_MAX = 10_000
@@ -184,6 +185,11 @@ class Report(msgspec.Struct, kw_only=True):
     def recoveries(self) -> Listing:
         """Recoveries of the cluster since the ledger's first block."""
         return Listing() if self.keys is None else self.keys.recoveries
+
+    @property
+    def has_predecessor(self) -> bool:
+        """Whether a deleted ledger had the name before, as the name of the log's key shows."""
+        return Origin.parse(self.journal.log_key.partition("+")[0]).ledger_id is not None
 
     @property
     def unknown_replicas(self) -> list[str]:
