@@ -180,6 +180,21 @@ def test_a_table_that_no_import_creates_is_not_proved(
     assert not is_proved(stele, journal, unfinished)
 
 
+def test_a_decoy_for_a_table_that_qldb_has_dropped_is_not_proved(
+    stele: Stele, node: ServedNode, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_export(tmp_path, journal, [journal.put("Old", CAR, {"n": 1}), journal.drop_table("Old")])
+    with monkeypatch.context() as unfinishing:
+        unfinishing.setattr(BlockingLedger, "import_blocks", lambda *_, **__: 0)
+        assert stele("import", "qldb", tmp_path).code == 0
+    path = f"/v1/ledgers/{journal.name}"
+    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
+    assert node.ask("PUT", f"{path}/tables/Old", b"", of_import).status == 201
+    assert node.ask("DELETE", f"{path}/tables/Old", b"", of_import).status == 200
+    assert stele("import", "qldb", tmp_path).code == 0
+    assert not is_proved(stele, journal, tmp_path)
+
+
 def test_a_table_that_was_replaced_too_early_is_not_proved(
     stele: Stele, node: ServedNode, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
