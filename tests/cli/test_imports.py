@@ -443,7 +443,7 @@ def test_a_policy_of_another_cluster_proves_no_import(
     policy = tmp_path / "source.policy"
     assert stele("policy", "make", ledger, "-o", policy).code == 0
     done = stele("import", held[0], "--endpoints", other.url, "--target-policy", policy, "--timeout-s", "2")
-    assert done.code != 0
+    assert done.code == 6
     assert "is of this cluster" in done.err
 
 

@@ -168,14 +168,19 @@ def test_a_table_that_was_dropped_in_the_past_and_restored_is_not_proved(
     assert not is_proved(stele, journal, unfinished)
 
 
+def create_and_drop(node: ServedNode, journal: Journal, table: str) -> None:
+    """Do so in the name of an unfinished import."""
+    path = f"/v1/ledgers/{journal.name}"
+    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
+    assert node.ask("PUT", f"{path}/tables/{table}", b"", of_import).status == 201
+    assert node.ask("DELETE", f"{path}/tables/{table}", b"", of_import).status == 200
+
+
 def test_a_table_that_no_import_creates_is_not_proved(
     stele: Stele, node: ServedNode, journal: Journal, unfinished: Path
 ) -> None:
     """With the name of a dropped table, it would get that one's retention and holds."""
-    path = f"/v1/ledgers/{journal.name}"
-    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
-    assert node.ask("PUT", f"{path}/tables/Decoy", b"", of_import).status == 201
-    assert node.ask("DELETE", f"{path}/tables/Decoy", b"", of_import).status == 200
+    create_and_drop(node, journal, "Decoy")
     assert stele("import", "qldb", unfinished).code == 0
     assert not is_proved(stele, journal, unfinished)
 
@@ -187,10 +192,7 @@ def test_a_decoy_for_a_table_that_qldb_has_dropped_is_not_proved(
     with monkeypatch.context() as unfinishing:
         unfinishing.setattr(BlockingLedger, "import_blocks", lambda *_, **__: 0)
         assert stele("import", "qldb", tmp_path).code == 0
-    path = f"/v1/ledgers/{journal.name}"
-    of_import = {"Stele-Import": node.ask("GET", path).json["id"]}
-    assert node.ask("PUT", f"{path}/tables/Old", b"", of_import).status == 201
-    assert node.ask("DELETE", f"{path}/tables/Old", b"", of_import).status == 200
+    create_and_drop(node, journal, "Old")
     assert stele("import", "qldb", tmp_path).code == 0
     assert not is_proved(stele, journal, tmp_path)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -226,8 +225,12 @@ async def test_a_new_table_replaces_no_variable_or_field(statement: str) -> None
 
     alone = await proved_rows(statement, [], {"orders": ["k"]}, prove)
     assert await proved_rows(statement, [], {"orders": ["k"], "Orders": []}, prove) == alone
-    with contextlib.suppress(Invalid):  # Refused where a node would read it.
-        assert await proved_rows(statement, [], {"orders": ["k"], "Other": []}, prove) == alone
+    with_empty = proved_rows(statement, [], {"orders": ["k"], "Other": []}, prove)
+    if "UNPIVOT" in statement:
+        assert await with_empty == alone
+    else:
+        with pytest.raises(Invalid, match="'Other' is a table"):
+            await with_empty
     for name in ("other", "Other"):
         with pytest.raises(Invalid, match=f"'{name}' is a table"):
             await proved_rows(statement, [], {"orders": ["k"], name: ["k"]}, prove)
@@ -242,6 +245,8 @@ async def test_more_tables_change_nothing_of_that() -> None:
     statement = "SELECT VALUE n FROM orders WHERE NOT EXISTS(blocks) AND SIZE(items) > 0 AND 'paid' IN tags"
     decoys = {name: list[str]() for name in ("iTEMS", "Tags", "TAGS")}
     assert await proved_rows(statement, [], {"orders": ["k"]}, prove) == [1]
+    with pytest.raises(Invalid, match="'blocks' is a table"):
+        await proved_rows(statement, [], {"orders": ["k"], "iTEMS": [], "blocks": []}, prove)
     for others in (decoys, {**decoys, "blocks": []}):
         with pytest.raises(Invalid, match="differ only in case"):
             await proved_rows(statement, [], {"orders": ["k"], **others}, prove)

@@ -129,7 +129,7 @@ class HeldBlocks:
                 return f"it was changed from block {block['header']['seq']} on"
         self._check_created(set(self._active.values()))
         if self._misplaced is not None:
-            return f"no import changes a table, or the time, as its block {self._misplaced} does"
+            return f"its block {self._misplaced} changes a table or the time in a way that no import does"
         filled = {name for name, (_, table) in self._filled.items() if self._active.get(name) == table}
         if filled != wanted.filled.keys() or self._active.keys() != wanted.tables.keys():
             return "it has other tables"
