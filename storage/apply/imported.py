@@ -39,6 +39,7 @@ from storage.apply.transact import extend_journal
 from storage.apply.transition import Transition
 from storage.command_versions import STRICT_VERSION
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
+from storage.errors import InvariantBroken
 from storage.index.definition import RESTORING
 from storage.journal.blocks import Leaf
 from storage.ledger_state import (
@@ -72,7 +73,8 @@ def import_blocks(
     """Append blocks to a ledger, which the first block creates. Known blocks are skipped.
 
     Stops at the first wrong block and refuses it; those before it stay. A ledger whose state differs from its
-    own seal is removed. `index` is that of the Raft entry.
+    own seal is removed. `index` is that of the Raft entry. Raises InvariantBroken if older members would
+    finish an import that lacks contents.
     """
     for block in command.blocks:
         try:
@@ -103,6 +105,11 @@ def import_blocks(
             return Refused("import-refused", detail)
         if state.row.awaited:
             detail = f"{state.row.awaited} revisions lack contents that no block has erased: export again"
+            if transition.required_version < STRICT_VERSION:
+                # Older members finish this import, so a refusal would make the journals differ.
+                raise InvariantBroken(
+                    f"the leader finishes the import of ledger {state.name!r}, but {detail}"
+                )
             return Refused("import-refused", detail)
         # Entries of earlier versions have no nonce.
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
@@ -235,15 +242,15 @@ def _erasure(
             f"block {header.seq}: {refused.detail}"
         )
     chosen = [] if isinstance(found, Refused) else found[2]
+    announced = count_erased_by(state, transition, erasure, header.seq)
     if transition.required_version >= STRICT_VERSION:
         _, holds = rules_of(state, transition, erasure.table, number)
         if any(each.covers(erasure.key) for each in holds):
             raise BlockInvalid(f"block {header.seq} erases document {erasure.key!r}, which is on hold")
-        announced = count_erased_by(state, transition, erasure, header.seq)
         if announced + len(chosen) != len(tuple(erasure)):
             raise BlockInvalid(f"block {header.seq} erases revisions that another block has erased")
-        awaited = max(0, state.row.awaited - announced)  # Earlier versions did not count.
-        _set_row(state, transition, msgspec.structs.replace(state.row, awaited=awaited))
+    awaited = max(0, state.row.awaited - announced)  # Earlier versions did not count.
+    _set_row(state, transition, msgspec.structs.replace(state.row, awaited=awaited))
     extend_journal(
         state, transition, block.header, rows.StoredBlock(block.header, block.information), header.at_us
     )
@@ -276,7 +283,7 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     erased_by = [each.erased_by for each in block.revisions if each.erased_by is not None]
     if erased_by:
         awaits = max(state.row.awaits, *erased_by)
-        awaited = state.row.awaited + len(erased_by) * (transition.required_version >= STRICT_VERSION)
+        awaited = state.row.awaited + len(erased_by)
         _set_row(state, transition, msgspec.structs.replace(state.row, awaits=awaits, awaited=awaited))
     for place, (table, leaf, revision) in enumerate(checked):
         _write(state, transition, header, tx, place, table, leaf, revision)

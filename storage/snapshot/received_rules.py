@@ -160,9 +160,7 @@ def _check_ledger(
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
         missing = check_continued(store.engine, own, received, found, progress)
-        # Only this count keeps an import from being finished without them. Earlier versions did not count.
-        if missing > found.row.awaited and store.required_version >= STRICT_VERSION:
-            raise _lacking(f"the contents of {missing} revisions", found)
+        _count_missing(store, received, found, missing)
         # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
         if found.row.importing and not found.is_copy and (missing or found.row.awaited or has_rules):
             raise _lacking("the origin of the import", found)
@@ -175,6 +173,21 @@ def _check_ledger(
     if has_rules and not is_foreign:
         for seq in _new_erasures(received, own, found):
             _check_erasure(store, received, found, seq)
+
+
+def _count_missing(store: Store, received: Engine, found: LedgerState, missing: int) -> None:
+    """Check `LedgerRow.awaited`, which keeps an import from being finished without `missing` contents.
+
+    Corrects it while the sender may be of a version that does not count.
+    """
+    if missing <= found.row.awaited:
+        return
+    if store.required_version >= STRICT_VERSION:
+        raise _lacking(f"the contents of {missing} revisions", found)
+    found.row = msgspec.structs.replace(found.row, awaited=missing)
+    batch = received.batch()
+    batch.put(keys.ledger_row(found.name), rows.encode(found.row))
+    received.write(batch)
 
 
 def _check_times(received: Engine, first_seq: int, found: LedgerState, earliest_at_us: int) -> None:

@@ -105,9 +105,9 @@ ERASURE = Erase("books", "cars", "k", None, "asked for", b"", 0, "ann")
 PREFIX = Condition("cars", None, "ZH-", None, "unchanged")
 
 
-def imported(table: str, payload: bytes) -> Import:
+def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import:
     leaf = msgspec.json.encode({"key": "cars", "table": table})
-    return Import("books", (ImportedBlock(b"", b"", (ImportedRevision(leaf, b"", payload),)),))
+    return Import("books", (ImportedBlock(b"", b"", (ImportedRevision(leaf, b"", payload, erased_by),)),))
 
 
 @pytest.mark.parametrize(
@@ -143,6 +143,7 @@ def imported(table: str, payload: bytes) -> Import:
         (imported("$tables@0", b'{"name":"cars","released_by":[],"released_in":""}'), 6),
         (imported("$tables@0", b'{"approvals":{"signed":{"nonce":""}}}'), 5),
         (imported("cars@1", b'{"nonce":0,"released_by":[]}'), 4),
+        (imported("cars@1", b"", erased_by=9), 6),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b""), 4),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b"", created_seq=2), 5),
         (SetLedger("books", True), 3),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import msgspec
 import pytest
 from hypothesis import given, settings
@@ -27,6 +29,7 @@ from storage.commands import (
     DropTable,
     Erase,
     Import,
+    ImportedBlock,
     Operation,
     PlaceHold,
     PlaceHoldById,
@@ -41,6 +44,7 @@ from storage.commands import (
     Transact,
     UndropTable,
 )
+from storage.errors import InvariantBroken
 from storage.outcomes import Committed, Refused
 from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, signers
@@ -253,8 +257,8 @@ def test_an_imported_unique_index_holds_from_the_first_write_on() -> None:
     assert isinstance(copy.apply(copy.write(("b", {"n": 2})))[0], Committed)
 
 
-@pytest.mark.parametrize("is_honest", [True, False])
-def test_an_import_ends_only_if_erasures_account_for_all_missing_contents(is_honest: bool) -> None:
+def blocks_with_an_erasure(*, is_honest: bool) -> tuple[ImportedBlock, ...]:
+    """A journal that erases one of two documents. A dishonest one lacks the contents of both."""
     source = Replica()
     source.apply(source.write(("a", {"n": 1}), ("b", {"n": 2})))
     source.apply(Erase(LEDGER, TABLE, "a", None, "asked for", b"e" * 16, source.now, "tester"))
@@ -263,11 +267,29 @@ def test_an_import_ends_only_if_erasures_account_for_all_missing_contents(is_hon
     if not is_honest:
         withheld = replace(kept, salt=b"", payload=b"", erased_by=erased.erased_by)
         blocks[-2] = replace(blocks[-2], revisions=(erased, withheld))
+    return tuple(blocks)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+@pytest.mark.parametrize("old_blocks", [0, -2, -1, None])
+def test_an_import_ends_only_if_erasures_account_for_all_missing_contents(
+    is_honest: bool, old_blocks: int | None
+) -> None:
+    """Also if its first `old_blocks` came while a member claimed an old version."""
+    blocks = blocks_with_an_erasure(is_honest=is_honest)
     copy = Replica(seed=2, source=Replica())
-    copy.apply(RequireVersion(LATEST_VERSION))
-    (outcome,) = copy.apply(Import(LEDGER, tuple(blocks), finish=True))
+    copy.apply(Import(LEDGER, blocks[:old_blocks]), RequireVersion(LATEST_VERSION))
+    (outcome,) = copy.apply(Import(LEDGER, blocks, finish=True))
     assert isinstance(outcome, Committed) == is_honest
-    assert copy.state.size == source.state.size
+    assert copy.state.size == len(blocks)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+def test_a_node_stops_rather_than_finish_an_import_as_old_versions_do(is_honest: bool) -> None:
+    copy = Replica(seed=2, source=Replica())
+    with nullcontext() if is_honest else pytest.raises(InvariantBroken, match="1 revisions lack contents"):
+        copy.apply(Import(LEDGER, blocks_with_an_erasure(is_honest=is_honest), finish=True))
+        assert not copy.state.row.importing
 
 
 def test_no_erasure_of_a_document_on_hold_is_imported(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -363,6 +363,20 @@ def test_an_import_counts_the_contents_that_it_lacks(tmp_path: Path, forged: str
         install(leader, follower)
 
 
+def test_a_follower_counts_missing_contents_for_a_leader_of_an_old_version(tmp_path: Path) -> None:
+    source, follower = Replica(), Driver(tmp_path / "follower")
+    source.apply(source.write(("a", {"n": 1})))
+    source.apply(Erase(IMPORTED, TABLE, "a", None, "asked for", b"e" * 16, source.now, "tester"))
+    follower.one(CreateLedger("other", b"o" * 16, bytes(16), follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path)
+    committed(leader.one(Import(IMPORTED, tuple(map(source.exported, range(source.state.size - 1))))))
+    row = leader.store.machine.ledgers[IMPORTED].row
+    set_row(leader, keys.ledger_row(IMPORTED), rows.encode(msgspec.structs.replace(row, awaited=0)))
+    install(leader, follower)
+    with closing(Driver(leader.path).store) as installed:
+        assert installed.machine.ledgers[IMPORTED].row.awaited == 1
+
+
 def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would have the number of the catalogue, so that its documents would replace the rules of others."""
     follower = Driver(tmp_path / "follower")
