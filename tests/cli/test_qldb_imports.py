@@ -154,6 +154,51 @@ def test_a_ledger_with_other_times_or_tables_under_the_true_hashes(
     assert (refused.code, "as it is in the export" in refused.err) == (4, True)
 
 
+@pytest.mark.parametrize("forgery", ["none", "statements", "timestamp", "inline", "table", "late"])
+def test_only_the_exact_blocks_of_the_export_are_proved(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forgery: str
+) -> None:
+    """QLDB's hashes stay the same under these changes."""
+    write_export(tmp_path, journal, [journal.commit(["SELECT * FROM T"]), journal.put("T", CAR, {"n": 1})])
+    send = BlockingLedger.import_qldb
+
+    def forge(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
+        if not lines:
+            return send(self, lines, strand=strand, first=first)
+        read, write = map(json.loads, lines.splitlines())
+        changed = write if forgery == "inline" else read
+        block = read_text(changed["block"])
+        if forgery == "statements":
+            del block["transactionInfo"]
+        elif forgery == "timestamp":
+            block["blockTimestamp"] = read_text("2019-01-01T00:00:00.000Z")
+        elif forgery == "inline":  # No erasure would reach it.
+            block["revisions"][0]["data"] = {"n": 1}
+        if forgery in ("statements", "timestamp", "inline"):
+            changed["block"] = write_text(block)
+        elif forgery == "table":
+            write["revisions"][0]["table_id"] = made_id("another table")
+        write["at"] += forgery == "late"
+        return send(self, b"\n".join(map(canonicalize, (read, write))), strand=strand, first=first)
+
+    with monkeypatch.context() as forging:
+        forging.setattr(BlockingLedger, "import_qldb", forge)
+        forging.setattr("stele.cli.qldb_tables.LedgerTables.check", lambda _: None)  # The node lies, too.
+        assert stele("import", "qldb", tmp_path).code == 0
+    assert is_proved(stele, journal, tmp_path) == (forgery == "none")
+
+
+def test_a_proof_under_the_log_key_alone_comes_with_a_warning(
+    stele: Stele, journal: Journal, tmp_path: Path
+) -> None:
+    export, policy = tmp_path / "export", tmp_path / "policy"
+    write_export(export, journal, [journal.put("T", CAR, {"n": 1})])
+    assert stele("import", "qldb", export).code == stele("policy", "make", "$system", "-o", policy).code == 0
+    key = stele("ledger", "show", journal.name, "-o", "json").json["verifier_key"]
+    assert "can forge" in stele("import", "qldb", export, "--verifier-key", key).err
+    assert "can forge" not in stele("import", "qldb", export, "--policy", policy).err
+
+
 def test_a_table_that_was_dropped_in_the_past_and_restored_is_not_proved(
     stele: Stele, node: ServedNode, journal: Journal, unfinished: Path
 ) -> None:

@@ -46,6 +46,14 @@ def test_two_levels_of_groups() -> None:
                     policy.check_quorum(signers)
 
 
+@pytest.mark.parametrize(
+    ("cosigners", "required", "is_weak"),
+    [(0, 0, True), (1, 0, True), (1, 1, False), (3, 0, True), (3, 1, True), (3, 2, False)],
+)
+def test_whether_one_node_can_meet_a_policy(cosigners: int, required: int, is_weak: bool) -> None:
+    assert TrustPolicy.k_of_n(VERIFIER, KEYS[:cosigners], required).trusts_one_of_many() == is_weak
+
+
 def test_a_policy_is_written_as_it_is_read() -> None:
     policy = TrustPolicy.parse(TWO_LEVELS)
     assert TrustPolicy.parse(str(policy)) == policy

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import io
 import ssl
+import time
 from collections.abc import AsyncIterator, Callable
 from typing import Any, cast
 
@@ -29,7 +30,7 @@ from node import limits
 from node.access.aws_signature import parse_signature
 from node.access.http_tls import HttpTls, expiry_s
 from node.access.node_requests import HARDWARE_MAC, NodeRequests
-from node.access.roles import NOBODY, NODE
+from node.access.roles import NOBODY, NODE, RESERVED
 from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
 from node.api.edge.connection import Connection, check_client, unless_client_leaves
@@ -237,6 +238,7 @@ class Forwarder:
                 ssl=self._trusted(),
                 allow_redirects=False,
             ) as answer:
+                _check_vouch_accepted(call, answer.status)
                 return answer.status, await answer.read()
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             raise Problem(
@@ -264,6 +266,7 @@ class Forwarder:
                 ssl=self._trusted(),
             ) as upstream:
                 body.answer = upstream
+                _check_vouch_accepted(call, upstream.status)
                 answer = await _relay(call, upstream)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, UnicodeError) as error:
             raise Problem(
@@ -354,6 +357,22 @@ class Forwarder:
         headers["X-Request-Id"] = call.request_id
         self._continue_trace(headers)
         return headers
+
+
+def _check_vouch_accepted(call: Call, status: int) -> None:
+    """Raise Problem (log-key-missing) if the leader has refused this node's word for a valid certificate.
+
+    The two nodes have different log keys for a moment after a rotation, and clients do not retry a 401.
+    """
+    if status != 401 or call.header("Authorization") is not None or call.principal.name in RESERVED:
+        return
+    certificate = cast(Connection, call.request.protocol).certificate
+    if certificate is not None and time.time() < expiry_s(certificate):
+        raise Problem(
+            "log-key-missing",
+            "the leader does not accept this node's log key yet; repeat the request. If this persists, "
+            "compare their clocks and keys",
+        )
 
 
 def _why_none(node_id: str, membership: Membership) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,7 @@ from stele.cli.connection import SESSION, InputArgument, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.sources import opened
-from stele.cli.verification import journal_lines, policy_of, verify_export_file
+from stele.cli.verification import journal_lines, policy_of, verify_export_file, warn_of_weak_proof
 from stele.client import (
     BlockingLedger,
     Conflict,
@@ -27,10 +26,10 @@ from stele.client import (
     VerificationFailed,
 )
 from stele.client.export import ExportHead
+from stele.client.times import is_future
 from stele.client.trust import name_of
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
-from stele.verify.limits import CLOCKS_DIFFER_MAX
 
 import_app = App(name="import")
 import_app.command(
@@ -143,6 +142,7 @@ def import_journal(
         last = msgspec.json.decode(last_line)["header"]
         if target.trusts:
             _prove_result(ledger, last)
+            warn_of_weak_proof(target)
         else:
             _check_only_seals(ledger, last["seq"], size)
             complain("without --target-policy the result is not proved: it is what one node says")
@@ -200,7 +200,7 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         header = block["header"]
         at_us = parse_time(header["at"])
         # A seal with a later time would make signatures expire, and prolong retentions.
-        is_ahead = is_future(at_us) and at_us > last_us + 1
+        is_ahead = is_future(header["at"]) and at_us > last_us + 1
         if header["seq"] > last_seq and (header["kind"] != "seal" or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
@@ -208,11 +208,6 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
                 "them, keep the original ledger, and import into another cluster"
             )
         last_us = at_us
-
-
-def is_future(at_us: int) -> bool:
-    """Whether a time, in microseconds since the epoch, is further ahead than clocks may differ."""
-    return at_us > time.time_ns() // 1_000 + CLOCKS_DIFFER_MAX // timedelta(microseconds=1)
 
 
 def _wait_for_unique_indexes(ledger: BlockingLedger) -> None:

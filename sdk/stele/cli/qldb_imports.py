@@ -26,6 +26,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.qldb_held import HeldBlocks
 from stele.cli.qldb_tables import LedgerTables, named
+from stele.cli.verification import warn_of_weak_proof
 from stele.client import Conflict
 from stele.client.blocking import BlockingLedger
 from stele.client.models import QldbImported
@@ -103,6 +104,8 @@ def import_qldb(
             target = _with_usable_trust(session, name, journal)
             with target.open() as client:
                 imported = _import(client.ledger(name), journal, lines, listing, trusts=target.trusts)
+            if imported["proved"]:
+                warn_of_weak_proof(target)
     except QldbFormatError as error:
         raise InputError(str(error)) from error
     report = journal.report()
@@ -220,7 +223,7 @@ def _import(
     # A node can avoid the comparison by claiming to lack blocks.
     is_compared = known.finished and known.next == last + 1
     if trusts and is_compared and held is not None and not (held.erased or held.redacted):
-        change = held.later_change(journal.definitions)
+        change = held.deviation(journal.definitions)
         proved = change is None
         if change is not None:
             listing.notes.append(f"the ledger has all blocks of the export, but {change}")

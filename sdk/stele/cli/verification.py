@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -18,13 +18,13 @@ from stele.cli.receipts import read_authorities, verify_receipt_file
 from stele.cli.sources import Source, opened
 from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unavailable
 from stele.client.export import ExportHead
-from stele.client.times import time_text
+from stele.client.times import is_future, time_text
 from stele.client.trust import parse_key
 from stele.report.changes import named_blocks
 from stele.spilled_puts import SpilledPuts
 from stele.verify.errors import Incomplete, Mismatch
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
-from stele.verify.limits import CLOCKS_DIFFER_MAX, EXPORT_LINE_SIZE_BYTES_MAX
+from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 
@@ -128,8 +128,18 @@ def verify(
 
 def warn_of_future_blocks(last_at: str) -> None:
     """Warn if the time of a journal's last block is ahead of this machine's clock."""
-    if last_at > time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX):
+    if is_future(last_at):
         complain(f"warning: blocks are dated up to {last_at}, so retentions may have ended early")
+
+
+def warn_of_weak_proof(connection: Connection) -> None:
+    """Warn if a single node can sign all that the connection's policy or key demands."""
+    policy = policy_of(connection, connection.verifier_key)
+    if policy is not None and policy.trusts_one_of_many():
+        complain(
+            "warning: one compromised node can forge this proof. Repeat the command with a policy that "
+            "demands a majority of the replicas, as from `stele policy make`"
+        )
 
 
 def warn_of_early_erasures(blocks: Sequence[int]) -> None:
@@ -205,8 +215,7 @@ def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) 
         journal.check_withheld(report.withheld_places, report.size), journal.export
     )
     # An erasure that is dated in the future may have ended a retention early.
-    latest = time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX)
-    late = sum(len(contents) for block, contents in erasures if block.header.at <= latest)
+    late = sum(len(contents) for block, contents in erasures if not is_future(block.header.at))
     signed_by = journal.trusted_signers(checkpoint.note)
     return replace(report, withheld=report.withheld - late, erased=report.erased + late, signed_by=signed_by)
 

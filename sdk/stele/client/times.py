@@ -8,6 +8,7 @@ from stele.client.errors import Invalid
 from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time
 from stele.verify.entry import Moment
+from stele.verify.limits import CLOCKS_DIFFER_MAX
 
 
 def moment_of(as_of_seq: int | None, as_of: datetime | str | None) -> Moment | None:
@@ -32,3 +33,8 @@ def time_text(moment: datetime | str) -> str:
         return format_time(parse_time(moment))
     except InvalidTime as error:
         raise Invalid(str(error)) from error
+
+
+def is_future(at: str) -> bool:
+    """Whether a block's time is further ahead of this machine's clock than clocks may differ."""
+    return at > time_text(datetime.now(UTC) + CLOCKS_DIFFER_MAX)

@@ -223,8 +223,8 @@ class Guard:
             return
         known = self.newest()
         raise VerificationFailed(
-            f"ledger {found.ledger!r} was deleted and created again: the server shows {shown}, id "
-            f"{found.ledger_id or 'not stated'}, and this client trusts {self.origin}, id {self.ledger_id}. "
+            f"ledger {found.ledger!r} was deleted and created again: the server shows {shown}, and this "
+            f"client trusts {self.origin}. "
             f"{forget_hint(found.ledger, self.verifier_key)}, and trust the key that "
             f"`stele ledger show {found.ledger} --unverified` prints. "
             "If not, the server hides the ledger that you know: keep the checkpoints as evidence.",

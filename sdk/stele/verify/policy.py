@@ -130,17 +130,27 @@ class TrustPolicy:
 
         Their signatures must be verified.
         """
-        if self.quorum == NO_QUORUM:
-            return
         signed = set(signers)
-        witnessed = {name for name, witness in self.witnesses.items() if witness.key in signed}
-        found = sorted(witnessed)
+        found = sorted(name for name, witness in self.witnesses.items() if witness.key in signed)
+        if not self._is_met_by(found):
+            raise Unsigned("cosignatures of the checkpoint", expected=self.demand(), found=", ".join(found))
+
+    def trusts_one_of_many(self) -> bool:
+        """Whether the log's key suffices, which every node has, or the keys of one of several cosigners."""
+        by_cosigner: dict[str, list[str]] = {}
+        for name, witness in self.witnesses.items():
+            by_cosigner.setdefault(witness.key.name, []).append(name)
+        if len(by_cosigner) <= 1:
+            return self.quorum == NO_QUORUM
+        return any(map(self._is_met_by, by_cosigner.values()))
+
+    def _is_met_by(self, witnesses: Iterable[str]) -> bool:
+        met = set(witnesses)
         # Groups name only earlier lines, so one pass in order evaluates all of them.
         for name, group in self.groups.items():
-            if sum(member in witnessed for member in group.members) >= group.required:
-                witnessed.add(name)
-        if self.quorum not in witnessed:
-            raise Unsigned("cosignatures of the checkpoint", expected=self.demand(), found=", ".join(found))
+            if sum(member in met for member in group.members) >= group.required:
+                met.add(name)
+        return self.quorum == NO_QUORUM or self.quorum in met
 
     def cosigners(self, *, without_outside: bool = False) -> str:
         """The quorum by key ids, for a server that waits for it.

@@ -236,19 +236,23 @@ def test_a_follower_vouches_for_a_target_with_an_empty_query(cluster: list[Guard
         assert connection.getresponse().status == 201
 
 
+@pytest.mark.parametrize("key", ["missing", "another"])
 def test_a_follower_without_the_log_key_sends_certificate_clients_on(
-    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch, key: str
 ) -> None:
-    first = cluster[0]
-    assert first.send(first.admin, "PUT", "/v1/access/grants/keyless/admin").status == 201
+    first, name = cluster[0], f"key-{key}"
+    assert first.send(first.admin, "PUT", f"/v1/access/grants/{name}/admin").status == 201
     follower = next(each for each in cluster if not each.node.services.replica.is_leader)
-    tls = trusting(folder, certificates.create_client(folder, "stele", "keyless", days=1))
-    monkeypatch.setattr(NodeRequests, "headers", lambda *_: {})
+    tls = trusting(folder, certificates.create_client(folder, "stele", name, days=1))
+    if key == "missing":
+        monkeypatch.setattr(NodeRequests, "headers", lambda *_: {})
+    else:
+        monkeypatch.setattr(NodeRequests, "principal", lambda *_: None)
     with closing(HTTPSConnection("127.0.0.1", follower.port, context=tls, timeout=60)) as connection:
-        connection.request("PUT", "/v1/ledgers/keyless")
+        connection.request("PUT", f"/v1/ledgers/{name}")
         answer = connection.getresponse()
         assert (answer.status, json.loads(answer.read())["retryable"]) == (503, True)
-    assert follower.send(first.admin, "PUT", "/v1/ledgers/keyless").status == 201
+    assert follower.send(first.admin, "PUT", f"/v1/ledgers/{name}").status == 201
 
 
 def test_unread_answers_are_bounded_over_tls(

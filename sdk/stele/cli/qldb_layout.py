@@ -1,0 +1,173 @@
+"""Check that a ledger's journal is exactly the one that importing a QLDB export makes.
+
+Anything else is a deviation, however harmless it seems: the owner deletes the export once this is proved.
+node/api/v1/qldb_imports.py makes the journal up to QLDB's last block, and `LedgerTables.define` the rest.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+from msgspec import Raw
+
+from stele.client.times import is_future
+from stele.format.canonical import canonicalize
+from stele.format.times import parse_time
+from stele.qldb.export.definitions import Definitions
+from stele.qldb.ids import following_id, id_bytes
+from stele.verify.history import CATALOGUE
+
+Block = dict[str, Any]
+"""A block as served: header, info, revisions."""
+
+_Change = tuple[str, bytes | None]
+"""A table's name, and the transaction that creates it; None drops it."""
+
+_CHANGES_KEPT_MAX = 4_096
+"""Changes of tables between two blocks of QLDB, which wrote at most 40 documents in one."""
+
+_GENESIS_LEAD_US = 1_000
+_RULES = frozenset(("retention", "holds", "approvals"))
+
+
+class _Revision(msgspec.Struct):
+    id: str
+    table: str
+    table_id: str
+    data: Raw = Raw()
+
+
+class Line(msgspec.Struct):
+    """A line for POST …/import/qldb. `at` is in microseconds since the epoch, `block` is Ion text."""
+
+    tx: str
+    at: int
+    block: str
+    revisions: list[_Revision]
+
+
+@dataclass(slots=True)
+class _Table:
+    tx: bytes
+    unique: frozenset[tuple[str, ...]] = frozenset()
+    is_filled: bool = False
+
+
+def is_of_import(block: Block) -> bool:
+    """Whether a block is of a kind that imports add to those of QLDB: it changes no documents or rules."""
+    return block["header"]["kind"] in ("genesis", "tx", "seal") and all(
+        each["leaf"]["table"] == CATALOGUE and "data" in each and _RULES.isdisjoint(each["data"])
+        for each in block["revisions"]
+    )
+
+
+class ImportLayout:
+    """Follows all blocks of a ledger in order, from its first one."""
+
+    def __init__(self) -> None:
+        self._deviation: str | None = None
+        self._genesis_us: int | None = None
+        """Until the first block of QLDB."""
+
+        self._last_us = 0
+        self._last_kind = ""
+        self._is_in_step = True
+        self._tables: dict[str, _Table] = {}
+        self._changes: deque[_Change] = deque(maxlen=_CHANGES_KEPT_MAX)
+        """Since the last block of QLDB."""
+
+        self._wanted: dict[str, str] = {}
+        """By name: QLDB's id of the table that was last written to."""
+
+        self._used: set[bytes] = set()
+        """The transactions that an import has used to create tables."""
+
+    def add_own(self, block: Block) -> None:
+        """Follow a block that is not from QLDB."""
+        header = block["header"]
+        kind, at_us = header["kind"], parse_time(header["at"])
+        if kind == "genesis":
+            self._genesis_us = at_us
+        elif not is_of_import(block):
+            self._deviate(f"it was changed from block {header['seq']} on")
+        else:
+            # Until its end, an import dates blocks of its own one microsecond after the block before.
+            self._is_in_step &= at_us == self._last_us + 1
+            if kind == "seal":
+                is_expected = self._last_kind != "seal" and (self._is_in_step or not is_future(header["at"]))
+            else:
+                is_expected = self._is_in_step and self._change_table(block)
+            if not is_expected:
+                self._deviate(f"its block {header['seq']} changes a table or the time as no import does")
+        self._last_us, self._last_kind = at_us, kind
+
+    def add_imported(self, block: Block, line: Line) -> None:
+        """Follow a block from QLDB, which has the documents and the tables' names of `line`."""
+        seq, at_us = block["header"]["seq"], parse_time(block["header"]["at"])
+        contents = [canonicalize(each["data"]) if "data" in each else b"" for each in block["revisions"]]
+        if block["info"] != {"by": block["info"].get("by"), "qldb": line.block} or contents != [
+            bytes(each.data) for each in line.revisions
+        ]:
+            self._deviate(
+                f"its block {seq} has another text than the export. Unless it was imported from other files, "
+                "such as those of another format, the node that took the import may be compromised"
+            )
+        if list(self._changes) != self._changes_for(line):
+            self._deviate(f"its tables are changed before block {seq} as no import does")
+        is_on_time = self._is_in_step and at_us == max(line.at, self._last_us + 1)
+        if not is_on_time or self._genesis_us not in (None, max(0, line.at - _GENESIS_LEAD_US)):
+            self._deviate(f"its block {seq}, or one before it, has another time than an import gives it")
+        for name in {each.table for each in line.revisions} & self._tables.keys():
+            self._tables[name].is_filled = True
+        self._changes.clear()
+        self._genesis_us, self._last_us, self._last_kind = None, at_us, "tx"
+
+    def deviation(self, wanted: Definitions) -> str | None:
+        """The first deviation, after the ledger's last block; None if there is none."""
+        if self._deviation is not None:
+            return self._deviation
+        filled = {name: each.tx for name, each in self._tables.items() if each.is_filled}
+        if filled != wanted.filled or self._tables.keys() != wanted.tables.keys():
+            return "it has other tables"
+        for name, indexes in wanted.tables.items():
+            if not self._tables[name].unique <= {each.fields for each in indexes if each.unique}:
+                return f"table {name} has a unique index that the export lacks"
+        return None
+
+    def _deviate(self, how: str) -> None:
+        self._deviation = self._deviation or how
+
+    def _change_table(self, block: Block) -> bool:
+        """Record a change of a table. Returns False if no import makes it."""
+        if len(block["revisions"]) != 1:
+            return False
+        name, entry = block["revisions"][0]["leaf"]["key"], block["revisions"][0]["data"]
+        table = self._tables.get(name)
+        if entry["state"] != "active":
+            self._tables.pop(name, None)
+            self._changes.append((name, None))
+            # An empty table with this name would get the rules that are meant for a dropped one.
+            return table is not None and table.is_filled
+        if table is None:
+            table = self._tables[name] = _Table(bytes.fromhex(block["header"]["tx"]))
+            if "created_seq" in entry:
+                return False  # A dropped table is restored.
+        self._changes.append((name, table.tx))
+        table.unique = frozenset(tuple(each["fields"]) for each in entry["indexes"] if each["unique"])
+        return True
+
+    def _changes_for(self, line: Line) -> list[_Change]:
+        """The changes of tables that an import makes before a block."""
+        changes: list[_Change] = []
+        for each in line.revisions:
+            if self._wanted.get(each.table) != each.table_id:
+                tx = id_bytes(each.table_id)
+                while tx in self._used:
+                    tx = following_id(tx)
+                self._used.add(tx)
+                changes += [(each.table, None)] * (each.table in self._wanted) + [(each.table, tx)]
+                self._wanted[each.table] = each.table_id
+        return changes
