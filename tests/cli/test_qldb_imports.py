@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import random
 import sys
 import time
 from collections import Counter
@@ -186,6 +187,38 @@ def test_only_the_exact_blocks_of_the_export_are_proved(
         forging.setattr("stele.cli.qldb_tables.LedgerTables.check", lambda _: None)  # The node lies, too.
         assert stele("import", "qldb", tmp_path).code == 0
     assert is_proved(stele, journal, tmp_path) == (forgery == "none")
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_honest_import_of_any_history_of_tables_is_proved(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    rng, active, dropped = random.Random(seed), set[str](), set[str]()
+    times = list(itertools.accumulate(rng.choices([0, 0, 1, 50, -2], k=25), initial=100))
+    monkeypatch.setattr(synthetic, "time_of", lambda _: time_of(times[journal.size]))
+    blocks = []
+    for number in range(25):
+        name, chance = rng.choice("ABC"), rng.random()
+        if name not in active:
+            restores = name in dropped and chance < 0.4
+            blocks.append(journal.undrop_table(name) if restores else journal.create_table(name))
+            active.add(name)
+            dropped -= {name} if restores else set()
+        elif chance < 0.3:
+            blocks.append(journal.drop_table(name))
+            active.remove(name)
+            dropped.add(name)
+        elif chance < 0.4:
+            blocks.append(journal.commit([f"CREATE INDEX ON {name} (n)"]))
+        else:
+            tables = rng.sample(sorted(active), rng.randint(1, len(active)))
+            writes = [(each, made_id(each, number), {"data": {"n": number}}) for each in tables]
+            blocks.append(journal.commit(["INSERT INTO T ?"], writes))
+    write_export(tmp_path, journal, blocks)
+    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", rng.choice([1, 1 << 20]))
+    done = stele("import", "qldb", tmp_path)
+    assert done.code == 0, done.err
+    assert is_proved(stele, journal, tmp_path)
 
 
 def test_a_proof_under_the_log_key_alone_comes_with_a_warning(
