@@ -31,6 +31,7 @@ from stele.qldb.ion import read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import original_block
 from stele.qldb.tree import follow, root
+from stele.verify.history import CATALOGUE
 from storage.check import fsck
 from tests.cli.conftest import Stele
 from tests.node.qldb.driver import Driver, client
@@ -187,6 +188,44 @@ def test_only_the_exact_blocks_of_the_export_are_proved(
         forging.setattr("stele.cli.qldb_tables.LedgerTables.check", lambda _: None)  # The node lies, too.
         assert stele("import", "qldb", tmp_path).code == 0
     assert is_proved(stele, journal, tmp_path) == (forgery == "none")
+
+
+def _forgeries(block: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Copies of a block with one change of its information, its signatures or a table's entry."""
+    for info in ({"qldb": '{strandId:"other"}'}, {"statements": ["DROP TABLE T"]}, {"idempotency_key": "k"}):
+        yield block | {"info": block["info"] | info}
+    for revision in block["revisions"]:
+        yield block | {"revisions": [revision | {"leaf": revision["leaf"] | {"signed": {}}}]}
+        if revision["leaf"]["table"] == CATALOGUE:
+            index = {"name": "by_x", "fields": ["x"], "unique": False}
+            entries = [revision["data"] | each for each in ({"undropped_seq": 1}, {"created_seq": 99})]
+            entries.append(revision["data"] | {"indexes": [index]})
+            if "created_seq" in revision["data"]:  # Without it, the entry replaces the table.
+                entries.append({key: each for key, each in revision["data"].items() if key != "created_seq"})
+            yield from (block | {"revisions": [revision | {"data": each}]} for each in entries)
+
+
+def test_no_block_of_a_proved_import_has_room_for_additions(
+    stele: Stele, node: ServedNode, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A compromised node can load any journal that verifies, with POST …/import."""
+    written = [journal.put("T", CAR, {"n": 1}), journal.commit(["CREATE INDEX ON T (n)"])]
+    written += [journal.put("Old", BIKE, {"n": 1}), journal.drop_table("Old"), journal.create_table("New")]
+    write_export(tmp_path, journal, written)
+    assert stele("import", "qldb", tmp_path).code == 0
+    with BlockingClient(node.url) as reader:
+        honest = list(reader.ledger(journal.name).blocks(0))
+    key = stele("ledger", "show", journal.name, "-o", "json").json["verifier_key"]
+
+    def is_accepted(served: list[dict[str, Any]]) -> bool:
+        monkeypatch.setattr(BlockingLedger, "blocks", lambda *_: iter(served))
+        done = stele("import", "qldb", tmp_path, "--verifier-key", key, "-o", "json")
+        return done.code == 0 and done.json["proved"]
+
+    assert is_accepted(honest)
+    for seq, block in enumerate(honest):
+        for forged in _forgeries(block):
+            assert not is_accepted([*honest[:seq], forged, *honest[seq + 1 :]]), forged
 
 
 @pytest.mark.parametrize("seed", range(6))

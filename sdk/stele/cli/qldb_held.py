@@ -38,7 +38,9 @@ class HeldBlocks:
     content the ledger has erased since, `redacted` those whose content was redacted before their import.
     """
 
-    def __init__(self, ledger: BlockingLedger, first: int, following: int, *, finished: bool) -> None:
+    def __init__(
+        self, ledger: BlockingLedger, strand: str, first: int, following: int, *, finished: bool
+    ) -> None:
         """The export begins with block `first`, and the ledger lacks the blocks from `following` on.
 
         `finished`: its import is. Raises Conflict if the ledger has only blocks from before the export.
@@ -50,7 +52,7 @@ class HeldBlocks:
         self._blocks = ledger.blocks(0)
         self._imported = self._only_imported()
         self._latest_us = 0
-        self._layout = ImportLayout()
+        self._layout = ImportLayout(strand)
         self._filled: dict[str, tuple[str, str]] = {}
         """By name: QLDB's id and the ledger's id of the table that was last written to."""
 

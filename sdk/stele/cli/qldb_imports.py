@@ -185,7 +185,7 @@ def _import(
                 f"the import of ledger {ledger.name!r} was finished with block {known.next - 1}: comparing "
                 "the blocks up to it, to find content that was redacted since"
             )
-        held = HeldBlocks(ledger, journal.first, known.next, finished=known.finished)
+        held = HeldBlocks(ledger, journal.strand, journal.first, known.next, finished=known.finished)
     sender = ThreadPoolExecutor(1)
     try:
         # Check the next blocks while the cluster commits the last ones.

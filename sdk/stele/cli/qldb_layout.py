@@ -7,7 +7,7 @@ node/api/v1/qldb_imports.py makes the journal up to QLDB's last block, and `Ledg
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -52,7 +52,8 @@ class Line(msgspec.Struct):
 @dataclass(slots=True)
 class _Table:
     tx: bytes
-    unique: frozenset[tuple[str, ...]] = frozenset()
+    created_seq: int
+    indexes: list[dict[str, Any]] = field(default_factory=list)
     is_filled: bool = False
 
 
@@ -64,10 +65,19 @@ def is_of_import(block: Block) -> bool:
     )
 
 
+def _has_only(block: Block, information: dict[str, str]) -> bool:
+    """Whether a block has no signatures, and this information beside the name of its writer."""
+    return block["info"] == {"by": block["info"].get("by"), **information} and not any(
+        "signed" in each["leaf"] for each in block["revisions"]
+    )
+
+
 class ImportLayout:
     """Follows all blocks of a ledger in order, from its first one."""
 
-    def __init__(self) -> None:
+    def __init__(self, strand: str) -> None:
+        """`strand` is the export's strandId."""
+        self._strand = strand
         self._deviation: str | None = None
         self._genesis_us: int | None = None
         """Until the first block of QLDB."""
@@ -89,10 +99,12 @@ class ImportLayout:
         """Follow a block that is not from QLDB."""
         header = block["header"]
         kind, at_us = header["kind"], parse_time(header["at"])
-        if kind == "genesis":
-            self._genesis_us = at_us
-        elif not is_of_import(block):
+        if not is_of_import(block):
             self._deviate(f"it was changed from block {header['seq']} on")
+        elif not _has_only(block, {"qldb": f'{{strandId:"{self._strand}"}}'} if kind == "genesis" else {}):
+            self._deviate(f"its block {header['seq']} has other information than an import gives it")
+        elif kind == "genesis":
+            self._genesis_us = at_us
         else:
             # Until its end, an import dates blocks of its own one microsecond after the block before.
             self._is_in_step &= at_us == self._last_us + 1
@@ -108,9 +120,8 @@ class ImportLayout:
         """Follow a block from QLDB, which has the documents and the tables' names of `line`."""
         seq, at_us = block["header"]["seq"], parse_time(block["header"]["at"])
         contents = [canonicalize(each["data"]) if "data" in each else b"" for each in block["revisions"]]
-        if block["info"] != {"by": block["info"].get("by"), "qldb": line.block} or contents != [
-            bytes(each.data) for each in line.revisions
-        ]:
+        is_same = contents == [bytes(each.data) for each in line.revisions]
+        if not (is_same and _has_only(block, {"qldb": line.block})):
             self._deviate(
                 f"its block {seq} has another text than the export. Unless it was imported from other files, "
                 "such as those of another format, the node that took the import may be compromised"
@@ -133,8 +144,9 @@ class ImportLayout:
         if filled != wanted.filled or self._tables.keys() != wanted.tables.keys():
             return "it has other tables"
         for name, indexes in wanted.tables.items():
-            if not self._tables[name].unique <= {each.fields for each in indexes if each.unique}:
-                return f"table {name} has a unique index that the export lacks"
+            found = {(tuple(each["fields"]), each["unique"]) for each in self._tables[name].indexes}
+            if not found <= {(each.fields, each.unique) for each in indexes}:
+                return f"table {name} has an index that the export lacks"
         return None
 
     def _deviate(self, how: str) -> None:
@@ -144,20 +156,22 @@ class ImportLayout:
         """Record a change of a table. Returns False if no import makes it."""
         if len(block["revisions"]) != 1:
             return False
-        name, entry = block["revisions"][0]["leaf"]["key"], block["revisions"][0]["data"]
+        header, (revision,) = block["header"], block["revisions"]
+        name, entry = revision["leaf"]["key"], revision["data"]
+        created = {"name": name, "state": "active", "indexes": []}
         table = self._tables.get(name)
-        if entry["state"] != "active":
-            self._tables.pop(name, None)
+        if table is None:
+            table = self._tables[name] = _Table(bytes.fromhex(header["tx"]), header["seq"])
+            self._changes.append((name, table.tx))
+            return bool(entry == created)
+        if entry == created | {"state": "dropped"}:
+            del self._tables[name]
             self._changes.append((name, None))
             # An empty table with this name would get the rules that are meant for a dropped one.
-            return table is not None and table.is_filled
-        if table is None:
-            table = self._tables[name] = _Table(bytes.fromhex(block["header"]["tx"]))
-            if "created_seq" in entry:
-                return False  # A dropped table is restored.
+            return table.is_filled
         self._changes.append((name, table.tx))
-        table.unique = frozenset(tuple(each["fields"]) for each in entry["indexes"] if each["unique"])
-        return True
+        table.indexes += entry["indexes"][-1:]
+        return bool(entry == created | {"created_seq": table.created_seq, "indexes": table.indexes})
 
     def _changes_for(self, line: Line) -> list[_Change]:
         """The changes of tables that an import makes before a block."""
