@@ -63,6 +63,7 @@ def test_a_report_of_a_sound_ledger(stele: Stele, ledger: str, tmp_path: Path) -
     html = stem.with_suffix(".html").read_text()
     assert r"asked &lt;for&gt;\u202e" in html, "a reader would see the rest reversed"
     assert "<strong>Verified</strong>" in html
+    assert report["ended_at"] >= report["changes"]["events"][-1]["at"]
 
     for command in json.loads(stem.with_suffix(".json").read_text())["repeat"]:
         repeated = stele(*shlex.split(command.replace("FOLDER", str(tmp_path / "copy")))[1:])

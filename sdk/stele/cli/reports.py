@@ -119,6 +119,8 @@ def create_report(
         complain("the ledger is a copy: the report lacks access, keys and recoveries of its former cluster")
     if report.recoveries.count:
         complain("the cluster was recovered: acknowledged writes may be missing; see the report for details")
+    if report.access is None and report.made_by != "anonymous":
+        complain("the server does not show the ledger $access: the report lacks changes of tokens and roles")
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
     if report.uncleared:

@@ -22,7 +22,7 @@ from stele.client.times import is_future, time_text
 from stele.client.trust import parse_key
 from stele.report.changes import named_blocks
 from stele.spilled_puts import SpilledPuts
-from stele.verify.errors import Incomplete, Mismatch
+from stele.verify.errors import Incomplete, Mismatch, Unsigned
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.origin import Origin
@@ -230,7 +230,11 @@ def verify_export_file(
             "not forgery"
         )
     with opened(file) as source, progress_bar("verifying", "blocks", total=source.size_bytes) as bar:
-        return verify_export(journal_lines(source, bar), trust, replaced=SpilledPuts())
+        try:
+            return verify_export(journal_lines(source, bar), trust, replaced=SpilledPuts())
+        except Unsigned:
+            complain("if the cluster has rotated its keys, get the present ones with `stele policy update`")
+            raise
 
 
 def journal_lines(source: Source, bar: Bar | None = None) -> Iterator[bytes]:

@@ -106,7 +106,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     checked: int = 0
     size: int = 0
     begun_at: str = ""
-    """Time of the first block."""
+    ended_at: str = ""
+    """Times of the first and the last block."""
     root: str = ""
     state_root: str = ""
     log_key: str = ""
@@ -270,7 +271,7 @@ def examine(
                 continue
             found.checked = verifier.blocks_done
             block = _decode_block(line)
-            found.begun_at = found.begun_at or block.header.at
+            found.begun_at, found.ended_at = found.begun_at or block.header.at, block.header.at
             if block.header.kind == "correction":
                 found.corrections += ((block.header.seq, block.header.at),)
             at = min([block.header.at, *(then for seq, then in corrections if block.header.seq < seq)])
