@@ -21,7 +21,8 @@ def test_who_has_asked_is_told_why_it_was_refused(stele: Stele, ledger: str, tmp
     refused, withdrawn = (
         stele("approval", "put", ledger, "t", "k", "{}", "-o", "json").json["id"] for _ in range(2)
     )
-    assert stele("approval", "refuse", ledger, refused, "--reason", "too dear", *ada).code == 0
+    done = stele("approval", "refuse", ledger, refused, "--reason", "too dear", *ada)
+    assert (done.code, withdrawn in done.err) == (0, True)  # It asks for the same change.
     assert stele("approval", "withdraw", ledger, withdrawn).code == 0
     for request, fate in ((refused, "ada refused: too dear"), (withdrawn, "anonymous has withdrawn")):
         shown = stele("approval", "show", ledger, request, "-o", "json").json

@@ -469,7 +469,7 @@ async def test_no_approval_is_had_for_versions_to_come(
     def request(members: dict[str, Any]) -> Approval:
         names = {"id": "1", "table": "default", "table_id": "default@1", "key": "k1", "by": "eve"}
         names |= {"ledger_id": log.ledger_id.hex(), "at": format_time(0), "expires": format_time(1)}
-        names |= {"nonce": "0" * 32, "salt": "0" * 64}
+        names |= {"nonce": "r" + "0" * 64, "salt": "0" * 64}
         members = {**names, **members, "statement": "", "demanded": (), "signers": ()}
         shown = msgspec.convert(members, Approval)
         return msgspec.structs.replace(shown, statement=statement_of(shown).decode())
@@ -483,5 +483,10 @@ async def test_no_approval_is_had_for_versions_to_come(
         assert (await cars.approve(request(present), log.key)).state == "waiting"
         with pytest.raises(VerificationFailed, match="later"):
             await cars.approve(request(to_come), log.key)
-        with pytest.raises(VerificationFailed, match="stay valid after it has ended"):
-            await cars.approve(request({**present, "nonce": None}), log.key)
+        for nonce in (None, "0" * 32):  # The latter could be that of a copy, or of a transaction.
+            with pytest.raises(VerificationFailed, match="stay valid after it has ended"):
+                await cars.approve(request({**present, "nonce": nonce}), log.key)
+        with pytest.raises(VerificationFailed, match="valid until 2999"):
+            await cars.approve(request({**present, "expires": "2999-01-01T00:00:00.000000Z"}), log.key)
+        with pytest.raises(VerificationFailed, match="shows a reason"):
+            await cars.approve(request({"op": "delete", "version": 1, "reason": "unsigned"}), log.key)

@@ -311,7 +311,13 @@ def refuse_request(
     key = author.needed_key()
     with session.open() as client:
         reached = client.ledger(ledger)
-        session.printer().item(reached.refuse(reached.approval(id), key, reason=reason))
+        refused = reached.approval(id)
+        session.printer().item(reached.refuse(refused, key, reason=reason))
+        # A compromised node can show one request with the nonce of another.
+        subject = refused.op, refused.table_id, refused.key
+        others = [each.id for each in reached.approvals() if (each.op, each.table_id, each.key) == subject]
+    if others := [each for each in others if each != refused.id]:
+        complain(f"warning: other requests for this change still wait: {', '.join(others)}")
 
 
 @approval_app.command(name="withdraw")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
 from msgspec import UNSET, UnsetType
@@ -21,6 +22,7 @@ from stele.client.models import (
     Put,
 )
 from stele.client.signed_writes import SignedWrites, canonical
+from stele.client.times import time_text
 from stele.client.transport import Request, path_segment
 from stele.format.block import commitment
 from stele.format.limits import SALT_SIZE_BYTES
@@ -35,6 +37,11 @@ from stele.format.signed_write import (
 from stele.format.signing import sign_statement
 
 _is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
+_is_of_request = re.compile("r[0-9a-f]{64}").fullmatch
+"""Replicas accept other nonces without a request: those of a copy of the ledger, and of a transaction."""
+
+_VALIDITY_MAX = timedelta(days=91)
+"""A request expires within 90 days; one more allows for clocks that differ."""
 
 
 class Approvals(SignedWrites):
@@ -164,12 +171,7 @@ class Approvals(SignedWrites):
         shown = approval.table_id.partition("@")[0], approval.ledger_id, approval.statement
         if shown != (approval.table, await self.ledger_id(), statement.decode()):
             raise VerificationFailed("the server asks to sign something else than it shows")
-        if approval.nonce is None:
-            # A compromised leader can still make requests as earlier versions did.
-            raise VerificationFailed(
-                "signatures for this request would stay valid after it has ended: make a new one once all "
-                "nodes of the cluster are upgraded"
-            )
+        _check_validity(approval)
         if self._trust is not None:
             await (self._check_rules if approval.op == "rules" else self._check_version)(approval)
         body = encode_json(await asyncio.to_thread(sign_statement, statement, key))
@@ -226,6 +228,20 @@ class Approvals(SignedWrites):
         await self._call(Request("DELETE", f"{self.path}/approvals/{path_segment(id)}", repeat=False))
 
 
+def _check_validity(approval: Approval) -> None:
+    """Raise VerificationFailed unless signatures end with a request, and that ends in time."""
+    if not _is_of_request(approval.nonce or ""):
+        raise VerificationFailed(
+            "signatures for this request would stay valid after it has ended: make a new one once all nodes "
+            "of the cluster are upgraded. If they are, this node may be compromised"
+        )
+    if time_text(approval.expires) > time_text(datetime.now(UTC) + _VALIDITY_MAX):
+        raise VerificationFailed(
+            f"signatures for this request would be valid until {approval.expires}, longer than any request: "
+            "compare the clocks of this machine and the cluster, and make a new one"
+        )
+
+
 def statement_of(approval: Approval) -> bytes:
     """The statement that approvers sign, covering everything the request shows.
 
@@ -233,6 +249,8 @@ def statement_of(approval: Approval) -> bytes:
     """
     ledger, table, expires, nonce = approval.ledger_id, approval.table_id, approval.expires, approval.nonce
     key = approval.key or ""
+    if approval.op != "erase" and approval.reason is not None:
+        raise VerificationFailed(f"request {approval.id} shows a reason, which only an erasure has")
     if approval.op == "rules":
         return rules_statement(ledger, table, approval.since, approval.rules, expires, nonce)
     if approval.op == "erase":
