@@ -457,6 +457,26 @@ def test_blocks_that_an_administrator_has_added_to_an_import_are_found(
         assert (done.code, "also later ones" in done.err) == (4, True), done.err
 
 
+def test_an_added_seal_with_information_is_found(
+    stele: Stele,
+    held: tuple[Path, Path],
+    other: ServedNode,
+    target_policy: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """GetBlock would serve it as a block of QLDB."""
+    read = BlockingLedger.blocks
+
+    def with_a_seal(self: BlockingLedger, from_seq: int, *, limit: int | None) -> Iterator[dict[str, Any]]:
+        *_, last = read(self, from_seq, limit=limit)
+        header = last["header"] | {"kind": "seal", "seq": last["header"]["seq"] + 1}
+        yield {"header": header, "info": {"by": "stele", "qldb": "{blockHash:{{}}}"}, "revisions": []}
+
+    monkeypatch.setattr(BlockingLedger, "blocks", with_a_seal)
+    done = stele("import", held[0], "--endpoints", other.url, "--target-policy", target_policy)
+    assert (done.code, "also later ones" in done.err) == (4, True), done.err
+
+
 @pytest.mark.parametrize("fault", ["substituted", "extended", "unfinished", "dropped"])
 def test_a_node_that_lies_about_an_import_is_found(
     stele: Stele,

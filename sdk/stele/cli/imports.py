@@ -201,7 +201,9 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         at_us = parse_time(header["at"])
         # A seal with a later time would make signatures expire, and prolong retentions.
         is_ahead = is_future(header["at"]) and at_us > last_us + 1
-        if header["seq"] > last_seq and (header["kind"] != "seal" or is_ahead):
+        # Other information could pose as a block of QLDB, or use up an idempotency key.
+        is_plain_seal = header["kind"] == "seal" and block["info"].keys() == {"by"}
+        if header["seq"] > last_seq and (not is_plain_seal or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
                 f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
