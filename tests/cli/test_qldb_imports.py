@@ -260,6 +260,15 @@ def test_an_honest_import_of_any_history_of_tables_is_proved(
     assert is_proved(stele, journal, tmp_path)
 
 
+def test_values_that_no_erasure_would_remove_are_pointed_out(
+    stele: Stele, journal: Journal, tmp_path: Path
+) -> None:
+    texts = ["INSERT INTO T1 ?", "UPDATE T1 SET name = 'Ada'", "UPDATE T1 SET born = 1815"]
+    write_export(tmp_path, journal, [journal.put("T1", CAR, {"n": 1}, each) for each in texts])
+    (note,) = stele("import", "qldb", tmp_path, "--check-only", "-o", "json").json["notes"]
+    assert "in 2 blocks" in note
+
+
 def test_a_proof_under_the_log_key_alone_comes_with_a_warning(
     stele: Stele, journal: Journal, tmp_path: Path
 ) -> None:

@@ -110,6 +110,11 @@ def import_qldb(
         raise InputError(str(error)) from error
     report = journal.report()
     notes = listing.notes + journal.definitions.notes
+    if journal.blocks_with_literals:
+        notes.append(
+            f"statements in {journal.blocks_with_literals} blocks have values in their text: auditors can "
+            "read them in the ledger, and no erasure removes them"
+        )
     session.printer().item({**imported, **msgspec.structs.asdict(report), "notes": notes})
 
 

@@ -10,6 +10,7 @@ transaction's statements and documents, which a hash covers.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, NamedTuple, cast
@@ -85,6 +86,9 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     definitions: list[str]
     """Statements that created or dropped tables and indexes."""
 
+    has_literals: bool = False
+    """Whether the text of a statement has values, instead of parameters."""
+
 
 REDACTED = "content that was redacted in QLDB"
 OUTDATED = "content that was redacted in QLDB after this file had been exported: it is left out"
@@ -103,6 +107,8 @@ CUT = "the content of a revision is missing, and no DELETE statement removed it"
 UNREDACTED = "the redactionInfo of a transaction that redacted a revision is missing"
 MISSING = frozenset((LOST, CUT, UNREDACTED))
 """What is wrong with blocks that are imported only on request."""
+
+_literal = re.compile(r"['`]|\b[0-9]").search
 
 _TRANSACTION_US = 30_000_000
 """QLDB ended transactions after this time."""
@@ -204,6 +210,7 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
         revisions,
         doubts,
         definitions,
+        any(_literal(text) and first_word(text) not in {*DEFINING, "EXEC"} for text, _ in statements),
     )
 
 

@@ -57,6 +57,7 @@ class Journal:
         self.strand = strand
         self.first = self.next = first
         self.revisions = 0
+        self.blocks_with_literals = 0
         self._partial = partial
         self._versions: dict[str, int] = {}
         """The newest version of each document, or _DELETED."""
@@ -162,6 +163,7 @@ class Journal:
     def _look_at(self, block: Block) -> None:
         for revision in block.revisions:
             self.definitions.note_table(revision.table_id, revision.table)
+        self.blocks_with_literals += block.has_literals
         for statement in block.definitions:
             self.definitions.apply(statement)
         for what, document in block.doubts:
