@@ -15,6 +15,7 @@ import pytest
 from node.ledger.indexing import Indexing
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
+from stele.cli import imports, verification
 from stele.cli.exits import Exit
 from stele.client import BlockingLedger
 from stele.format.canonical import canonicalize
@@ -455,6 +456,31 @@ def test_blocks_that_an_administrator_has_added_to_an_import_are_found(
     for options in [(), ("--target-policy", target_policy)]:
         done = stele("import", honest, "--endpoints", other.url, *options)
         assert (done.code, "also later ones" in done.err) == (4, True), done.err
+
+
+@pytest.mark.parametrize("end", [(), ("--until-seq", "2")])
+@pytest.mark.parametrize("change", ["longer", "shorter"])
+def test_a_file_that_changes_after_its_verification_is_not_imported(
+    stele: Stele,
+    ledger: str,
+    held: tuple[Path, Path],
+    other: ServedNode,
+    monkeypatch: pytest.MonkeyPatch,
+    change: str,
+    end: tuple[str, ...],
+) -> None:
+    file, replacement = held if change == "longer" else held[::-1]
+    verify = verification.verify_export_file
+
+    def replacing(*arguments: Any, **options: Any) -> Any:
+        report = verify(*arguments, **options)
+        file.write_bytes(replacement.read_bytes())
+        return report
+
+    monkeypatch.setattr(imports, "verify_export_file", replacing)
+    done = stele("import", file, *end, "--endpoints", other.url)
+    assert (done.code, "has changed since" in done.err) == (Exit.ERROR, True), done.err
+    assert other.ask("GET", f"/v1/ledgers/{ledger}").status == 404
 
 
 def test_an_added_seal_with_information_is_found(

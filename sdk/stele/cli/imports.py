@@ -14,7 +14,7 @@ from cyclopts import App
 from stele.cli.connection import SESSION, InputArgument, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import progress_bar
-from stele.cli.sources import opened
+from stele.cli.sources import Rereading, opened
 from stele.cli.verification import journal_lines, policy_of, verify_export_file, warn_of_weak_proof
 from stele.client import (
     BlockingLedger,
@@ -100,7 +100,8 @@ def import_journal(
         raise UsageError(f"--until-time: {error}") from error
     target = replace(session, policy=target_policy, verifier_key=None)
     target.trust()  # Refuse an unreadable policy before the long work.
-    report = verify_export_file(file, policy_of(session, session.verifier_key))
+    rereading = Rereading(file)
+    report = verify_export_file(file, policy_of(session, session.verifier_key), rereading=rereading)
     withheld, end_seq = report.withheld, report.first_seq + report.blocks - 1
     if until_seq is not None and until_seq > end_seq:
         raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until_seq}: export again")
@@ -115,9 +116,10 @@ def import_journal(
     with opened(file) as source:
         if not source.rewindable:
             raise InputError("an export is read twice: give a file")
-        last_seq = None if is_whole else _last_seq(journal_lines(source), until_seq, until_us)
+        lines = rereading.checked(journal_lines(source))
+        last_seq = None if is_whole else _last_seq(lines, until_seq, until_us)
     with opened(file) as source, target.open() as client:
-        lines = journal_lines(source)
+        lines = rereading.checked(journal_lines(source))
         head = ExportHead.parse(next(lines))
         ledger = client.ledger(head.name)
         try:

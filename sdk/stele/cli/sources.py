@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import io
 import os
 import stat
 import sys
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import BinaryIO, cast
@@ -23,6 +24,7 @@ STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum input read into memory at once. The server's limits are lower."""
 
+_BATCH_SIZE_BYTES = 1 << 20
 _GZIP = b"\x1f\x8b"
 _UNREADABLE = {
     b"PK\x03\x04": "a workbook or another ZIP archive, not text; save it as CSV (UTF-8)",
@@ -60,6 +62,48 @@ class Source:
     def position_bytes(self) -> int | None:
         """The position in the file; None for a source without a size, such as a pipe."""
         return self.raw.tell() if self.rewindable else None
+
+
+class Rereading:
+    """Ties later readings of a file to the first one, which may have verified it.
+
+    Keeps 32 bytes for each MiB of the file.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._digests: list[bytes] = []
+        self._is_first = True
+
+    def checked(self, lines: Iterable[bytes]) -> Iterator[bytes]:
+        """The lines of one reading. Raises InputError before any that the first reading did not have."""
+        is_first, self._is_first = self._is_first, False
+        known = iter(self._digests)
+        for batch in _batches(lines):
+            digest = hashlib.sha256(b"\n".join(batch)).digest()
+            if is_first:
+                self._digests.append(digest)
+            elif digest != next(known, None):
+                raise self._changed()
+            yield from batch
+        if not is_first and next(known, None) is not None:
+            raise self._changed()
+
+    def _changed(self) -> InputError:
+        return InputError(f"{self._path} has changed since it was verified: repeat the command")
+
+
+def _batches(lines: Iterable[bytes]) -> Iterator[list[bytes]]:
+    batch: list[bytes] = []
+    size_bytes = 0
+    for line in lines:
+        batch.append(line)
+        size_bytes += len(line) + 1
+        if size_bytes >= _BATCH_SIZE_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
 
 
 @contextmanager

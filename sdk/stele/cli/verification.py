@@ -15,7 +15,7 @@ from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyTe
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.progress import Bar, progress_bar
 from stele.cli.receipts import read_authorities, verify_receipt_file
-from stele.cli.sources import Source, opened
+from stele.cli.sources import Rereading, Source, opened
 from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unavailable
 from stele.client.export import ExportHead
 from stele.client.times import is_future, time_text
@@ -221,17 +221,27 @@ def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) 
 
 
 def verify_export_file(
-    file: str, trust: TrustPolicy | None, *, key_option: str = "--verifier-key"
+    file: str,
+    trust: TrustPolicy | None,
+    *,
+    key_option: str = "--verifier-key",
+    rereading: Rereading | None = None,
 ) -> ExportReport:
-    """Verify an export. `key_option` is the command's option for a key, for the warning without one."""
+    """Verify an export. `key_option` is the command's option for a key, for the warning without one.
+
+    `rereading` records the verified lines.
+    """
     if trust is None:
         complain(
             f"without --policy or {key_option} only inner consistency is checked, which shows damage but "
             "not forgery"
         )
     with opened(file) as source, progress_bar("verifying", "blocks", total=source.size_bytes) as bar:
+        lines = journal_lines(source, bar)
         try:
-            return verify_export(journal_lines(source, bar), trust, replaced=SpilledPuts())
+            return verify_export(
+                lines if rereading is None else rereading.checked(lines), trust, replaced=SpilledPuts()
+            )
         except Unsigned:
             complain("if the cluster has rotated its keys, get the present ones with `stele policy update`")
             raise
