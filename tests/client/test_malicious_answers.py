@@ -486,6 +486,8 @@ async def test_no_approval_is_had_for_versions_to_come(
         for nonce in (None, "0" * 32):  # The latter could be that of a copy, or of a transaction.
             with pytest.raises(VerificationFailed, match="stay valid after it has ended"):
                 await cars.approve(request({**present, "nonce": nonce}), log.key)
+        with pytest.raises(VerificationFailed, match="default@9, not"):
+            await cars.approve(request({**present, "table_id": "default@9"}), log.key)
         with pytest.raises(VerificationFailed, match="valid until 2999"):
             await cars.approve(request({**present, "expires": "2999-01-01T00:00:00.000000Z"}), log.key)
         with pytest.raises(VerificationFailed, match="shows a reason"):

@@ -187,10 +187,7 @@ class Approvals(SignedWrites):
         A node could otherwise keep the signature, and use it after changes that the approver has not seen.
         """
         table_id, following, _ = await self.next_version(approval.table, approval.key or "")
-        if approval.table_id != table_id:
-            raise VerificationFailed(
-                f"the server asks to approve a change of {approval.table_id}, not {table_id}"
-            )
+        _check_table(approval, table_id)
         # Only the statement of an erasure covers `versions`.
         erased = [last + 1 for _, last in approval.versions] if approval.op == "erase" else []
         if max(erased, default=approval.version or 0) > following:
@@ -204,6 +201,7 @@ class Approvals(SignedWrites):
         A node could otherwise keep the signature, and undo a change that the approver has not seen.
         """
         present = await self.approval_rules(approval.table)
+        _check_table(approval, present.table_id)
         if approval.since is not None and approval.since > (-1 if present.since is None else present.since):
             raise VerificationFailed(
                 f"the server asks to replace approval rules of {approval.table!r} that are later than the "
@@ -226,6 +224,13 @@ class Approvals(SignedWrites):
     async def withdraw(self, id: str) -> None:
         """Withdraw one's own request. Raises NotFound, Forbidden."""
         await self._call(Request("DELETE", f"{self.path}/approvals/{path_segment(id)}", repeat=False))
+
+
+def _check_table(approval: Approval, table_id: str) -> None:
+    if approval.table_id != table_id:
+        raise VerificationFailed(
+            f"the server asks to approve a change of {approval.table_id}, not {table_id}"
+        )
 
 
 def _check_validity(approval: Approval) -> None:
