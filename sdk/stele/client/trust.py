@@ -222,9 +222,11 @@ class Guard:
         if not found.has_name_of(Origin.parse(self.origin)):
             return
         known = self.newest()
+        # Without a remembered id, `ledger_id` is what the server has stated: that of the new ledger.
+        trusted = self.origin if self.ledger_id == found.ledger_id else f"{self.origin}, id {self.ledger_id}"
         raise VerificationFailed(
-            f"ledger {found.ledger!r} was deleted and created again: the server shows {shown}, and this "
-            f"client trusts {self.origin}. "
+            f"ledger {found.ledger!r} was deleted and created again: the server shows {shown}, id "
+            f"{found.ledger_id or 'not stated'}, and this client trusts {trusted}. "
             f"{forget_hint(found.ledger, self.verifier_key)}, and trust the key that "
             f"`stele ledger show {found.ledger} --unverified` prints. "
             "If not, the server hides the ledger that you know: keep the checkpoints as evidence.",
