@@ -27,6 +27,8 @@ from stele.format.block import genesis_header_bytes
 from stele.format.canonical import canonicalize
 from stele.format.times import format_time
 from stele.qldb.export.block import check_block
+from stele.qldb.export.listing import list_export
+from stele.qldb.export.place import ExportPlace
 from stele.qldb.ion import read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import original_block
@@ -267,6 +269,28 @@ def test_values_that_no_erasure_would_remove_are_pointed_out(
     write_export(tmp_path, journal, [journal.put("T1", CAR, {"n": 1}, each) for each in texts])
     (note,) = stele("import", "qldb", tmp_path, "--check-only", "-o", "json").json["notes"]
     assert "in 2 blocks" in note
+
+
+def test_a_redaction_that_only_the_first_reading_shows_is_refused(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No digest would cover it, and the import would leave the content out."""
+    forger = Journal(journal.name)
+    written = forger.put("T", CAR, {"n": 1})
+    write_export(tmp_path / "forged", forger, [written, forger.redact(written)])
+    write_export(tmp_path / "export", journal, [journal.put("T", CAR, {"n": n}) for n in (1, 2)])
+    forged = ExportPlace(str(tmp_path / "forged"))
+    read, readings = ExportPlace.read, Counter[str]()
+    items = {each.item.name: each.item for each in list_export(forged).files}
+
+    def swapped(self: ExportPlace, item: Any) -> Iterator[bytes]:
+        readings[item.name] += 1
+        is_forged = item.name in items and readings[item.name] <= 2
+        return read(forged, items[item.name]) if is_forged else read(self, item)
+
+    monkeypatch.setattr(ExportPlace, "read", swapped)
+    done = stele("import", "qldb", tmp_path / "export")
+    assert (done.code, "has changed while" in done.err) == (6, True), done.err
 
 
 def test_a_proof_under_the_log_key_alone_comes_with_a_warning(

@@ -477,9 +477,14 @@ async def test_no_approval_is_had_for_versions_to_come(
     async def handle(request: web.Request) -> web.StreamResponse:
         if request.path.endswith("/signatures"):
             return web.json_response({"id": "1", "state": "waiting"})
+        if request.path.endswith("/approvals/2"):
+            return web.json_response(body=msgspec.json.encode(another))
         return await log.handle(request)
 
+    another = request(present)
     async with reading(handle, log) as cars:
+        with pytest.raises(VerificationFailed, match="instead of 2"):
+            await cars.approval("2")
         assert (await cars.approve(request(present), log.key)).state == "waiting"
         with pytest.raises(VerificationFailed, match="later"):
             await cars.approve(request(to_come), log.key)

@@ -155,9 +155,12 @@ class Approvals(SignedWrites):
     async def approval(self, id: str) -> Approval:
         """A request for approval. Once it has ended, `transaction` returns its outcome.
 
-        Raises NotFound.
+        Raises NotFound, and VerificationFailed if the server shows another one.
         """
-        return await self._get(f"/approvals/{path_segment(id)}", Approval)
+        found = await self._get(f"/approvals/{path_segment(id)}", Approval)
+        if found.id != id.lower():
+            raise VerificationFailed(f"the server shows request {found.id} instead of {id}")
+        return found
 
     async def approve(self, approval: Approval, key: SigningKey) -> ApprovalState:
         """Sign a request. The last required signature carries it out.

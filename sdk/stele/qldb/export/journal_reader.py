@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import hashlib
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 import msgspec
@@ -19,6 +20,9 @@ from stele.qldb.export.reading import Wanted
 from stele.qldb.export.redactions import Address, has_redactions, redactions_in
 from stele.verify.errors import Incomplete, Malformed, VerificationError
 
+_Searched = dict[str, "hashlib._Hash"]
+"""By path, the SHA-256 of the bytes in which redactions were found. They are verified only later."""
+
 
 def read_journal(
     place: ExportPlace, listing: Listing, journal: Journal, wanted: Wanted
@@ -27,11 +31,12 @@ def read_journal(
 
     Raises VerificationError, which names the file, the block and the mismatch, and ExportUnreadable.
     """
-    wanted = msgspec.structs.replace(wanted, redactions=_find_redactions(place, listing))
+    searched: _Searched = {}
+    wanted = msgspec.structs.replace(wanted, redactions=_find_redactions(place, listing, searched))
     file, number = listing.files[0], listing.files[0].first
     times = BlockTimes()
     try:
-        for of, (blocks, lines, failure) in checked(_pieces(place, listing), wanted):
+        for of, (blocks, lines, failure) in checked(_pieces(place, listing, searched), wanted):
             if of != file:
                 _check_end(file, number)
                 file, number = of, of.first
@@ -54,16 +59,18 @@ def read_journal(
     yield times.rest()
 
 
-def _find_redactions(place: ExportPlace, listing: Listing) -> dict[Address, bool]:
+def _find_redactions(place: ExportPlace, listing: Listing, searched: _Searched) -> dict[Address, bool]:
     """Raises ExportUnreadable for a damaged copy, because redactions may follow the damage."""
     found: dict[Address, bool] = {}
     for file in listing.files:
         with suppress(InvalidIon):  # The file is read again, which names the block.
-            for address, is_recorded in _redactions_in(place, file):
+            for address, is_recorded in _redactions_in(place, file, searched):
                 found[address] = is_recorded or found.get(address, False)
     for file in listing.copies:
         try:
-            for address, _ in _redactions_in(place, file):  # Nothing verifies what this file records.
+            for address, _ in _redactions_in(
+                place, file, searched
+            ):  # Nothing verifies what this file records.
                 found.setdefault(address, False)
         except InvalidIon as error:
             raise ExportUnreadable(
@@ -72,16 +79,24 @@ def _find_redactions(place: ExportPlace, listing: Listing) -> dict[Address, bool
     return found
 
 
-def _redactions_in(place: ExportPlace, file: DataFile) -> Iterator[tuple[Address, bool]]:
+def _redactions_in(place: ExportPlace, file: DataFile, searched: _Searched) -> Iterator[tuple[Address, bool]]:
     if has_redactions(place.read(file.item)):
-        yield from redactions_in(place.read(file.item))
+        digest = searched[file.item.path] = hashlib.sha256()
+        yield from redactions_in(_hashed(place.read(file.item), digest))
 
 
-def _pieces(place: ExportPlace, listing: Listing) -> Iterator[FilePiece]:
+def _hashed(stream: Iterable[bytes], digest: hashlib._Hash) -> Iterator[bytes]:
+    for data in stream:
+        digest.update(data)
+        yield data
+
+
+def _pieces(place: ExportPlace, listing: Listing, searched: _Searched) -> Iterator[FilePiece]:
     for file in listing.files:
-        is_empty = True
+        is_empty, stream = True, place.read(file.item)
+        digest, before = hashlib.sha256(), searched.get(file.item.path)
         try:
-            for piece in cut(place.read(file.item)):
+            for piece in cut(stream if before is None else _hashed(stream, digest)):
                 yield FilePiece(file, piece)
                 is_empty = False
         except InvalidIon as error:
@@ -89,6 +104,9 @@ def _pieces(place: ExportPlace, listing: Listing) -> Iterator[FilePiece]:
             return
         if is_empty:
             yield FilePiece(file, Incomplete("the file is empty"))
+            return
+        if before is not None and before.digest() != digest.digest():
+            yield FilePiece(file, Malformed("the file has changed while it was being read"))
             return
 
 
