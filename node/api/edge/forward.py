@@ -360,11 +360,13 @@ class Forwarder:
 
 
 def _check_vouch_accepted(call: Call, status: int) -> None:
-    """Raise Problem (log-key-missing) if the leader has refused this node's word for a valid certificate.
+    """Raise Problem (log-key-missing) if the leader answers 401 for a valid client certificate.
 
     The two nodes have different log keys for a moment after a rotation, and clients do not retry a 401.
+    A stream keeps its 401: the leader may have committed a part of it, which a retry would repeat.
     """
-    if status != 401 or call.header("Authorization") is not None or call.principal.name in RESERVED:
+    is_certified = call.header("Authorization") is None and call.principal.name not in RESERVED
+    if status != 401 or not is_certified or call.route.streams:
         return
     certificate = cast(Connection, call.request.protocol).certificate
     if certificate is not None and time.time() < expiry_s(certificate):

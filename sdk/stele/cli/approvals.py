@@ -315,9 +315,9 @@ def refuse_request(
         session.printer().item(reached.refuse(refused, key, reason=reason))
         # A compromised node can show one request with the nonce of another.
         subject = refused.op, refused.table_id, refused.key
-        others = [each.id for each in reached.approvals() if (each.op, each.table_id, each.key) == subject]
-    if others := [each for each in others if each != refused.id]:
-        complain(f"warning: other requests for this change still wait: {', '.join(others)}")
+        pending = [each for each in reached.approvals() if each.id != refused.id]
+    if others := [each.id for each in pending if (each.op, each.table_id, each.key) == subject]:
+        complain(f"warning: requests with the same operation, table and key still wait: {', '.join(others)}")
 
 
 @approval_app.command(name="withdraw")

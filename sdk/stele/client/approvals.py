@@ -158,8 +158,8 @@ class Approvals(SignedWrites):
         Raises NotFound, and VerificationFailed if the server shows another one.
         """
         found = await self._get(f"/approvals/{path_segment(id)}", Approval)
-        if found.id != id.lower():
-            raise VerificationFailed(f"the server shows request {found.id} instead of {id}")
+        if found.id != id:
+            raise VerificationFailed(f"the server shows request {found.id!r} instead of {id}")
         return found
 
     async def approve(self, approval: Approval, key: SigningKey) -> ApprovalState:
