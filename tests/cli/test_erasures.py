@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import msgspec
 import pytest
 
 from stele.cli.erasures import parse_versions
 from stele.cli.exits import UsageError
+from stele.client import BlockingLedger, Erasure
 from tests.cli.conftest import Stele
 
 
@@ -48,6 +52,25 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
         "erasure", "create", ledger, "t", "who", "--all", "--reason", "the rest", "--no-wait", "-o", "json"
     )
     assert rest.json["versions"] == [[1, 1]]
+
+
+@pytest.mark.parametrize("waiting", ["--wait", "--no-wait"])
+def test_the_block_of_another_erasure_proves_none(
+    stele: Stele, ledger: str, waiting: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for key in ("who", "other"):
+        assert stele("document", "put", ledger, "t", key, "{}").code == 0
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    erase = BlockingLedger.erase
+
+    def lying(own: BlockingLedger, table: str, key: str, *more: Any, **named: Any) -> Erasure:
+        return msgspec.structs.replace(erase(own, table, "other", *more, **named), key=key)
+
+    command = "erasure", "create", ledger, "t", "who", "--all", "--reason", "asked for", waiting, *trust
+    with monkeypatch.context() as patch:
+        patch.setattr(BlockingLedger, "erase", lying)
+        assert stele(*command).code == 6
+    assert stele(*command).code == 0
 
 
 def test_what_cannot_be_erased_is_said(stele: Stele, ledger: str) -> None:

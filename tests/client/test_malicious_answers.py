@@ -414,6 +414,24 @@ async def test_a_hidden_erasure() -> None:
             await cars.erasure(seq - 1)
 
 
+@pytest.mark.parametrize(
+    "other", [{"table": "boats@2"}, {"key": "k2"}, {"reason": "another"}, {"versions": [[0, 2]]}]
+)
+async def test_another_erasure_as_the_answer(other: dict[str, Any]) -> None:
+    log = honest()
+    shown: dict[str, Any] = {"ledger": "cars", "table": "default@1", "key": "k1", "versions": [[2, 2]]}
+    shown |= {"reason": "asked", "seq": 1, "tx": "", "at": format_time(0), "complete": True, "replicas": []}
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        return web.json_response(shown, status=202)
+
+    async with reading(handle, log) as cars:
+        await cars.erase("default", "k1", [0, 2], reason="asked")
+        shown |= other
+        with pytest.raises(VerificationFailed, match="another erasure"):
+            await cars.erase("default", "k1", [0, 2], reason="asked")
+
+
 async def test_a_content_hidden_by_an_erasure_that_never_was() -> None:
     log = honest()
     erasure = log.journal.erase("default@1", "k1", 0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, Output, Session
@@ -11,7 +12,7 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
-from stele.client import BlockingLedger, Erasure, ErasureReplica
+from stele.client import BlockingLedger, Erasure, ErasureReplica, VerificationFailed
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
@@ -42,8 +43,9 @@ def create_erasure(
 ) -> None:
     """Erase the content of revisions on every replica, permanently.
 
-    Waits until it is gone. Proofs of the revisions remain valid. Exit code 4: already erased, or the content
-    must be kept (stele retention); 5: not every replica finished in time, see stele erasure show.
+    Waits until it is gone; with a policy or key, the erasure is proved. Proofs of the revisions remain valid.
+    Exit code 4: already erased, or the content must be kept (stele retention); 5: not every replica finished
+    in time, see stele erasure show.
 
     Parameters
     ----------
@@ -67,6 +69,10 @@ def create_erasure(
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
         made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
         complain(f"erased: block {made.seq} of ledger {ledger}")
+        if chosen != "all" and sum(last - first + 1 for first, last in made.versions) < len(chosen):
+            complain("it omits some of these versions, which the server says were erased before")
+        if session.trusts and not wait:
+            made = _present(reached, made)
         if wait:
             made = _until_complete(reached, made, wait_s)
     _print(made, session)
@@ -119,11 +125,19 @@ def parse_versions(text: str) -> list[int]:
     return list(dict.fromkeys(chosen))
 
 
+def _present(ledger: BlockingLedger, erasure: Erasure) -> Erasure:
+    """The erasure with its present progress, proved if there is a policy. Raises VerificationFailed."""
+    found = ledger.erasure(erasure.seq)
+    if msgspec.structs.replace(found, complete=erasure.complete, replicas=erasure.replicas) != erasure:
+        raise VerificationFailed(f"block {erasure.seq} is another erasure than the server has answered with")
+    return found
+
+
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
     """Wait until every replica has finished. Raises Unavailable after `wait_s`."""
 
     def look(bar: Bar) -> Erasure | str:
-        found = ledger.erasure(erasure.seq)
+        found = _present(ledger, erasure)
         done = sum(replica.complete for replica in found.replicas)
         bar.update(done, completed=done)
         return found if found.complete else _state(found)

@@ -13,6 +13,7 @@ from stele.client.errors import NotFound, VerificationFailed
 from stele.client.models import Erasure
 from stele.client.receipts import Receipts
 from stele.client.transport import Request
+from stele.format.erasure import version_ranges
 
 
 class Erasures(Receipts):
@@ -33,7 +34,8 @@ class Erasures(Receipts):
         The erasure is committed when this returns; `erasure` reports when the contents are gone from all
         disks.
 
-        Raises Conflict (already erased, or not allowed by the cluster), Invalid, NotFound, OutcomeUnknown.
+        Raises Conflict (already erased, or not allowed by the cluster), Invalid, NotFound, OutcomeUnknown,
+        and VerificationFailed if the server answers with another erasure.
         """
         wanted = versions if isinstance(versions, str) else list(versions)
         body = encode_json({"table": table, "key": key, "versions": wanted, "reason": reason})
@@ -41,6 +43,8 @@ class Erasures(Receipts):
         path = self.path + "/erasures"
         request = Request("POST", path, body=body, idempotency_key=repeat_key)
         made = (await self._call(request)).decode(Erasure)
+        if not _is_requested(made, table, key, wanted, reason):
+            raise VerificationFailed(f"the server answers with block {made.seq}, which is another erasure")
         self.note_written(made.seq)
         return made
 
@@ -63,3 +67,15 @@ class Erasures(Receipts):
             if not stated or msgspec.convert(msgspec.to_builtins(found) | proved, Erasure) != found:
                 raise VerificationFailed(f"block {seq} is not the erasure that the server shows")
         return found
+
+
+def _is_requested(
+    made: Erasure, table: str, key: str, versions: list[int] | Literal["all"], reason: str
+) -> bool:
+    """Whether an erasure answers this request. It omits versions that were erased before."""
+    if table not in (made.table, made.table.partition("@")[0]) or (made.key, made.reason) != (key, reason):
+        return False
+    if isinstance(versions, str):
+        return True
+    wanted = version_ranges(versions)
+    return all(any(low <= first and last <= high for low, high in wanted) for first, last in made.versions)
