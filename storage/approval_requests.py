@@ -69,6 +69,7 @@ class Pending(NamedTuple):
     key: str | None
     basis: int | None
     nonce: str | None
+    statement_hash: bytes
 
 
 def pending(request: ApprovalRequest) -> Pending:
@@ -77,9 +78,9 @@ def pending(request: ApprovalRequest) -> Pending:
     key, basis = None, request.since
     if isinstance(wanted, Transact):
         key, basis = wanted.operations[0].key, request.version
-    return Pending(
-        wanted.by, request.expires_at, table_of(wanted), request.table_id, key, basis, request.nonce
-    )
+    stated = hashlib.sha256(request.statement).digest()
+    table = table_of(wanted)
+    return Pending(wanted.by, request.expires_at, table, request.table_id, key, basis, request.nonce, stated)
 
 
 def table_of(wanted: Wanted) -> str:

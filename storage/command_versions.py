@@ -83,7 +83,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 10
+LATEST_VERSION = 11
 """The version whose commands and fields this code knows."""
 
 STRICT_VERSION = 6
@@ -113,6 +113,9 @@ LATEST_TIME_VERSION = 9
 
 LONG_NONCE_VERSION = 10
 """Once the log requires this version, no search finds a copy whose requests seem to have a given nonce."""
+
+OWN_STATEMENT_VERSION = 11
+"""Once the log requires this version, the nonce of a request is valid only in that request's statement."""
 
 _OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 

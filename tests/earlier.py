@@ -20,6 +20,7 @@ COMMITS = {
     7: "932c5ad7f9f3f11410450c0f2d5c79a42c2529f9",
     8: "5e1b887b619adf217b5c7df38042055588208b8e",
     9: "209367f117c562f1a8b922d8eec9bc4e2400667d",
+    10: "645ccd141c933ff92c719ee1819d1951d8c3b2e8",
 }
 """By version of the protocol, the last released commit that spoke no newer one.
 

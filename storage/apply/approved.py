@@ -5,6 +5,7 @@ Deterministic, like all of apply: every replica comes to the same result.
 
 from __future__ import annotations
 
+import hashlib
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
@@ -19,6 +20,7 @@ from stele.format.signed_write import (
     disagreeing,
     erasure_statement,
     lacking,
+    rules_statement,
     signers_of,
     transaction_nonce,
     write_statement,
@@ -26,7 +28,7 @@ from stele.format.signed_write import (
 from storage import limits, rows
 from storage.apply.transition import Transition
 from storage.approval_requests import demanded
-from storage.command_versions import OWN_AGE_VERSION, STRICT_VERSION
+from storage.command_versions import OWN_AGE_VERSION, OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.commands import ChangeApprovals, Operation, SetApprovals, SignedOperation, Transact
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
@@ -175,7 +177,7 @@ def _signers(
         return _OVERLOADED
     try:
         if nonce is None or signed.nonce != nonce:
-            _check_nonce(state, signed)
+            _check_nonce(state, transition, statement, signed.nonce)
         found = signers_of(statement, signed, state.next_at(transition.at))
     except InvalidSignedWrite as error:
         return Refused("signature-invalid", f"{error}; sign again")
@@ -211,18 +213,22 @@ def check_names(table: str, approvals: Approvals | None, signers: Iterable[Signe
             )
 
 
-def _check_nonce(state: LedgerState, signed: Signed) -> None:
+def _check_nonce(state: LedgerState, transition: Transition, statement: bytes, nonce: str | None) -> None:
     """Raises InvalidSignedWrite for signatures of a request that has ended, or of another copy."""
-    waiting = state.approval_requests.values()
-    if (
-        state.row.importing
-        or signed.nonce == state.row.copy_id
-        or signed.nonce in [each.nonce for each in waiting]
-    ):
+    if state.row.importing or nonce == state.row.copy_id:
         return
-    raise InvalidSignedWrite(
-        "the signatures are of a request that has ended, of another transaction or another copy of the ledger"
-    )
+    waiting = [each.statement_hash for each in state.approval_requests.values() if each.nonce == nonce]
+    if not waiting:
+        raise InvalidSignedWrite(
+            "the signatures are of a request that has ended, of another transaction or another copy of the "
+            "ledger"
+        )
+    # A node could show a change with the nonce of an unrelated request, which no refusal of the change ends.
+    if (
+        transition.required_version >= OWN_STATEMENT_VERSION
+        and hashlib.sha256(statement).digest() not in waiting
+    ):
+        raise InvalidSignedWrite("the signatures have the nonce of a request for another change")
 
 
 def _rule_refusal(
@@ -316,11 +322,16 @@ def changed_rules(
     if transition.signatures_left < 0:
         return _OVERLOADED
     try:
-        if command.signed is not None:
-            _check_nonce(state, command.signed)
         at_us = state.next_at(transition.at)
         agreeing = demanded(present, command)
         lacks = disagreeing(state.row.id.hex(), table.id, present, after, at_us, agreeing)
+        # After `disagreeing`, which refuses rules that no statement can have.
+        if (signed := command.signed) is not None:
+            since = None if present is None else present.since
+            statement = rules_statement(
+                state.row.id.hex(), table.id, since, command.rules, signed.expires, signed.nonce
+            )
+            _check_nonce(state, transition, statement, signed.nonce)
     except InvalidSignedWrite as error:
         return Refused("rule-refused", str(error))
     if lacks is None:

@@ -42,7 +42,7 @@ def check_signatures(
     The log has required `required_version` before them, which must be at least MARKED_REQUEST_VERSION.
     """
     signatures = _Signatures(own, found, required_version)
-    # The log accepts the nonce of any waiting request.
+    # The log accepts the nonce of a waiting request.
     if not all(signatures.is_of_request(each.nonce) for each in found.approval_requests.values()):
         raise RulesViolated(f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}")
     seq = first_seq = 0 if own is None else own.size

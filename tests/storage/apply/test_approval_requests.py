@@ -16,7 +16,7 @@ from stele.format.signing import sign_statement, signed_by
 from storage import keys
 from storage.approval_requests import Wanted
 from storage.check import fsck
-from storage.command_versions import STRICT_VERSION
+from storage.command_versions import OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
     EndApproval,
@@ -189,6 +189,32 @@ def test_signatures_end_with_their_request(driver: Driver) -> None:
     driver.one(RequestApproval(LEDGER, former, driver.now + HOUR_US))
     sign(driver, former.tx, ALICE)
     committed(sign(driver, former.tx, BOB))
+
+
+@pytest.mark.parametrize("op", ["put", "erase", "rules"])
+def test_the_nonce_of_a_request_is_invalid_for_other_changes(driver: Driver, op: str) -> None:
+    """A node could have a change signed with it, and the refusal of that change would end nothing."""
+    driver.one(RequireVersion(OWN_STATEMENT_VERSION))
+    unrelated = json.loads(statement_of(driver, ask_to_put(driver, key="b")))
+    tx, salt = driver.random_bytes(16), driver.random_bytes(32)
+    changes: dict[str, Wanted] = {
+        "put": driver.transact(driver.put("cars", "a", {"n": 2})),
+        "erase": Erase(LEDGER, "cars", "a", (0,), "asked for", tx, driver.now, "tester"),
+        "rules": ChangeApprovals(LEDGER, "cars", (), None, tx, driver.now, "tester", salt),
+    }
+    wanted = changes[op]
+    ask(driver, wanted)
+    real = statement_of(driver, wanted.tx)
+
+    def send(nonce: str) -> Outcome:
+        stated = json.loads(real)
+        statement = real.replace(stated["nonce"].encode(), nonce.encode())
+        signed = msgspec.structs.replace(signed_by(statement, (ALICE, BOB), stated["expires"]), nonce=nonce)
+        signatures = (SignedOperation(1, signed),) if op == "put" else signed
+        return driver.one(msgspec.structs.replace(wanted, tx=driver.random_bytes(16), signed=signatures))
+
+    assert "another change" in refused(send(unrelated["nonce"])).detail
+    committed(send(json.loads(real)["nonce"]))
 
 
 def test_signatures_for_a_copy_are_invalid_in_the_original(driver: Driver, tmp_path: Path) -> None:
