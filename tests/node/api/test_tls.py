@@ -252,7 +252,10 @@ def test_a_follower_without_the_log_key_sends_certificate_clients_on(
         connection.request("PUT", f"/v1/ledgers/{name}")
         answer = connection.getresponse()
         assert (answer.status, json.loads(answer.read())["retryable"]) == (503, True)
-    assert follower.send(first.admin, "PUT", f"/v1/ledgers/{name}").status == 201
+        assert follower.send(first.admin, "PUT", f"/v1/ledgers/{name}").status == 201
+        # A retry could repeat lines that the leader has committed.
+        connection.request("POST", f"/v1/ledgers/{name}/bulk", b"{}\n")
+        assert connection.getresponse().status == (503 if key == "missing" else 401)
 
 
 def test_unread_answers_are_bounded_over_tls(
