@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from stele.format.canonical import canonicalize
+from stele.qldb.document import from_json
 from stele.qldb.errors import QldbFormatError
 from stele.qldb.export import checking
 from stele.qldb.export.block import (
@@ -32,7 +34,7 @@ from stele.qldb.export.journal_reader import read_journal
 from stele.qldb.export.listing import list_export
 from stele.qldb.export.place import ExportPlace
 from stele.qldb.export.reading import Wanted, check_piece, read_values
-from stele.qldb.ion import read_text
+from stele.qldb.ion import read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.tree import root
 from stele.verify.errors import VerificationError
@@ -488,6 +490,36 @@ def test_types_that_json_has_lost_are_restored_if_the_hash_confirms_them(
         for each in ("JSON", "ION_BINARY")
     ]
     assert found == expected
+
+
+@pytest.mark.parametrize(
+    ("ion", "written", "is_verified"),
+    [
+        ("[90.25, 1.10, 12345678901234567.89]", "[9025e-2, 110e-2, 1234567890123456789e-2]", True),
+        ("[1d400, 1d-400, -0.00, 7.]", "[1E+400, 1e-400, -0e-2, 7e0]", True),
+        ("[1.10, 2.5e0]", "[110e-2, 2.5e0]", True),
+        ("[1.10, 1e0]", "[1.10, 1e0]", True),
+        ("[12345678901234567.89, euro]", '[1234567890123456789e-2, "euro"]', False),
+    ],
+)
+def test_decimals_in_json_keep_their_digits(
+    journal: synthetic.Journal, ion: str, written: str, is_verified: bool
+) -> None:
+    amounts = read_text(ion)
+    block = journal.put("Bike", BIKE, {"amounts": amounts})
+    block["revisions"][0]["data"] = {"amounts": "AMOUNTS"}
+    text = synthetic.encode(block, "JSON").replace(b'"AMOUNTS"', written.encode())
+    (found,), (line,), failure = check_piece(next(cut([text])), Wanted(lines=True, json=True))
+    assert (failure, not found.doubts) == (None, is_verified)
+    expected = amounts if is_verified else [amounts[0], "euro"]
+    stored = from_json(canonicalize(json.loads(line)["revisions"][0]["data"]))
+    assert write_text(stored["amounts"]) == write_text(expected)
+
+
+@pytest.mark.parametrize("written", ["1e" + "9" * 30, "1e9999999999", "nan", "[" * 5000 + "]" * 5000])
+def test_json_with_an_impossible_value_is_refused(journal: synthetic.Journal, written: str) -> None:
+    text = synthetic.encode(journal.put("Bike", BIKE, {"n": "N"}), "JSON").replace(b'"N"', written.encode())
+    assert check_piece(next(cut([text])), Wanted(lines=True, json=True)).failure is not None
 
 
 @pytest.mark.parametrize(

@@ -141,9 +141,9 @@ class _Transaction(NamedTuple):
 def check_block(value: IonValue, *, is_json: bool = False, redactions: Redactions = NONE) -> Block:
     """Verify every hash of a block.
 
-    `is_json`: the types in its documents were lost. Those that the hashes confirm are restored in `value`;
-    otherwise, hashes may differ. `redactions` are those of the whole export. Raises VerificationError, which
-    names the mismatch.
+    `is_json`: it is from `with_types`. The types of documents that the hashes confirm are restored in
+    `value`; otherwise, hashes may differ. `redactions` are those of the whole export. Raises InvalidIon, and
+    VerificationError, which names the mismatch.
     """
     members = _members(value, "the block", _KNOWN, _REQUIRED)
     strand, sequence_no = _address(members["blockAddress"], "blockAddress")
@@ -249,13 +249,11 @@ def _check_revision(value: IonValue, what: str, found: _Transaction) -> bytes:
     if data is not None and type(data) is not IonPyNull:
         if "dataHash" in members:
             raise Malformed(f"{what} has data and dataHash")
+        if found.is_json:
+            members["data"] = data = with_lost_types(data, lambda guess: dot(own, ion_hash(guess)) == hashed)
         computed = dot(own, ion_hash(data))
         if computed != hashed and found.is_json:
-            typed = with_lost_types(data, lambda guess: dot(own, ion_hash(guess)) == hashed)
-            if typed is None:
-                doubt, is_confirmed = UNTYPED, False
-            else:
-                members["data"] = typed
+            doubt, is_confirmed = UNTYPED, False
         else:
             _expect(f"{what}.hash", computed, hashed)
         if found.redactions and (address := (found.sequence_no, document, version)) in found.redactions:

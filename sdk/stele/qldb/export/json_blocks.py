@@ -8,13 +8,17 @@ types, a guess that leads to the document's hash is right.
 from __future__ import annotations
 
 import binascii
+import json
 import re
 from collections.abc import Callable
-from decimal import Decimal
-from typing import Any
+from decimal import Decimal, InvalidOperation
+from itertools import product
+from typing import Any, NamedTuple
 
 from stele.qldb.errors import InvalidIon
-from stele.qldb.ion import IonValue, read_text
+from stele.qldb.ion import IonValue, read_plain_stream, read_text
+from stele.qldb.ion_binary import check_decimal
+from stele.qldb.limits import EXPONENT_MAX
 from stele.verify.errors import Malformed
 
 _HASHES = frozenset(
@@ -36,21 +40,54 @@ _is_time = re.compile(
 ).fullmatch
 
 
+_FLOAT_FORMS: tuple[Callable[[str], bool], ...] = (
+    lambda text: False,
+    lambda text: "e" in text and "." in text,
+    lambda text: "e" in text,
+    lambda text: True,
+)
+"""Guesses which numbers were floats. Amazon's ion-java writes the decimal 2.5 as 25e-1, and the float as
+2.5e0; Ion text has 2.5 and 2.5e0."""
+
+
+class _Number(NamedTuple):
+    """A decimal or a float, as it is written, in lowercase."""
+
+    text: str
+
+
 def is_json(value: IonValue) -> bool:
     """Whether a block was exported as JSON."""
     return type(value) is dict and type(value.get("blockHash")) is str
 
 
-def with_types(value: dict[str, Any]) -> dict[str, Any]:
-    """The block with Ion types, except in its documents. Raises Malformed."""
+def with_types(text: bytes) -> dict[str, Any]:
+    """Decode a block with Ion types, except in its documents, which only `with_lost_types` can use.
+
+    Raises InvalidIon, Malformed.
+    """
+    try:
+        exact = json.loads(text, parse_float=lambda number: _Number(number.lower()))
+    except (ValueError, RecursionError) as error:
+        raise Malformed(f"blockHash is a string, but the block is not JSON: {error}") from error
+    # The reader of Ion rounds each number with an exponent to a float, so documents are taken from `exact`.
+    block = _with_types(read_plain_stream(text)[0])
+    if type(block.get("revisions")) is list:
+        for revision, written in zip(block["revisions"], exact["revisions"], strict=True):
+            if type(revision) is dict and "data" in revision:
+                revision["data"] = written["data"]
+    return block
+
+
+def _with_types(value: dict[str, Any]) -> dict[str, Any]:
     return {name: _typed(name, member) for name, member in value.items()}
 
 
 def _typed(name: str, value: Any) -> IonValue:
     if name in _STRUCTS:
         if type(value) is list:
-            return [with_types(each) if type(each) is dict else each for each in value]
-        return with_types(value) if type(value) is dict else value
+            return [_with_types(each) if type(each) is dict else each for each in value]
+        return _with_types(value) if type(value) is dict else value
     try:
         if name in _HASHES:
             if type(value) is list:
@@ -61,26 +98,37 @@ def _typed(name: str, value: Any) -> IonValue:
         raise Malformed(f"{name} is no hash in base64") from error
 
 
-def with_lost_types(document: IonValue, is_right: Callable[[IonValue], bool]) -> IonValue | None:
-    """The document with timestamps, floats or both in place of what looks like them.
+def with_lost_types(document: Any, is_right: Callable[[IonValue], bool]) -> IonValue:
+    """A document of `with_types`, with the timestamps and floats of the first guess that `is_right` accepts.
 
-    None if `is_right` accepts none of these guesses.
+    If there is none, it keeps its strings, and has decimals, which lose no digit. Raises InvalidIon.
     """
-    for times, floats in ((True, False), (False, True), (True, True)):
-        found = _guess(document, times=times, floats=floats)
+    for is_float, times in product(_FLOAT_FORMS, (False, True)):
+        found = _guess(document, times, is_float)
         if is_right(found):
             return found
-    return None
+    return _guess(document, False, _FLOAT_FORMS[0])
 
 
-def _guess(value: IonValue, *, times: bool, floats: bool) -> IonValue:
+def _guess(value: Any, times: bool, is_float: Callable[[str], bool]) -> IonValue:
     if type(value) is dict:
-        return {name: _guess(member, times=times, floats=floats) for name, member in value.items()}
+        return {name: _guess(member, times, is_float) for name, member in value.items()}
     if type(value) is list:
-        return [_guess(each, times=times, floats=floats) for each in value]
+        return [_guess(each, times, is_float) for each in value]
+    if type(value) is _Number:
+        return float(value.text) if is_float(value.text) else _decimal(value.text)
     if times and type(value) is str and _is_time(value):
         try:
             return read_text(value)
         except InvalidIon:  # No such day.
             return value
-    return float(value) if floats and type(value) is Decimal else value
+    return value
+
+
+def _decimal(text: str) -> Decimal:
+    try:
+        value = Decimal(text)
+    except InvalidOperation:
+        raise InvalidIon(f"{text[-40:]}: a decimal's exponent can be up to {EXPONENT_MAX}") from None
+    check_decimal(value)
+    return value

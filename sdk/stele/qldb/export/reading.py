@@ -66,7 +66,7 @@ def check_piece(piece: Piece, wanted: Wanted) -> Checked:
                     raise Malformed(
                         "it was exported as JSON, which has lost the types of documents: add --json"
                     )
-                value, is_text = with_types(value), False
+                value, is_text = with_types(_text_of(piece, len(blocks))), False
                 block = check_block(value, is_json=True, redactions=wanted.redactions)
             else:
                 try:
@@ -94,6 +94,14 @@ def check_piece(piece: Piece, wanted: Wanted) -> Checked:
     except InvalidIon as error:
         failure = Malformed(str(error))
     return Checked(blocks[: len(lines)], lines, failure)
+
+
+def _text_of(piece: Piece, index: int) -> bytes:
+    """The text of a piece's block. Raises Malformed if it is binary."""
+    if index >= len(piece.spans):
+        raise Malformed("blockHash is a string, but the block is not JSON")
+    span = piece.spans[index]
+    return piece.data[span[0] : span[-1]]
 
 
 def _check_complete(block: Block) -> None:
