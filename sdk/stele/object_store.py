@@ -39,6 +39,8 @@ class Failure(NamedTuple):
 
 def open_store(url: str) -> ObjectStore:
     """The store at a URL such as s3://bucket/folder. Raises BaseError and ValueError."""
+    if "#" in url or "?" in url:  # obstore would ignore the rest, and use another folder.
+        raise ValueError("a store's URL has no query or fragment: write ? as %3F, # as %23, and % as %25")
     # The parameter `client_options` would replace all options in the environment, such as AWS_ALLOW_HTTP.
     for service, (name, value) in product(("AWS", "AZURE", "GOOGLE"), _TIME_LIMITS.items()):
         os.environ.setdefault(f"{service}_{name}", value)

@@ -1112,6 +1112,7 @@ def test_an_export_as_json_from_a_url(
     write_export(tmp_path, journal, blocks, output_format="JSON")
     refused = stele("import", "qldb", f"file://{tmp_path}")
     assert (refused.code, "import it with --json" in refused.err) == (1, True)
+    assert "%23" in stele("import", "qldb", f"file://{tmp_path}#1", "--json").err
     assert stele("import", "qldb", f"file://{tmp_path}", "--json").code == 0
     originals = [original_block(each) for each in exported(stele, journal.name)]
     hashes = [check_block(each).hash for each in originals if each is not None]
