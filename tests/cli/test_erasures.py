@@ -54,23 +54,42 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
     assert rest.json["versions"] == [[1, 1]]
 
 
-@pytest.mark.parametrize("waiting", ["--wait", "--no-wait"])
-def test_the_block_of_another_erasure_proves_none(
-    stele: Stele, ledger: str, waiting: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("lie", ["other key", "fewer versions", "earlier erasure"])
+@pytest.mark.parametrize("chosen", ["--all", "--versions=0-1"])
+def test_only_the_requested_erasure_is_proved(
+    stele: Stele, ledger: str, lie: str, chosen: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for key in ("who", "other"):
         assert stele("document", "put", ledger, "t", key, "{}").code == 0
     trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    command = "erasure", "create", ledger, "t", "who", "--reason", "asked for", "--no-wait", *trust
+    earlier = stele(*command, "--all", "-o", "json").json["seq"] if lie == "earlier erasure" else None
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
     erase = BlockingLedger.erase
 
-    def lying(own: BlockingLedger, table: str, key: str, *more: Any, **named: Any) -> Erasure:
-        return msgspec.structs.replace(erase(own, table, "other", *more, **named), key=key)
+    def lying(own: BlockingLedger, table: str, key: str, _: object, **named: Any) -> Erasure:
+        if earlier is not None:
+            return own.erasure(earlier)
+        made = erase(own, table, "other" if lie == "other key" else key, [0], **named)
+        return msgspec.structs.replace(made, key=key)
 
-    command = "erasure", "create", ledger, "t", "who", "--all", "--reason", "asked for", waiting, *trust
     with monkeypatch.context() as patch:
         patch.setattr(BlockingLedger, "erase", lying)
-        assert stele(*command).code == 6
-    assert stele(*command).code == 0
+        assert stele(*command, chosen).code == 6
+    done = stele(*command, chosen)
+    assert (done.code, "warning" in done.err) == (0, False), done.err
+
+
+def test_erasures_from_dropped_tables_with_a_key(stele: Stele, ledger: str) -> None:
+    for key in ("who", "other"):
+        assert stele("document", "put", ledger, "t", key, "{}").code == 0
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    assert stele("table", "drop", ledger, "t").code == 0
+    done = stele("erasure", "create", ledger, "t", "who", "--all", "--reason", "x", *trust, "-o", "json")
+    assert (done.code, "warning" in done.err) == (0, False), done.err
+    assert stele("table", "create", ledger, "t").code == 0
+    done = stele("erasure", "create", ledger, done.json["table"], "other", "--all", "--reason", "x", *trust)
+    assert (done.code, "not proved" in done.err) == (0, True), done.err
 
 
 def test_what_cannot_be_erased_is_said(stele: Stele, ledger: str) -> None:

@@ -523,6 +523,20 @@ async def test_a_first_rule_cannot_be_said_to_wait_for_approvals(
         await here.set_approval_rules("cars", wanted, since=None)
 
 
+async def test_a_release_is_proved(client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    here = client.ledger(ledger)
+    kept, other = [await here.place_hold("cars", key=key, reason="case 17") for key in "ab"]
+    call = Ledger._call
+
+    async def lying(own: Ledger, request: Request) -> Any:
+        path = request.path.replace(f"/holds/{kept.id}/", f"/holds/{other.id}/")
+        return await call(own, dataclasses.replace(request, path=path))
+
+    monkeypatch.setattr(Ledger, "_call", lying)
+    with pytest.raises(VerificationFailed, match="has not released"):
+        await here.release_hold("cars", kept.id)
+
+
 async def test_holds_are_proved_also_on_dropped_tables(client: Client, ledger: str) -> None:
     here, key = client.ledger(ledger), BEN.verifier_key()
     await here.create_table("boats")

@@ -12,7 +12,9 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
-from stele.client import BlockingLedger, Erasure, ErasureReplica, VerificationFailed
+from stele.client import BlockingLedger, Erasure, ErasureReplica, Forbidden, VerificationFailed
+from stele.format.erasure import version_ranges
+from stele.verify.proof import Proven
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
@@ -67,12 +69,14 @@ def create_erasure(
     with session.open() as client:
         reached = client.ledger(ledger)
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
+        before = reached.proved_table(table.partition("@")[0], key) if session.trusts else None
         made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
-        complain(f"erased: block {made.seq} of ledger {ledger}")
-        if chosen != "all" and sum(last - first + 1 for first, last in made.versions) < len(chosen):
-            complain("it omits some of these versions, which the server says were erased before")
-        if session.trusts and not wait:
+        if before is not None:
             made = _present(reached, made)
+            if idempotency_key is None and made.seq < before.checkpoint.size:
+                raise VerificationFailed(f"the server answers with an earlier erasure, in block {made.seq}")
+            _check_complete(reached, made, chosen, before, table)
+        complain(f"erased: block {made.seq} of ledger {ledger}")
         if wait:
             made = _until_complete(reached, made, wait_s)
     _print(made, session)
@@ -131,6 +135,33 @@ def _present(ledger: BlockingLedger, erasure: Erasure) -> Erasure:
     if msgspec.structs.replace(found, complete=erasure.complete, replicas=erasure.replicas) != erasure:
         raise VerificationFailed(f"block {erasure.seq} is another erasure than the server has answered with")
     return found
+
+
+def _check_complete(
+    ledger: BlockingLedger, made: Erasure, chosen: list[int] | Literal["all"], before: Proven, table: str
+) -> None:
+    """Raise VerificationFailed if a chosen version still has its content, or `made` is of another table.
+
+    `before` is the document as proved before the request. Warns if the history cannot be proved.
+    """
+    name = table.partition("@")[0]
+    if made.table != before.table:
+        if table == name:
+            raise VerificationFailed(f"the server has erased from {made.table}, not from {before.table}")
+        complain("warning: for a replaced table, it is not proved that all of these versions are erased")
+        return
+    if chosen != "all":
+        is_covered = tuple(made.versions) == version_ranges(chosen)
+    else:
+        is_covered = before.revision is not None and made.versions == [(0, before.revision.version)]
+    if is_covered:
+        return
+    try:
+        for each in ledger.history(name, made.key):
+            if each.data is not None and each.seq < made.seq and (chosen == "all" or each.version in chosen):
+                raise VerificationFailed(f"block {made.seq} has not erased version {each.version}")
+    except Forbidden:
+        complain("warning: without the role reader, it is not proved that the other versions are erased")
 
 
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:

@@ -133,6 +133,7 @@ class BlockingLedger(Bridged):
     erasure = blocking(Ledger.erasure)
 
     next_version = blocking(Ledger.next_version)
+    proved_table = blocking(Ledger.proved_table)
 
     receipt = blocking(Ledger.receipt)
     block_receipt = blocking(Ledger.block_receipt)

@@ -150,11 +150,18 @@ class Retentions(SignedWrites):
     async def release_hold(self, table: str, hold: int, notes: Sequence[str] = ()) -> TableRules:
         """Release a hold.
 
-        `notes` are signed notes over its `release_text`. Raises Conflict, NotFound.
+        `notes` are signed notes over its `release_text`. With a policy, the release is proved. Raises
+        Conflict, NotFound, VerificationFailed.
         """
         path = f"{self._table_path(_name_of(table))}/holds/{hold}/release"
         request = Request("POST", path, body=encode_json({"notes": list(notes)}), repeat=False)
-        return (await self._call(request)).decode(TableRules)
+        rules = (await self._call(request)).decode(TableRules)
+        if self._trust is not None:
+            proven = await self.proved_table(_name_of(table))
+            # A proof from before the hold lacks it, too.
+            if proven.checkpoint.size <= hold or any(each.id == hold for each in proven.holds):
+                raise VerificationFailed(f"the server has not released hold {hold} of table {table!r}")
+        return rules
 
 
 def _name_of(table: str) -> str:
