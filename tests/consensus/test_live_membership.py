@@ -208,6 +208,7 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
     """Together they are a majority, and would continue the old cluster beside the new one."""
     async with Cluster(tmp_path, secured=secured) as cluster:
         await write(cluster, b"before")
+        await until(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
         for node_id in ("n0", "n1", "n2"):
             await cluster.stop(node_id)
         store = RocksStore(tmp_path / "n2")
@@ -228,6 +229,7 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
 async def test_a_member_cannot_stop_others_by_claiming_a_recovery(tmp_path: Path) -> None:
     async with Cluster(tmp_path, secured=True) as cluster:
         await write(cluster, b"before")
+        await until(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
         for node_id in ("n0", "n1", "n2"):
             await cluster.stop(node_id)
         store = RocksStore(tmp_path / "n2")
