@@ -60,6 +60,8 @@ class LedgerInfo(NamedTuple):
     """As in `LedgerState`."""
     copy_id: str | None = None
     """As in `rows.LedgerRow`."""
+    corrections: tuple[tuple[int, int], ...] = ()
+    """As in `LedgerState`."""
 
 
 class TableUsage(NamedTuple):
@@ -522,4 +524,5 @@ def _info(state: LedgerState) -> LedgerInfo:
         row.importing,
         state.replayed,
         row.copy_id,
+        state.corrections,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import time
 from collections.abc import Iterator
 from datetime import datetime, timedelta, tzinfo
 from pathlib import Path
@@ -11,8 +12,11 @@ from typing import Any, Self
 import msgspec
 import pytest
 
+from node.upkeep.clocks import Clocks
 from stele.client import BlockingLedger, Revision
+from storage.retention import DAY_US
 from tests.cli.conftest import Stele
+from tests.node.served import ServedNode
 
 
 def test_a_hold_is_released_by_those_whom_it_names(stele: Stele, ledger: str, tmp_path: Path) -> None:
@@ -112,6 +116,35 @@ def test_what_is_explained_of_a_dropped_table(stele: Stele, ledger: str) -> None
     assert stele("hold", "create", ledger, former, "--reason", "case 19").code == 0
     assert stele(*explain, former, "ada", "-o", "json").json["can_be_erased"].startswith("no: on hold")
     assert stele(*explain, "t", "ada").code != 0
+
+
+def test_an_expiry_is_explained_by_the_corrected_time(
+    stele: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = ServedNode(tmp_path).start()
+    name, at = node.ledger("corrected"), ("--endpoints", node.url, "-o", "json")
+
+    def expiry() -> datetime:
+        explained = stele("retention", "explain", name, "cars", "a", *at).json["will_be_erased"]
+        return datetime.fromisoformat(explained[:16] + "Z")
+
+    try:
+        expiring = ("--keep-days", "0", "--erase-after-days", "3", "--yes")
+        assert stele("retention", "set", name, "cars", *expiring, *at).code == 0
+        with monkeypatch.context() as patch:
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
+            written = stele("document", "put", name, "cars", "a", "{}", *at).json["at"]
+        corrected = stele("ledger", "correct-time", name, "--reason", "ahead", *at).json["at"]
+        assert timedelta(2) < expiry() - datetime.fromisoformat(corrected) <= timedelta(3)
+        (listed,) = stele("ledger", "show", name, *at).json["time_corrections"]
+        assert datetime.fromisoformat(listed["at"]) == datetime.fromisoformat(corrected)
+        made = stele("approval", "key", "--sign-as", "a", "--key-file", tmp_path / "a.pem", "-o", "json")
+        assert (
+            stele("approval", "require", name, "cars", "erase", "--approver", made.json["key"], *at).code == 0
+        )
+        assert timedelta(2) < expiry() - datetime.fromisoformat(written) <= timedelta(3)
+    finally:
+        node.stop()
 
 
 def test_what_is_explained_of_an_erasure(stele: Stele, ledger: str, tmp_path: Path) -> None:

@@ -205,6 +205,7 @@ def _shown(call: Call, store: Store, signing: Signing) -> schemas.Ledger:
 
 
 def _described(info: LedgerInfo, signing: Signing) -> schemas.Ledger:
+    corrections = [schemas.CorrectedTime(seq=seq, at=format_time(at)) for seq, at in info.corrections]
     return schemas.Ledger(
         name=info.name,
         id=info.id.hex(),
@@ -215,4 +216,5 @@ def _described(info: LedgerInfo, signing: Signing) -> schemas.Ledger:
         verifier_key=signing.checkpoints.verifier_key(info.name),
         copy_id=UNSET if info.copy_id is None else info.copy_id,
         importing=info.importing or UNSET,
+        time_corrections=corrections or UNSET,
     )

@@ -82,6 +82,13 @@ class LedgerSettings(Strict, kw_only=True, frozen=True):
     quota_size_bytes: QuotaSize | UnsetType = UNSET
 
 
+class CorrectedTime(msgspec.Struct, kw_only=True, frozen=True):
+    """A correction of the time in block `seq`. Earlier blocks with a later time count as committed `at`."""
+
+    seq: Count
+    at: Moment
+
+
 class Ledger(msgspec.Struct, kw_only=True, frozen=True):
     """A ledger.
 
@@ -99,6 +106,7 @@ class Ledger(msgspec.Struct, kw_only=True, frozen=True):
     verifier_key: str
     copy_id: Hex32 | UnsetType = UNSET
     importing: bool | UnsetType = UNSET
+    time_corrections: list[CorrectedTime] | UnsetType = UNSET
 
 
 class Ledgers(msgspec.Struct, kw_only=True, frozen=True):

@@ -168,12 +168,17 @@ def explain_retention(
         for each in rules.holds
         if each.table_id == rules.table_id and _covers(each.key, each.prefix, key)
     ]
-    written = newest.at.astimezone(UTC)
-    erasable = None if rules.keep_days is None else content_at + timedelta(days=rules.keep_days)
+    approval = next((each for each in approvals if each.operation == "erase"), None)
+    if approval is None:
+        corrected = [each.at for each in info.time_corrections or () if each.seq > newest.seq]
+        written = min([newest.at, *corrected])
+    else:  # Only the own age of each revision replaces approvals.
+        written = max(newest.at, content_at)
+    written = written.astimezone(UTC)
+    erasable = content_at + timedelta(days=rules.keep_days) if rules.keep_days else None
     expires = None if rules.erase_after_days is None else written + timedelta(days=rules.erase_after_days)
     if expires is not None and erasable is not None:
         expires = max(expires, erasable)
-    approval = next((each for each in approvals if each.operation == "erase"), None)
     by = (
         "by a principal with the role eraser"
         if approval is None

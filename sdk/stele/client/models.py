@@ -22,6 +22,13 @@ Json = Mapping[str, Any] | msgspec.Raw
 """A document: a JSON object, or its encoded text as msgspec.Raw."""
 
 
+class CorrectedTime(msgspec.Struct, frozen=True):
+    """A correction of the time in block `seq`. Earlier blocks with a later time count as committed `at`."""
+
+    seq: int
+    at: datetime
+
+
 class LedgerInfo(msgspec.Struct, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 
@@ -38,6 +45,7 @@ class LedgerInfo(msgspec.Struct, frozen=True):
     quota_size_bytes: int = 0
     copy_id: str | None = None
     importing: bool = False
+    time_corrections: list[CorrectedTime] | None = None
 
 
 class Hold(msgspec.Struct, frozen=True):
