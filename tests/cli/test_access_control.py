@@ -132,3 +132,27 @@ def test_a_new_token_replaces_only_one_of_its_principal(stele: Stele, tmp_path: 
         0,
         2,
     ]
+
+
+def test_a_command_that_may_not_prove_its_change_makes_none(stele: Stele, tmp_path: Path) -> None:
+    assert stele("table", "create", "cars", "own").code == 0
+    assert stele("document", "put", "cars", "own", "a", "{}").code == 0
+    key = stele("ledger", "show", "cars", "-o", "json").json["verifier_key"]
+    (tmp_path / "token").touch(0o600)
+    (tmp_path / "token").write_text(stele("token", "create", "owner").out)
+    assert stele("grant", "add", "owner", "admin", "--ledger", "cars", "--table", "own").code == 0
+    owner = "--token-file", tmp_path / "token", "--verifier-key", key, "-o", "json"
+    held = stele("hold", "create", "cars", "own", "--reason", "a case", *owner)
+    assert held.code == 0, held.err
+    for command in (
+        ("hold", "release", "cars", "own", held.json["id"], "--yes"),
+        ("retention", "set", "cars", "own", "--keep-days", "0", "--erase-after-days", "9", "--yes"),
+    ):
+        done = stele(*command, *owner)
+        assert done.code == 0, done.err
+    erase = "erasure", "create", "cars", "own", "a", "--all", "--reason", "asked for", *owner
+    assert stele(*erase).code == 7
+    assert stele("document", "get", "cars", "own", "a").code == 0
+    assert stele("grant", "add", "owner", "auditor", "--ledger", "cars").code == 0
+    assert stele(*erase).code == 0
+    assert stele("document", "get", "cars", "own", "a").code == 3

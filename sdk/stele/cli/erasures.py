@@ -12,7 +12,7 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
-from stele.client import BlockingLedger, Erasure, ErasureReplica, Forbidden, VerificationFailed
+from stele.client import BlockingLedger, Erasure, ErasureReplica, Forbidden, SteleError, VerificationFailed
 from stele.format.erasure import version_ranges
 from stele.verify.proof import Proven
 
@@ -69,13 +69,20 @@ def create_erasure(
     with session.open() as client:
         reached = client.ledger(ledger)
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
-        before = reached.proved_table(table.partition("@")[0], key) if session.trusts else None
+        before = None
+        if session.trusts:
+            before = reached.proved_table(table.partition("@")[0], key)
+            _check_may_prove(reached)
         made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
         if before is not None:
-            made = _present(reached, made)
             if idempotency_key is None and made.seq < before.checkpoint.size:
                 raise VerificationFailed(f"the server answers with an earlier erasure, in block {made.seq}")
-            _check_complete(reached, made, chosen, before, table)
+            try:
+                made = _present(reached, made)
+                _check_complete(reached, made, chosen, before, table)
+            except SteleError:
+                complain(f"the server reports the erasure in block {made.seq}, but that is not proved")
+                raise
         complain(f"erased: block {made.seq} of ledger {ledger}")
         if wait:
             made = _until_complete(reached, made, wait_s)
@@ -127,6 +134,18 @@ def parse_versions(text: str) -> list[int]:
             raise UsageError(f"--versions: {part!r} is no range of 1 to {VERSIONS_MAX} versions")
         chosen += range(begin, end + 1)
     return list(dict.fromkeys(chosen))
+
+
+def _check_may_prove(ledger: BlockingLedger) -> None:
+    """Raise Forbidden unless the principal may read blocks, which prove an erasure."""
+    try:
+        ledger.block(0, verify=False)
+    except Forbidden as error:
+        raise Forbidden(
+            f"nothing was erased, because the proof of an erasure needs the role auditor or eraser on all of "
+            f"ledger {ledger.name!r}: ask for that role, or erase without a policy and key",
+            problem=error.problem,
+        ) from error
 
 
 def _present(ledger: BlockingLedger, erasure: Erasure) -> Erasure:
