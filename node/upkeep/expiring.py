@@ -122,6 +122,7 @@ class Expiring:
                     at,
                     WRITTEN_BY,
                     ledger_id=table.ledger_id,
+                    ignores_deletions=True,
                     expiry=Expiry(table.erase_after_days, newest),
                 )
             )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -10,7 +11,9 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.upkeep.clocks import Clocks
 from stele.format.note import SigningKey, sign_note
+from stele.format.times import format_time
 from stele.verify.note import ED25519, VerifierKey
 from storage.store import ExpiringTable, Store
 from tests.cluster.cluster import wait_until
@@ -240,3 +243,20 @@ def test_a_hold_names_no_key_for_which_anybody_can_sign(node: ServedNode, point:
     hold = {"reason": "case 20", "release_keys": [key], "release_quorum": 1}
     refused = node.ask("POST", f"/v1/ledgers/{node.ledger('weak')}/tables/cars/holds", hold)
     assert "anybody can sign" in refused.json["detail"]
+
+
+def test_a_deletion_dated_ahead_does_not_delay_the_expiry(
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ledger = f"/v1/ledgers/{node.ledger('ahead')}"
+    document = f"{ledger}/tables/cars/documents/ada"
+    assert node.ask("PUT", document, {"name": SECRET}).status == 201
+    with monkeypatch.context() as patch:
+        patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 10**12)
+        assert node.ask("DELETE", document).status == 200
+    correction = {"reason": "a clock was ahead", "now": format_time(time.time_ns() // 1000)}
+    assert node.ask("POST", f"{ledger}/time-corrections", correction).status == 201
+    retention = {"keep_days": 1, "erase_after_days": 1}
+    assert node.ask("PUT", f"{ledger}/tables/cars/retention", retention).status == 200
+    wait_until(lambda: not has_secret(node), WITHIN_S, "it has left the files")
+    assert node.ask("GET", f"{document}?version=0").status == 410
