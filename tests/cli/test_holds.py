@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from node.upkeep.clocks import Clocks
-from stele.client import BlockingLedger, Revision
+from stele.client import BlockingLedger, Revision, TableRules
 from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
@@ -247,3 +247,21 @@ def test_a_retention_that_cannot_be_undone_is_confirmed(
     monkeypatch.setattr("sys.stdin", io.StringIO())
     for harmless in ("5", "9"), ("5", "10"), ("5", "never"):
         assert stele(*setting, harmless[0], "--erase-after-days", harmless[1]).code == 0
+
+
+def test_a_node_cannot_suppress_a_question(
+    stele: Stele, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    setting = "retention", "set", ledger, "t", *trust
+    assert stele(*setting, "--keep-days", "1", "--erase-after-days", "9", "--yes").code == 0
+    hold = stele("hold", "create", ledger, "t", "--reason", "a case", "-o", "json").json["id"]
+    retention = BlockingLedger.retention
+
+    def lying(own: BlockingLedger, table: str) -> TableRules:
+        return msgspec.structs.replace(retention(own, table), keep_days=5, erase_after_days=None)
+
+    monkeypatch.setattr(BlockingLedger, "retention", lying)
+    for command in (("hold", "release", ledger, "t", hold, *trust), (*setting, "--keep-days", "5")):
+        asked = stele(*command)
+        assert (asked.code, "--yes" in asked.err) == (2, True), asked.err

@@ -14,6 +14,7 @@ from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Se
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.journal import destination
 from stele.cli.ledgers import warn_if_importing
+from stele.cli.retention import present_retention
 from stele.cli.signing_keys import signing_key
 from stele.cli.sources import read_exact, read_whole
 from stele.client import BlockingLedger, Hold, SteleError
@@ -147,7 +148,10 @@ def sign_release(
         reached = client.ledger(ledger)
         shown = saved or reached.hold(table, int(hold))
         if saved is None and not yes:
-            lines = [*_review(shown, f"{ledger}, with the id {reached.info().id}"), *_expiry(reached, shown)]
+            lines = [
+                *_review(shown, f"{ledger}, with the id {reached.info().id}"),
+                *_expiry(reached, shown, proved=connection.trusts),
+            ]
             if not is_agreed(
                 lines,
                 f"Sign the release of this hold as {name}?",
@@ -215,7 +219,7 @@ def release_hold(
     notes = [read_exact(str(path), _NOTE_SIZE_BYTES_MAX) for path in signed]
     with session.open() as client:
         reached = client.ledger(ledger)
-        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold)))
+        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold), proved=session.trusts))
         if effects and not is_agreed(
             effects, "Release this hold?", otherwise=f"{effects[0]} Give --yes to release the hold"
         ):
@@ -226,9 +230,9 @@ def release_hold(
     return Exit.OK
 
 
-def _expiry(ledger: BlockingLedger, hold: Hold) -> Iterator[str]:
+def _expiry(ledger: BlockingLedger, hold: Hold, *, proved: bool) -> Iterator[str]:
     """What the retention does after the release; nothing if contents do not expire."""
-    days = ledger.retention(hold.table_id).erase_after_days
+    days = present_retention(ledger, hold.table_id, proved=proved).erase_after_days
     if days is not None:
         yield (
             f"Hold {hold.id} covers {_extent(hold)}. Without a hold, documents that have not changed for "
