@@ -300,6 +300,14 @@ def test_a_tampered_block_is_on_the_first_page() -> None:
     assert "What came later is unknown." in html
 
 
+@pytest.mark.parametrize("value", [b"[" * 5000 + b"]" * 5000, b'"\xff"', b'"\\ud800"', b"9" * 5000, b"1e999"])
+@pytest.mark.parametrize("member", [b'"data":{', b'"info":{', b'"header":{'])
+def test_a_block_that_cannot_be_parsed_is_reported(member: bytes, value: bytes) -> None:
+    lines = sample().export()
+    lines[3] = lines[3].replace(member, member + b'"by":' + value + b",", 1)
+    assert examine("registry", lines, VERIFIER, ALWAYS).verdict == "NOT VERIFIED"
+
+
 def test_a_report_has_the_alarms_of_the_nodes(stele: Stele, tmp_path: Path) -> None:
     node = ServedNode(tmp_path).start()
     former = node.config.data_dir / "damaged-20261225T180000Z"

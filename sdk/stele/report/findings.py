@@ -16,7 +16,7 @@ from stele.report.timestamps import Coverage, Timestamps
 from stele.spilled_puts import SpilledPuts
 from stele.verify import shape
 from stele.verify.corrections import Corrections
-from stele.verify.errors import VerificationError
+from stele.verify.errors import Malformed, VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
@@ -226,7 +226,7 @@ class Report(msgspec.Struct, kw_only=True):
         return all(each is None or each.verdict == "verified" for each in journals)
 
 
-_decode_block = msgspec.json.Decoder(shape.Block).decode
+_block_decoder = msgspec.json.Decoder(shape.Block)
 
 
 def examine(
@@ -270,7 +270,7 @@ def examine(
             if number == 0:
                 continue
             found.checked = verifier.blocks_done
-            block = _decode_block(line)
+            block = _block_decoder.decode(line)
             found.begun_at, found.ended_at = found.begun_at or block.header.at, block.header.at
             if block.header.kind == "correction":
                 found.corrections += ((block.header.seq, block.header.at),)
@@ -359,8 +359,8 @@ def _signers(block: shape.Block) -> list[str]:
 def _shown(line: bytes) -> str:
     """Describe an invalid block as served; empty if it cannot be parsed."""
     try:
-        block = _decode_block(line)
-    except msgspec.DecodeError:
+        block = shape.decode(_block_decoder, line, "block")
+    except Malformed:
         return ""
     leaves = [each.leaf for each in block.revisions[:SUSPECT_DOCUMENTS_MAX]]
     documents = [f"version {each.version} of {each.key!r} in {each.table}" for each in leaves]
