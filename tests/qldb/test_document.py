@@ -98,3 +98,8 @@ def test_what_is_no_document_is_refused() -> None:
             from_json(payload)
     with pytest.raises(InvalidIon):
         to_json(read_text("[1]"))
+
+
+@pytest.mark.parametrize("text", ["1." + "0" * 5000, "[1." + "0" * 5000 + "]", "1d" + "9" * 30])
+def test_numbers_that_ion_refuses_are_ignored_as_types(text: str) -> None:
+    assert write_text(from_json(f'{{"a":1,"$ion":{{"a":"{text}"}}}}'.encode())) == "{a:1}"

@@ -33,6 +33,7 @@ from stele.format.limits import INTEGER_MAX, JSON_DEPTH_MAX
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion import IonValue, read_text, write_text
 from stele.qldb.ion_binary import SYMBOL_TABLE, is_symbol_table, type_of
+from stele.qldb.limits import NUMBER_DIGITS_MAX
 
 ION = "$ion"
 
@@ -192,10 +193,10 @@ def join(plain: Any, more: More, depth: int = 1) -> IonValue:
             except (InvalidIon, ValueError):
                 return plain
         # Fast path for decimals, because amounts of money are frequent.
-        whole = Decimal(more) if _is_decimal(more) else _whole(more)
+        whole = Decimal(more) if len(more) <= NUMBER_DIGITS_MAX and _is_decimal(more) else _whole(more)
         if kind is dict and depth > 1 and type(whole) is list and len(whole) == 1:
             (whole,) = whole
-        if whole is not None and _same(plain, split(whole, depth)[0], depth):
+        if whole is not None and _is_form_of(plain, whole, depth):
             return whole
     if kind is not dict and kind is not list:
         return plain
@@ -213,6 +214,14 @@ def _whole(text: str) -> IonValue:
         return read_text(text)
     except InvalidIon:
         return None
+
+
+def _is_form_of(plain: Any, whole: IonValue, depth: int) -> bool:
+    """Whether `plain` is the plain form of `whole`. Any writer can put an invalid value into `$ion`."""
+    try:
+        return _same(plain, split(whole, depth)[0], depth)
+    except InvalidIon:
+        return False
 
 
 def _same(plain: Any, shown: Any, depth: int) -> bool:
