@@ -26,7 +26,7 @@ from node.qldb.conversions import Conversions
 from node.qldb.errors import OCC_MESSAGE, QldbError, error_of
 from node.qldb.front import Front, Patience
 from node.qldb.properties import LedgerProperties, key_of
-from node.qldb.sessions import DriverSessions, Open, Session, ledger_of
+from node.qldb.sessions import DriverSessions, Open, Redaction, Session, ledger_of
 from node.qldb.statements import DriverStatements, check_definition
 from node.query.qldb_blocks import HashStatement, Statement
 from stele.format.names import OWN_LEDGERS
@@ -34,7 +34,7 @@ from stele.qldb.errors import InvalidId, InvalidIon
 from stele.qldb.ids import id_bytes, id_text
 from stele.query.schema import CreateTable
 from stele.query.tokens import without_literals
-from storage.commands import Erase
+from storage.commands import Erase, Transact
 from storage.errors import LedgerUnknown
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import Committed, Outcome, Refused
@@ -262,6 +262,7 @@ class SessionCommands:
                 _check(conflict)
         if not is_block:
             return
+        _check_redactions(found, command)
         for tx, change in found.definitions:
             if isinstance(change, CreateTable) and change.tags:
                 key = key_of(transaction.view.ledger_id, id_text(tx))
@@ -270,7 +271,12 @@ class SessionCommands:
             check_definition(call, change)
             made = self.statements.command(call, tx, change, transaction.view.ledger_id)
             submitted = self.writer.erase(made) if isinstance(made, Erase) else self.writer.define(call, made)
-            _check(await self._outcome(ledger, tx, by, submitted))
+            outcome = await self._outcome(ledger, tx, by, submitted)
+            # An earlier attempt may have committed the erasure without the writes.
+            if not (
+                command.operations and isinstance(outcome, Refused) and outcome.reason == "already-erased"
+            ):
+                _check(outcome)
         if found.definitions:  # They have just changed the catalogue.
             conditions = tuple([each for each in command.conditions if each.table != CATALOGUE_TABLE])
             command = msgspec.structs.replace(command, conditions=conditions)
@@ -314,6 +320,18 @@ def _check_rows(call: Call, found: Open) -> None:
         require(call.principal, "read", ledger, table)
     for table in {table for table, _ in found.writers}:
         require(call.principal, "write", ledger, table)
+
+
+def _check_redactions(found: Open, command: Transact) -> None:
+    """Raise QldbError if the transaction's writes would conflict with its own erasures, which come first."""
+    searched = {each.table for each in command.conditions if each.key is None}
+    for _, change in found.definitions if command.operations else ():
+        if isinstance(change, Redaction) and (table := change.table.partition("@")[0]) in searched:
+            raise QldbError(
+                "BadRequestException",
+                f"a transaction that searches {table} and writes cannot also redact there. Nothing was "
+                "changed: run REDACT_REVISION in a transaction without writes",
+            )
 
 
 def _check(outcome: Outcome | None) -> None:

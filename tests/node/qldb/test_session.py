@@ -533,6 +533,30 @@ def test_a_redaction_leaves_the_hash(driver: Driver) -> None:
     assert revisions[2]["data"]["name"] == "Joe"
 
 
+def test_a_redaction_does_not_lose_the_writes_of_its_transaction(driver: Driver) -> None:
+    ((_, table_id),) = driver.run("CREATE TABLE Patients")[0].items()
+    driver.run("CREATE TABLE Redactions")
+    ((_, key),) = driver.run("INSERT INTO Patients ?", '{name: "Ann"}')[0].items()
+    (first,) = driver.run("SELECT * FROM _ql_committed_Patients")
+    driver.run("UPDATE Patients SET name = 'Eve'")
+    redact = f"EXEC REDACT_REVISION `{write_text(first['blockAddress'])}`, '{table_id}', '{key}'"
+    search, note = "SELECT * FROM history(Patients)", "INSERT INTO Redactions {'n': 1}"
+
+    def commit(*statements: str) -> None:
+        transaction = driver.begin()
+        for each in statements:
+            transaction.execute(each)
+        transaction.commit()
+
+    with pytest.raises(ClientError, match="Nothing was changed"):
+        commit(search, redact, note)
+    assert all("data" in each for each in driver.run(search))
+    commit(search, redact)
+    assert sum("data" in each for each in driver.run(search)) == 1
+    commit(redact, note)  # As a driver's retry, after an attempt that has only erased.
+    assert driver.run("SELECT VALUE n FROM Redactions") == [1]
+
+
 def test_a_dropped_table_comes_back(driver: Driver) -> None:
     ((_, table_id),) = driver.run("CREATE TABLE Back")[0].items()
     driver.run("INSERT INTO Back ?", "{n: 1}")
