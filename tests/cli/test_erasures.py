@@ -54,7 +54,7 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
     assert rest.json["versions"] == [[1, 1]]
 
 
-@pytest.mark.parametrize("lie", ["other key", "fewer versions", "earlier erasure"])
+@pytest.mark.parametrize("lie", ["other key", "fewer versions", "earlier erasure", "already erased"])
 @pytest.mark.parametrize("chosen", ["--all", "--versions=0-1"])
 def test_only_the_requested_erasure_is_proved(
     stele: Stele, ledger: str, lie: str, chosen: str, monkeypatch: pytest.MonkeyPatch
@@ -70,6 +70,9 @@ def test_only_the_requested_erasure_is_proved(
     def lying(own: BlockingLedger, table: str, key: str, _: object, **named: Any) -> Erasure:
         if earlier is not None:
             return own.erasure(earlier)
+        if lie == "already erased":
+            for _ in range(2):
+                erase(own, table, "other", "all", **named)
         made = erase(own, table, "other" if lie == "other key" else key, [0], **named)
         return msgspec.structs.replace(made, key=key)
 
@@ -78,6 +81,7 @@ def test_only_the_requested_erasure_is_proved(
         assert stele(*command, chosen).code == 6
     done = stele(*command, chosen)
     assert (done.code, "warning" in done.err) == (0, False), done.err
+    assert stele(*command, chosen).code == 4
 
 
 def test_erasures_from_dropped_tables_with_a_key(stele: Stele, ledger: str) -> None:

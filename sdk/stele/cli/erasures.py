@@ -73,7 +73,12 @@ def create_erasure(
         if session.trusts:
             before = reached.proved_table(table.partition("@")[0], key)
             _check_may_prove(reached)
-        made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
+        try:
+            made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
+        except SteleError as error:
+            if before is not None and error.problem is not None and error.problem.slug == "already-erased":
+                _check_erased(reached, table, key, chosen, before, before.checkpoint.size)
+            raise
         if before is not None:
             if idempotency_key is None and made.seq < before.checkpoint.size:
                 raise VerificationFailed(f"the server answers with an earlier erasure, in block {made.seq}")
@@ -163,24 +168,41 @@ def _check_complete(
 
     `before` is the document as proved before the request. Warns if the history cannot be proved.
     """
-    name = table.partition("@")[0]
-    if made.table != before.table:
-        if table == name:
-            raise VerificationFailed(f"the server has erased from {made.table}, not from {before.table}")
-        complain("warning: for a replaced table, it is not proved that all of these versions are erased")
-        return
+    if made.table != before.table and "@" not in table:
+        raise VerificationFailed(f"the server has erased from {made.table}, not from {before.table}")
     if chosen != "all":
         is_covered = tuple(made.versions) == version_ranges(chosen)
     else:
         is_covered = before.revision is not None and made.versions == [(0, before.revision.version)]
-    if is_covered:
+    if not is_covered or made.table != before.table:
+        _check_erased(ledger, made.table, made.key, chosen, before, made.seq)
+
+
+def _check_erased(
+    ledger: BlockingLedger,
+    table: str,
+    key: str,
+    chosen: list[int] | Literal["all"],
+    before: Proven,
+    end_seq: int,
+) -> None:
+    """Raise VerificationFailed if a chosen version from before block `end_seq` still has its content.
+
+    `table` is a name or an id. Warns if the history cannot be proved.
+    """
+    name = table.partition("@")[0]
+    if table not in (name, before.table):
+        complain("warning: for a replaced table, it is not proved that all of these versions are erased")
         return
     try:
-        for each in ledger.history(name, made.key):
-            if each.data is not None and each.seq < made.seq and (chosen == "all" or each.version in chosen):
-                raise VerificationFailed(f"block {made.seq} has not erased version {each.version}")
+        for each in ledger.history(name, key):
+            if each.data is not None and each.seq < end_seq and (chosen == "all" or each.version in chosen):
+                raise VerificationFailed(f"the server has not erased version {each.version}")
     except Forbidden:
-        complain("warning: without the role reader, it is not proved that the other versions are erased")
+        complain(
+            "warning: it is not proved that all of these versions are erased: the server refuses the "
+            "history, which needs the role reader"
+        )
 
 
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
