@@ -10,17 +10,18 @@ from typing import Any
 import msgspec
 
 from storage import keys, rows
+from storage.command_versions import LATEST_VERSION
 from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken
 
-STORE_FORMAT = b"stele-store-11"
+STORE_FORMAT = b"stele-store-12"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
 version is reported as such, and not as damaged."""
 
 UNCOUNTED_FORMAT = b"stele-store-7"
 """Does not count what ledgers and tables hold."""
 
-PREVIOUS_FORMATS = UNCOUNTED_FORMAT, b"stele-store-8", b"stele-store-9", b"stele-store-10"
+PREVIOUS_FORMATS = UNCOUNTED_FORMAT, b"stele-store-8", b"stele-store-9", b"stele-store-10", b"stele-store-11"
 """The newer ones lack only fields that are optional."""
 
 Progress = Callable[[int, int], None]
@@ -33,6 +34,28 @@ def silent(_done: int, _at_most: int) -> None:
 
 ROWS_REPORTED = 10_000
 """Rows between two calls of Progress."""
+
+
+def unreadable(engine: Engine) -> str | None:
+    """Why this version must not use a store, or None.
+
+    A store also has the protocol version that its log requires. Code that lacks this version would apply
+    later entries differently from the other nodes.
+    """
+    stored = engine.get(keys.FORMAT)
+    if stored != STORE_FORMAT:
+        found = "nothing" if stored is None else repr(stored[:64].decode(errors="replace"))
+        return (
+            f"its format is {found} and this version of Stele reads {STORE_FORMAT.decode()!r}; "
+            "use the version that wrote it"
+        )
+    required = int.from_bytes(engine.get(keys.REQUIRED_VERSION) or b"", "big")
+    if required > LATEST_VERSION:
+        return (
+            f"its log requires version {required} of the protocol and this version of Stele knows "
+            f"{LATEST_VERSION}; use the version that wrote it"
+        )
+    return None
 
 
 def upgrade(engine: Engine, progress: Progress = silent) -> None:

@@ -26,7 +26,7 @@ from storage.errors import (
     NotSealed,
     TableUnknown,
 )
-from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade
+from storage.format_upgrade import STORE_FORMAT, Progress, silent, unreadable, upgrade
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
 from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
@@ -34,15 +34,6 @@ from storage.outcomes import Committed, Refused
 from storage.retention import DAY_US, TableRules, holds_on
 from storage.rows import Sealed
 from storage.view import View
-
-
-def other_format(stored: bytes | None) -> str:
-    """The message for a store whose format is not STORE_FORMAT."""
-    found = "nothing" if stored is None else repr(stored[:64].decode(errors="replace"))
-    return (
-        f"its format is {found} and this version of Stele reads {STORE_FORMAT.decode()!r}; "
-        "use the version that wrote it"
-    )
 
 
 class LedgerInfo(NamedTuple):
@@ -154,13 +145,12 @@ class Store:
         engine = Engine(path)
         try:
             upgrade(engine, progress)
-            stored_format = engine.get(keys.FORMAT)
-            if stored_format is None:
+            if engine.get(keys.FORMAT) is None:
                 batch = Batch()
                 batch.put(keys.FORMAT, STORE_FORMAT)
                 engine.write(batch, sync=True)
-            elif stored_format != STORE_FORMAT:
-                raise FormatUnknown(f"{path} was written by another version: {other_format(stored_format)}")
+            elif (reason := unreadable(engine)) is not None:
+                raise FormatUnknown(f"{path} was written by another version: {reason}")
             return cls(engine, lock)
         except BaseException:
             engine.close()

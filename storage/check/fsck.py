@@ -24,8 +24,7 @@ from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows
 from storage.errors import NotAStore, StorageFailed, StoreInUse
-from storage.format_upgrade import STORE_FORMAT
-from storage.store import other_format
+from storage.format_upgrade import unreadable
 
 __all__ = [
     "CheckLog",
@@ -75,9 +74,9 @@ def check(
             report.add("store", str(error))
             return report
         try:
-            stored_format = engine.get(keys.FORMAT)
-            if stored_format != STORE_FORMAT:
-                report.add("store format", other_format(stored_format))
+            reason = unreadable(engine)
+            if reason is not None:
+                report.add("store format", reason)
                 return report
             check_store(engine, report, progress or no_progress, unchecked)
             applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")

@@ -225,6 +225,23 @@ def restore(members: Members, backups: Path) -> None:
     assert (status, answer["data"]) == (200, {"of": "cars"})
 
 
+def test_the_earlier_version_does_not_start_on_upgraded_data(tmp_path: Path) -> None:
+    """It would apply later entries differently, and acknowledge writes that the other nodes refuse."""
+    tree = tmp_path / "earlier"
+    tree.mkdir()
+    extract_earlier(tree, PROTOCOL_VERSION_MAX - 1)
+    members = Members(tmp_path)
+    with members.running():
+        leader = members.leader()
+        created = f"/v1/ledgers/{LEDGER}"
+        members.until(lambda: members.ask(leader, "PUT", created)[0] in (200, 201), "it is created")
+        members.stop(leader)
+        members.trees[leader] = tree
+        members.start(leader)
+        members.until(lambda: members.ended(leader) is not None, "the earlier version stops")
+        assert "written by another version" in members.log(leader)
+
+
 @pytest.mark.slow
 def test_an_empty_node_of_an_earlier_version_does_not_follow_an_upgraded_cluster(tmp_path: Path) -> None:
     """It would ignore what it does not know of the log's entries, and compute another state."""

@@ -9,10 +9,13 @@ import pytest
 
 from storage import format_upgrade, keys, rows
 from storage.check import fsck
+from storage.command_versions import LATEST_VERSION
 from storage.commands import Erase
 from storage.engine import Batch, Engine
+from storage.errors import FormatUnknown
 from storage.format_upgrade import PREVIOUS_FORMATS, STORE_FORMAT, UNCOUNTED_FORMAT, upgrade
 from storage.snapshot.received_check import check_received
+from storage.store import Store
 from tests.earlier import COMMITS, extract_earlier, structs_of
 from tests.storage.driver import LEDGER, Driver, committed
 
@@ -87,3 +90,13 @@ def test_changed_rows_have_another_format(tmp_path: Path) -> None:
     if structs_of("storage.rows", tmp_path) != structs_of("storage.rows", None):
         released = (tmp_path / "storage/format_upgrade.py").read_text()
         assert f"\nSTORE_FORMAT = {STORE_FORMAT!r}\n".replace("'", '"') not in released
+
+
+def test_a_store_that_requires_a_newer_protocol_is_refused(written: Driver) -> None:
+    batch = Batch()
+    batch.put(keys.REQUIRED_VERSION, rows.U64.pack(LATEST_VERSION + 1))
+    written.store.engine.write(batch)
+    written.store.close()
+    with pytest.raises(FormatUnknown, match=f"requires version {LATEST_VERSION + 1}"):
+        Store.open(written.path)
+    assert len(fsck.check(written.path).findings) == 1
