@@ -10,6 +10,7 @@ import pytest
 from stele.cli.erasures import parse_versions
 from stele.cli.exits import UsageError
 from stele.client import BlockingLedger, Erasure
+from stele.verify.proof import Proven
 from tests.cli.conftest import Stele
 
 
@@ -113,3 +114,29 @@ def test_versions_that_are_none(text: str) -> None:
 
 def test_versions_may_be_ranges() -> None:
     assert parse_versions("0, 3-5,4") == [0, 3, 4, 5]
+
+
+@pytest.mark.parametrize("chosen", ["--all", "--versions=0-1"])
+@pytest.mark.parametrize("is_proof_old", [False, True])
+def test_a_replayed_erasure_does_not_stand_for_later_versions(
+    stele: Stele, ledger: str, chosen: str, monkeypatch: pytest.MonkeyPatch, *, is_proof_old: bool
+) -> None:
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    command = "erasure", "create", ledger, "t", "who", "--reason", "asked for", "--no-wait", *trust
+    proofs, proved_table = [], BlockingLedger.proved_table
+
+    def recording(own: BlockingLedger, table: str, key: str) -> Proven:
+        proofs.append(proved_table(own, table, key))
+        return proofs[0 if is_proof_old else -1]
+
+    monkeypatch.setattr(BlockingLedger, "proved_table", recording)
+    for _ in range(2):
+        assert stele("document", "put", ledger, "t", "who", "{}").code == 0
+        if not proofs:
+            earlier = stele(*command, "--all", "-o", "json").json["seq"]
+    monkeypatch.setattr(BlockingLedger, "erase", lambda own, *_, **__: own.erasure(earlier))
+    done = stele(*command, chosen, "--idempotency-key", "new")
+    if is_proof_old and chosen == "--all":
+        assert "version 1" in done.err
+    else:
+        assert done.code == 6

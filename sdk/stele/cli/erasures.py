@@ -77,7 +77,7 @@ def create_erasure(
             made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
         except SteleError as error:
             if before is not None and error.problem is not None and error.problem.slug == "already-erased":
-                _check_erased(reached, table, key, chosen, before, before.checkpoint.size)
+                _check_erased(reached, table, key, chosen, before)
             raise
         if before is not None:
             if idempotency_key is None and made.seq < before.checkpoint.size:
@@ -174,8 +174,9 @@ def _check_complete(
         is_covered = tuple(made.versions) == version_ranges(chosen)
     else:
         is_covered = before.revision is not None and made.versions == [(0, before.revision.version)]
-    if not is_covered or made.table != before.table:
-        _check_erased(ledger, made.table, made.key, chosen, before, made.seq)
+    if is_covered and chosen != "all" and made.table == before.table:
+        return
+    _check_erased(ledger, made.table, made.key, chosen, before, made.seq, is_covered=is_covered)
 
 
 def _check_erased(
@@ -184,25 +185,38 @@ def _check_erased(
     key: str,
     chosen: list[int] | Literal["all"],
     before: Proven,
-    end_seq: int,
+    erased_seq: int = 0,
+    *,
+    is_covered: bool = False,
 ) -> None:
-    """Raise VerificationFailed if a chosen version from before block `end_seq` still has its content.
+    """Raise VerificationFailed if the history has the content of a chosen version.
 
-    `table` is a name or an id. Warns if the history cannot be proved.
+    `table` is a name or an id. "all" means the versions up to `before` or block `erased_seq`; later ones get
+    a warning. So does a history that cannot be proved, unless the erasure itself has covered the versions.
     """
     name = table.partition("@")[0]
     if table not in (name, before.table):
         complain("warning: for a replaced table, it is not proved that all of these versions are erased")
         return
+    later: int | None = None
     try:
         for each in ledger.history(name, key):
-            if each.data is not None and each.seq < end_seq and (chosen == "all" or each.version in chosen):
-                raise VerificationFailed(f"the server has not erased version {each.version}")
+            if each.data is None or (chosen != "all" and each.version not in chosen):
+                continue
+            if chosen != "all" or each.seq < max(erased_seq, before.checkpoint.size):
+                raise VerificationFailed(
+                    f"the server has not erased version {each.version}. If the request had the idempotency "
+                    "key of an earlier one, repeat it with a new key"
+                )
+            later = each.version
     except Forbidden:
-        complain(
-            "warning: it is not proved that all of these versions are erased: the server refuses the "
-            "history, which needs the role reader"
-        )
+        if not is_covered:
+            complain(
+                "warning: it is not proved that all of these versions are erased: the server refuses the "
+                "history, which needs the role reader"
+            )
+    if later is not None:
+        complain(f"warning: version {later} and later ones are newer than the erasure, and are not erased")
 
 
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
