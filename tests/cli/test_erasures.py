@@ -130,10 +130,9 @@ def test_a_replayed_erasure_does_not_stand_for_later_versions(
         return proofs[0 if is_proof_old else -1]
 
     monkeypatch.setattr(BlockingLedger, "proved_table", recording)
-    for _ in range(2):
-        assert stele("document", "put", ledger, "t", "who", "{}").code == 0
-        if not proofs:
-            earlier = stele(*command, "--all", "-o", "json").json["seq"]
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
+    earlier = stele(*command, "--all", "-o", "json").json["seq"]
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
     monkeypatch.setattr(BlockingLedger, "erase", lambda own, *_, **__: own.erasure(earlier))
     done = stele(*command, chosen, "--idempotency-key", "new")
     if is_proof_old and chosen == "--all":
