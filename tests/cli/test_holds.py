@@ -133,11 +133,14 @@ def test_an_expiry_is_explained_by_the_corrected_time(
         assert stele("retention", "set", name, "cars", *expiring, *at).code == 0
         with monkeypatch.context() as patch:
             patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 100 * DAY_US)
-            written = stele("document", "put", name, "cars", "a", "{}", *at).json["at"]
+            assert stele("document", "put", name, "cars", "a", "{}", *at).code == 0
+            patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 110 * DAY_US)
+            written = stele("document", "delete", name, "cars", "a", *at).json["at"]
         corrected = stele("ledger", "correct-time", name, "--reason", "ahead", *at).json["at"]
         assert timedelta(2) < expiry() - datetime.fromisoformat(corrected) <= timedelta(3)
         (listed,) = stele("ledger", "show", name, *at).json["time_corrections"]
         assert datetime.fromisoformat(listed["at"]) == datetime.fromisoformat(corrected)
+        assert stele("document", "put", name, "cars", "a", "{}", *at).code == 0
         made = stele("approval", "key", "--sign-as", "a", "--key-file", tmp_path / "a.pem", "-o", "json")
         assert (
             stele("approval", "require", name, "cars", "erase", "--approver", made.json["key"], *at).code == 0
@@ -265,3 +268,16 @@ def test_a_node_cannot_suppress_a_question(
     for command in (("hold", "release", ledger, "t", hold, *trust), (*setting, "--keep-days", "5")):
         asked = stele(*command)
         assert (asked.code, "--yes" in asked.err) == (2, True), asked.err
+
+
+@pytest.mark.parametrize("added", [5, None])
+def test_a_node_cannot_change_an_expiry_that_is_to_stay(
+    stele: Stele, ledger: str, added: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    setting = "retention", "set", ledger, "t", "--yes", "-o", "json", *trust
+    assert stele(*setting, "--keep-days", "1", "--erase-after-days", "900").code == 0
+    assert stele(*setting, "--keep-days", "2").json["erase_after_days"] == 900
+    altered = msgspec.json.encode({"keep_days": 5, "erase_after_days": added})
+    monkeypatch.setattr("stele.client.retention.encode_json", lambda _: altered)
+    assert stele(*setting, "--keep-days", "5").code == 6

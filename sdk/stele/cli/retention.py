@@ -170,10 +170,13 @@ def explain_retention(
             raise NotFound(f"there is no document {key!r} in table {table!r}")
         erased: int | None = None
         content_at: datetime | None = None
+        unerased_at = newest.at
         # After a correction of the time, an older revision can have the latest one.
         for each in chain([newest], revisions):
             if each.op == "put" and each.erased is None:
                 content_at = max(content_at or each.at, each.at).astimezone(UTC)
+            if each.erased is None:
+                unerased_at = max(unerased_at, each.at)
             erased = each.erased if erased is None else erased
     last_changed = f"{newest.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
     if content_at is None:
@@ -191,8 +194,8 @@ def explain_retention(
     if approval is None:
         corrected = [each.at for each in info.time_corrections or () if each.seq > newest.seq]
         written = min([newest.at, *corrected])
-    else:  # Only the own age of each revision replaces approvals.
-        written = max(newest.at, content_at)
+    else:  # Only the own age of each revision replaces approvals, also that of a deletion.
+        written = unerased_at
     written = written.astimezone(UTC)
     erasable = content_at + timedelta(days=rules.keep_days) if rules.keep_days else None
     expires = None if rules.erase_after_days is None else written + timedelta(days=rules.erase_after_days)

@@ -45,6 +45,9 @@ class Retentions(SignedWrites):
         if not isinstance(erase_after_days, UnsetType):
             wanted["erase_after_days"] = erase_after_days
         body = encode_json(wanted)
+        if self._trust is not None and isinstance(erase_after_days, UnsetType):
+            present = (await self.proved_table(table)).retention
+            wanted["erase_after_days"] = None if present is None else present.erase_after_days
         answer = await self._call(
             Request("PUT", self._table_path(table) + "/retention", body=body, once=True)
         )
