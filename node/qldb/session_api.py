@@ -263,6 +263,7 @@ class SessionCommands:
         if not is_block:
             return
         _check_redactions(found, command)
+        has_several = len(found.definitions) + len(command.operations) > 1
         for tx, change in found.definitions:
             if isinstance(change, CreateTable) and change.tags:
                 key = key_of(transaction.view.ledger_id, id_text(tx))
@@ -272,10 +273,8 @@ class SessionCommands:
             made = self.statements.command(call, tx, change, transaction.view.ledger_id)
             submitted = self.writer.erase(made) if isinstance(made, Erase) else self.writer.define(call, made)
             outcome = await self._outcome(ledger, tx, by, submitted)
-            # An earlier attempt may have committed the erasure without the writes.
-            if not (
-                command.operations and isinstance(outcome, Refused) and outcome.reason == "already-erased"
-            ):
+            # An earlier attempt may have committed the erasure without the other changes.
+            if not (has_several and isinstance(outcome, Refused) and outcome.reason == "already-erased"):
                 _check(outcome)
         if found.definitions:  # They have just changed the catalogue.
             conditions = tuple([each for each in command.conditions if each.table != CATALOGUE_TABLE])

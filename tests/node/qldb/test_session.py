@@ -551,7 +551,7 @@ def test_a_redaction_does_not_lose_the_writes_of_its_transaction(driver: Driver)
     with pytest.raises(ClientError, match="Nothing was changed"):
         commit(search, redact, note)
     assert all("data" in each for each in driver.run(search))
-    commit(search, redact)
+    commit(search, redact, redact)
     assert sum("data" in each for each in driver.run(search)) == 1
     commit(redact, note)  # As a driver's retry, after an attempt that has only erased.
     assert driver.run("SELECT VALUE n FROM Redactions") == [1]
