@@ -526,6 +526,12 @@ CONSOLE_SHOWN_SIZE_BYTES_MAX = 64 << 10
 CONSOLE_CHANGES_MAX = 100
 """Differences between two revisions that a page lists."""
 
+CONSOLE_HISTORY_CHARACTERS_MAX = 4 << 10
+"""Characters of the differences that a history lists for each revision."""
+
+CONSOLE_PAGE_CHARACTERS_MAX = 4 << 20
+"""Characters of a page, with the markup of those that it shows as codes."""
+
 CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
 """Rows and columns of a query's answer that a page shows."""

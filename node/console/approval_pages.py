@@ -118,7 +118,7 @@ async def _changed_rules(
 ) -> Changes | None:
     """Compare new rules with the present ones, by operation: a rule that is left out ends."""
     present = await api.get(call, "ledgers", ledger, "tables", table, "approval-rules", kind=_Rules)
-    return compare(*[_by_operation(rules) for rules in (present.rules, wanted)])
+    return compare(_by_operation(present.rules), _by_operation(wanted))
 
 
 def _by_operation(rules: msgspec.Raw) -> msgspec.Raw:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -53,13 +52,29 @@ def _beginning(data: msgspec.Raw, size_bytes: int) -> str:
     return bytes(memoryview(data)[:size_bytes]).decode(errors="ignore")
 
 
-def compare(before: msgspec.Raw, after: msgspec.Raw) -> Changes | None:
-    """Compare two revisions; None if they are too large."""
+def compare(
+    before: msgspec.Raw, after: msgspec.Raw, characters_max: int = 3 * CONSOLE_SHOWN_SIZE_BYTES_MAX
+) -> Changes | None:
+    """Compare two revisions; None if they are too large.
+
+    Lists at most `characters_max` characters, because each difference repeats the names on its path. A text
+    that exceeds a third of them is cut.
+    """
     if max(len(before), len(after)) > CONSOLE_SHOWN_SIZE_BYTES_MAX:
         return None
-    found = _differences("", before, after)
-    listed = list(islice(found, CONSOLE_CHANGES_MAX + 1))
-    return Changes(listed[:CONSOLE_CHANGES_MAX], len(listed) > CONSOLE_CHANGES_MAX)
+    listed: list[Change] = []
+    left, length_max = characters_max, characters_max // 3
+    for place, *values in _differences("", before, after):
+        change = Change(_cut(place, length_max), *(each and _cut(each, length_max) for each in values))
+        left -= sum(len(each or "") for each in change)
+        if left < 0 or len(listed) == CONSOLE_CHANGES_MAX:
+            return Changes(listed, True)
+        listed.append(change)
+    return Changes(listed, False)
+
+
+def _cut(text: str, length_max: int) -> str:
+    return text if len(text) <= length_max else text[: length_max - 1] + "…"
 
 
 def _differences(place: str, before: msgspec.Raw, after: msgspec.Raw) -> Iterator[Change]:

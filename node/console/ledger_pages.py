@@ -163,7 +163,8 @@ def _with_changes(
 ) -> list[tuple[_Revision, Changes | None]]:
     """Each revision with its changes; None if there is nothing to compare."""
     contents = [None if each.data is UNSET else each.data for each in revisions] + [before_all]
+    characters_max = limits.CONSOLE_HISTORY_CHARACTERS_MAX
     return [
-        (each, None if before is None or after is None else compare(before, after))
+        (each, None if before is None or after is None else compare(before, after, characters_max))
         for each, after, before in zip(revisions, contents, contents[1:], strict=False)
     ]

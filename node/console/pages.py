@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial, wraps
 from http import HTTPStatus
 from typing import Any
@@ -12,6 +12,7 @@ from urllib.parse import quote, urlencode
 from aiohttp import web
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from node import limits
 from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Content
 from node.background import on_thread
@@ -89,13 +90,38 @@ _PHRASE_TO_THE_LEFT = re.compile(f"[{_TO_THE_LEFT}](?:[ .,-]*[{_TO_THE_LEFT}])*"
 """Words of Hebrew, Arabic and other scripts that are written from right to left."""
 
 
-def _with_visible_characters(text: str, signed: bool) -> str:
-    """Show the code of each deceptive character of a page; the scripts still read the character."""
-    parts = _MARKUP.split(text)
+_TOO_LARGE = {
+    "title": "This page is too large",
+    "detail": "It has too much text or too many invisible characters. Select less, or use the command line.",
+    "slug": "",
+}
+
+
+class _PageTooLarge(Exception):
+    """A page exceeds CONSOLE_PAGE_CHARACTERS_MAX."""
+
+
+def _with_visible_characters(pieces: Iterable[str], signed: bool) -> str:
+    """Join a page, and show the code of each deceptive character; the scripts still read the character.
+
+    Raises _PageTooLarge before the memory is used: the markup of a code has about 50 characters.
+    """
+    left = limits.CONSOLE_PAGE_CHARACTERS_MAX
+
+    def counted(text: str) -> str:
+        nonlocal left
+        left -= len(text)
+        if left < 0:
+            raise _PageTooLarge
+        return text
+
+    parts = _MARKUP.split("".join(map(counted, pieces)))
     if signed:
         # Without isolation, such words reverse the order of numbers and quoted strings next to them.
         parts[::2] = [_PHRASE_TO_THE_LEFT.sub(r"<bdi>\g<0></bdi>", each) for each in parts[::2]]
-    parts[::2] = [make_visible(each, _character, signed=signed) for each in parts[::2]]
+    parts[::2] = [
+        make_visible(each, lambda one: counted(_character(one)), signed=signed) for each in parts[::2]
+    ]
     parts[1::2] = [make_visible(each) if each.startswith("<title>") else each for each in parts[1::2]]
     return "".join(parts)
 
@@ -111,8 +137,11 @@ def render(template: str, status: int = 200, *, signed: bool = False, **values: 
 
     `signed` says that readers sign what the page shows: no character may then be invisible.
     """
-    text = _templates.get_template(template).render({"reader": None, "problem": None, **values})
-    text = _with_visible_characters(text, signed)
+    pieces = _templates.get_template(template).generate({"reader": None, "problem": None, **values})
+    try:
+        text = _with_visible_characters(pieces, signed)
+    except _PageTooLarge:
+        return render("problem.html", HTTPStatus.UNPROCESSABLE_ENTITY, problem=_TOO_LARGE)
     headers = {**HEADERS, "Content-Type": "text/html; charset=utf-8", "Cache-Control": "no-store"}
     return web.Response(text=text, status=status, headers=headers)
 

@@ -117,7 +117,7 @@ def _table(answered: bytes) -> dict[str, Any]:
     others = msgspec.json.decode(answered, type=dict[str, msgspec.Raw])
     names = list(columns)[: limits.CONSOLE_QUERY_COLUMNS_MAX]
     return {
-        "columns": names,
+        "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
         "rows": [[preview(row[name]) if name in row else None for name in names] for row in rows],
         "count": len(answer.rows),
         "others": {name: preview(value) for name, value in others.items() if name != "rows"},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -171,3 +172,26 @@ def test_an_unfinished_import_is_shown(node: ServedNode, tmp_path: Path) -> None
             assert said in other.ask("GET", f"/console/ledgers/shop{page}").body, page
     finally:
         other.stop()
+
+
+@pytest.mark.parametrize("shape", ["long name", "long value"])
+def test_a_history_does_not_multiply_its_contents(node: ServedNode, shape: str) -> None:
+    path = f"ledgers/{node.ledger(shape.replace(' ', '-'))}/tables/cars/documents/k"
+    for version in range(limits.CONSOLE_PAGE_REVISIONS):
+        leaves = {str(number): version for number in range(300)}
+        data = {"\xad" * 10_000: leaves} if shape == "long name" else {"a": "\xad" * 10_000 + str(version)}
+        assert node.ask("PUT", f"/v1/{path}", json.dumps(data).encode()).status in (200, 201)
+    page = node.ask("GET", f"/console/{path}")
+    assert (page.status, len(page.body) < 8 << 20) == (200, True)
+    assert b"The same content" not in page.body
+
+
+def test_a_page_that_would_be_too_large_is_refused(node: ServedNode) -> None:
+    name = node.ledger("invisible")
+    data = json.dumps({str(number): "\x7f" * 200 for number in range(30)}).encode()
+    for number in range(40):
+        assert node.ask("PUT", f"/v1/ledgers/{name}/tables/cars/documents/{number}", data).status == 201
+    form = urlencode({"statement": "SELECT * FROM cars"}).encode()
+    headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
+    page = node.ask("POST", f"/console/ledgers/{name}/query", form, headers)
+    assert (page.status, b"too large" in page.body) == (422, True)
