@@ -64,7 +64,7 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
         body = msgspec.json.encode({"statement": asked, "parameters": given})
         answered = await api.ask(call, "POST", address("ledgers", ledger, "query"), body)
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
         return await _show(call, api, statement, parameters, refused=failed)
     except Refused as refused:

@@ -195,3 +195,9 @@ def test_a_page_that_would_be_too_large_is_refused(node: ServedNode) -> None:
     headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
     page = node.ask("POST", f"/console/ledgers/{name}/query", form, headers)
     assert (page.status, b"too large" in page.body) == (422, True)
+
+
+def test_parameters_that_are_nested_too_deeply_are_refused(node: ServedNode) -> None:
+    form = urlencode({"statement": "SELECT VALUE ? FROM cars", "parameters": "[" * 30_000}).encode()
+    headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
+    assert b"not valid JSON" in node.ask("POST", "/console/ledgers/shop/query", form, headers).body
