@@ -10,7 +10,9 @@ from urllib.parse import quote
 
 import pytest
 import pytest_asyncio
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from stele.format.note import SigningKey
 from stele.format.signed_write import PASSKEY, SignerKey
 from tests.node.console.browser import Watched, started_browser
 from tests.node.served import ServedNode
@@ -303,3 +305,15 @@ async def test_others_cannot_approve(
         await eve.open(path)
         await eve.page.click("text=Approve with a passkey")
         await eve.page.wait_for_selector("text=This passkey is not among the approvers.")
+
+
+async def test_a_change_that_cannot_be_listed_is_said(node: ServedNode) -> None:
+    ledger = f"ledgers/{node.ledger('large', 'parcels')}"
+    table = f"/v1/{ledger}/tables/parcels"
+    assert node.ask("PUT", f"{table}/documents/a", {"text": "x" * 100_000}).status == 201
+    key = SigningKey("ada", Ed25519PrivateKey.generate()).verifier_key()
+    rules = [{"operation": "put", "required": 1, "approvers": [key]}]
+    assert node.ask("PUT", f"{table}/approval-rules", {"rules": rules}).status < 300
+    wanted = {"op": "put", "table": "parcels", "key": "a", "data": {}}
+    made = node.ask("POST", f"/v1/{ledger}/approvals", {"wanted": wanted})
+    assert b"too large to compare" in node.ask("GET", f"/console/{ledger}/approvals/{made.json['id']}").body
