@@ -53,7 +53,7 @@ _redaction = re.compile(
 
 def check_definition(call: Call, change: Definition) -> None:
     """Raise Problem (forbidden) if the sender may not make this schema change or erasure."""
-    table = change.table_id.partition("@")[0] if isinstance(change, UndropTable) else change.table
+    table = (change.table_id if isinstance(change, UndropTable) else change.table).partition("@")[0]
     require(call.principal, "erase" if isinstance(change, Redaction) else "define", call.names[0], table)
 
 

@@ -478,6 +478,11 @@ def test_credentials_are_those_of_the_cluster(tmp_path_factory: pytest.TempPathF
         assert reader.run("SELECT VALUE n FROM Cars") == [1]
         with pytest.raises(ClientError, match="you may read table"):
             reader.run("INSERT INTO Cars ?", "{n: 2}")
+        (first,) = admin.run("SELECT * FROM _ql_committed_Cars")
+        admin.run("UPDATE Cars SET n = 3")
+        redact = f"EXEC REDACT_REVISION ?, '{table_id}', '{first['metadata']['id']}'"
+        eraser = connected(node.token("eraser", "eraser", ledger="cars", table="Cars"))
+        assert eraser.run(redact, write_text(first["blockAddress"]))[0]["version"] == 0
         with pytest.raises(ClientError) as error:
             connected(node.token("nobody"))
         assert failure(error) == ("AccessDeniedException", 403)
