@@ -506,6 +506,9 @@ QUERY_PAGE_SIZE_BYTES = 512 << 10
 CONSOLE_CONNECTIONS_SHARE = 8
 """Bounds the console's pending requests to the API: the limit of connections, divided by this."""
 
+CONSOLE_PAGES_PER_PRINCIPAL_MAX = 12
+"""Pages of ledgers that one principal loads at once. Each may hold several answers of the API in memory."""
+
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
 """How long a page waits for this node's API; a query takes half of it at most."""
 

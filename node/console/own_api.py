@@ -7,7 +7,9 @@ permissions of its own.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -54,6 +56,7 @@ class OwnApi:
         self._node_requests = node_requests
         self._tls = tls
         self._waiting = 0
+        self._loading: Counter[str] = Counter()
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0),
             timeout=aiohttp.ClientTimeout(total=limits.CONSOLE_ANSWER_TIMEOUT_S),
@@ -62,6 +65,19 @@ class OwnApi:
 
     async def close(self) -> None:
         await self._session.close()
+
+    @asynccontextmanager
+    async def admitted(self, call: Call) -> AsyncIterator[None]:
+        """Count a page towards the limit of its reader. Raises Refused, Problem."""
+        principal = (await self.get(call, "access", "whoami"))["principal"]
+        if self._loading[principal] >= limits.CONSOLE_PAGES_PER_PRINCIPAL_MAX:
+            count = limits.CONSOLE_PAGES_PER_PRINCIPAL_MAX
+            raise Problem("overloaded", f"{principal} is loading {count} pages already: wait for them")
+        self._loading[principal] += 1
+        try:
+            yield
+        finally:
+            self._loading -= Counter([principal])  # Also removes a count of zero.
 
     async def get(self, call: Call, *path: str, kind: Any = Any, **query: object) -> Any:
         """GET a resource, and decode its JSON as `kind`. Raises Refused, Problem.

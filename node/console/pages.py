@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext
 from functools import partial, wraps
 from http import HTTPStatus
 from typing import Any
@@ -170,7 +171,9 @@ def page(handler: _Handler) -> _Handler:
     @wraps(handler)
     async def answer(call: Call, **parts: Any) -> web.Response:
         try:
-            return await handler(call, **parts)
+            # Only the pages of ledgers show contents, which may be large.
+            async with parts["api"].admitted(call) if call.names else nullcontext():
+                return await handler(call, **parts)
         except (Refused, Problem) as error:
             if error.slug == "unauthenticated":
                 return redirect(f"{SIGN_IN}?{urlencode({'next': call.raw_path})}")

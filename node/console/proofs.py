@@ -82,7 +82,8 @@ async def get_growth_proof(call: Call, query: GrowthQuery, api: OwnApi) -> web.R
 async def _passed_on(call: Call, api: OwnApi, *path: str, kind: str = JSON, **query: object) -> web.Response:
     status = 200
     try:
-        body = await api.get_body(call, *path, **query)
+        async with api.admitted(call):
+            body = await api.get_body(call, *path, **query)
     except Refused as refused:
         # A proof of absence is a successful answer here, so that the browser does not log an error.
         status = 200 if "proof" in refused.members else refused.status

@@ -132,15 +132,22 @@ def test_a_slash_at_the_end_of_a_path_is_removed(node: ServedNode, path: str) ->
     assert (answer.status, answer.headers["Location"]) == (303, f"{path}?last=3")
 
 
+@pytest.mark.parametrize(
+    ("limit", "value", "said"),
+    [
+        ("CONNECTIONS_MAX", 2 * limits.CONSOLE_CONNECTIONS_SHARE, b"too many pages of the console"),
+        ("CONSOLE_PAGES_PER_PRINCIPAL_MAX", 2, b"2 pages already"),
+    ],
+)
 def test_pages_beyond_the_bound_are_refused_until_others_end(
-    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+    node: ServedNode, monkeypatch: pytest.MonkeyPatch, limit: str, value: int, said: bytes
 ) -> None:
-    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 2 * limits.CONSOLE_CONNECTIONS_SHARE)
+    monkeypatch.setattr(limits, limit, value)
     admit, released = Gate.admit, asyncio.Event()
     waiting: list[Call] = []
 
     async def admit_later(gate: Gate, call: Call) -> None:
-        if call.raw_path.startswith("/v1/") and call.request_id == "slow":
+        if call.raw_path.startswith("/v1/ledgers/") and call.request_id == "slow":
             waiting.append(call)
             await released.wait()
         await admit(gate, call)
@@ -155,7 +162,7 @@ def test_pages_beyond_the_bound_are_refused_until_others_end(
         finally:
             node.loop.call_soon_threadsafe(released.set)
     assert refused.status == 503
-    assert b"too many pages of the console" in refused.body
+    assert said in refused.body
     assert [each.result().status for each in slow] == [200, 200]
     assert node.ask("GET", TABLE).status == 200
 
