@@ -139,3 +139,21 @@ def test_a_replayed_erasure_does_not_stand_for_later_versions(
         assert "version 1" in done.err
     else:
         assert done.code == 6
+
+
+def test_a_table_that_is_swapped_does_not_count_as_erased(
+    stele: Stele, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    erase = BlockingLedger.erase
+
+    def swapping(own: BlockingLedger, table: str, key: str, _: object, **named: Any) -> Erasure:
+        own.drop_table(table)
+        own.create_table(table)
+        own.put(table, key, {})
+        erase(own, table, key, "all", **named)
+        return erase(own, table, key, "all", **named)
+
+    monkeypatch.setattr(BlockingLedger, "erase", swapping)
+    assert stele("erasure", "create", ledger, "t", "who", "--all", "--reason", "x", *trust).code == 6

@@ -215,6 +215,9 @@ def _check_erased(
                 "warning: it is not proved that all of these versions are erased: the server refuses the "
                 "history, which needs the role reader"
             )
+    present = ledger.proved_table(name, key).table
+    if present != before.table:
+        raise VerificationFailed(f"{present} has replaced {before.table} meanwhile: erase by the table's id")
     if later is not None:
         complain(f"warning: version {later} and later ones are newer than the erasure, and are not erased")
 

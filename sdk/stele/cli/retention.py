@@ -105,7 +105,10 @@ def _effects(ledger: BlockingLedger, table: str, keeps: int | None, expires: int
         )
         since = now - timedelta(days=expires)
         count = _count_older(ledger, table, since)
-        yield f"Not changed since {since:%Y-%m-%d %H:%M} UTC, so erased within minutes: {count} documents"
+        yield (
+            f"Not changed since {since:%Y-%m-%d %H:%M} UTC, so erased within minutes: {count} documents by "
+            "the server's unproved count, and the former contents of all that were deleted before then."
+        )
 
 
 def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
