@@ -36,7 +36,7 @@ ROWS_REPORTED = 10_000
 """Rows between two calls of Progress."""
 
 
-def unreadable(engine: Engine) -> str | None:
+def why_unreadable(engine: Engine) -> str | None:
     """Why this version must not use a store, or None.
 
     A store also has the protocol version that its log requires. Code that lacks this version would apply

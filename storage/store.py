@@ -26,7 +26,7 @@ from storage.errors import (
     NotSealed,
     TableUnknown,
 )
-from storage.format_upgrade import STORE_FORMAT, Progress, silent, unreadable, upgrade
+from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
 from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
@@ -149,7 +149,7 @@ class Store:
                 batch = Batch()
                 batch.put(keys.FORMAT, STORE_FORMAT)
                 engine.write(batch, sync=True)
-            elif (reason := unreadable(engine)) is not None:
+            elif (reason := why_unreadable(engine)) is not None:
                 raise FormatUnknown(f"{path} was written by another version: {reason}")
             return cls(engine, lock)
         except BaseException:

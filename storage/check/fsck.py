@@ -24,7 +24,7 @@ from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows
 from storage.errors import NotAStore, StorageFailed, StoreInUse
-from storage.format_upgrade import unreadable
+from storage.format_upgrade import why_unreadable
 
 __all__ = [
     "CheckLog",
@@ -74,7 +74,7 @@ def check(
             report.add("store", str(error))
             return report
         try:
-            reason = unreadable(engine)
+            reason = why_unreadable(engine)
             if reason is not None:
                 report.add("store format", reason)
                 return report

@@ -157,3 +157,13 @@ def test_a_table_that_is_swapped_does_not_count_as_erased(
 
     monkeypatch.setattr(BlockingLedger, "erase", swapping)
     assert stele("erasure", "create", ledger, "t", "who", "--all", "--reason", "x", *trust).code == 6
+
+
+def test_a_repeated_erasure_leaves_later_versions_and_says_so(stele: Stele, ledger: str) -> None:
+    trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
+    command = "erasure", "create", ledger, "t", "who", "--all", "--reason", "x", "--idempotency-key", "once"
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
+    assert [stele(*command, *trust).code for _ in range(2)] == [0, 0]
+    assert stele("document", "put", ledger, "t", "who", "{}").code == 0
+    assert stele(*command, *trust).code == 6
+    assert stele("document", "get", ledger, "t", "who").code == 0

@@ -205,8 +205,8 @@ def _check_erased(
                 continue
             if chosen != "all" or each.seq < max(erased_seq, before.checkpoint.size):
                 raise VerificationFailed(
-                    f"the server has not erased version {each.version}. If the request had the idempotency "
-                    "key of an earlier one, repeat it with a new key"
+                    f"the server has not erased version {each.version}. A repeated idempotency key returns "
+                    "the earlier erasure; a new key also erases the versions that were written since"
                 )
             later = each.version
     except Forbidden:

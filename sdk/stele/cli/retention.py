@@ -197,7 +197,7 @@ def explain_retention(
     if approval is None:
         corrected = [each.at for each in info.time_corrections or () if each.seq > newest.seq]
         written = min([newest.at, *corrected])
-    else:  # Only the own age of each revision replaces approvals, also that of a deletion.
+    else:  # Without approvals, each revision expires by its uncorrected time. So do deletions.
         written = unerased_at
     written = written.astimezone(UTC)
     erasable = content_at + timedelta(days=rules.keep_days) if rules.keep_days else None

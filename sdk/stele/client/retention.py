@@ -46,6 +46,7 @@ class Retentions(SignedWrites):
             wanted["erase_after_days"] = erase_after_days
         body = encode_json(wanted)
         if self._trust is not None and isinstance(erase_after_days, UnsetType):
+            # The request omits this number, so the proof below must show that it has not changed.
             present = (await self.proved_table(table)).retention
             wanted["erase_after_days"] = None if present is None else present.erase_after_days
         answer = await self._call(
