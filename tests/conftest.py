@@ -1,14 +1,11 @@
 """Settings all tests share."""
 
+import asyncio
+import logging
 import os
+import random
 import signal
-import sys
-import threading
-from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import TextIO, cast
 
 import pytest
 import structlog
@@ -16,18 +13,20 @@ from hypothesis import HealthCheck, settings
 
 from consensus import limits as consensus_limits
 from consensus.wire.handshake import PROTOCOL_VERSION_MIN
+from tests.clock import VirtualLoop
 from tests.earlier import extract_earlier
 
-# A failing example is printed with its seed. No time counts, because the machine is shared.
+# Every run has the same examples. No time counts, because the machine is shared.
 settings.register_profile(
     "default",
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
     print_blob=True,
     max_examples=50,
+    derandomize=True,
 )
-# Many more examples, for a night: HYPOTHESIS_PROFILE=thorough make test
-settings.register_profile("thorough", settings.get_profile("default"), max_examples=5000)
+# Many random examples, for a night: HYPOTHESIS_PROFILE=thorough make test
+settings.register_profile("thorough", settings.get_profile("default"), max_examples=5000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
 # A shell that starts tests in the background has them ignore Ctrl-C, and so every process that they start.
@@ -42,60 +41,32 @@ consensus_limits.CONNECT_TIMEOUT_S = consensus_limits.HANDSHAKE_TIMEOUT_S = 60.0
 os.environ["SSL_CERT_FILE"] = os.environ["SSL_CERT_DIR"] = os.devnull
 
 
-class CapturedStderr:
-    """Writes to stderr while pytest captures it.
+# Nodes in this process log to pytest's log capture: stdout and stderr belong to the commands under test.
+structlog.configure(logger_factory=structlog.stdlib.LoggerFactory())
+logging.getLogger().addHandler(logging.NullHandler())
+for _package in ("node", "consensus", "storage"):
+    logging.getLogger(_package).setLevel(logging.INFO)
 
-    Nodes in this process also log between tests, and pytest would print that among its results. The next
-    test gets these lines.
-    """
-
-    def __init__(self) -> None:
-        self._writing = threading.Lock()
-        self._is_captured = False
-        self._waiting: deque[str] = deque(maxlen=1_000)
-
-    def write(self, text: str) -> None:
-        with self._writing:
-            if self._is_captured:
-                sys.stderr.write(text)
-            else:
-                self._waiting.append(text)
-
-    def flush(self) -> None:
-        """Does nothing: pytest reads what was written."""
-
-    @contextmanager
-    def captured(self, *, begins_test: bool = False) -> Iterator[None]:
-        with self._writing:
-            if begins_test:  # Later, a fixture of the test may read stderr.
-                sys.stderr.write("".join(self._waiting))
-                self._waiting.clear()
-            self._is_captured = True
-        try:
-            yield
-        finally:
-            with self._writing:
-                self._is_captured = False
+SYSTEM_FOLDERS = [Path(__file__).parent / name for name in ("cluster", "deploy", "hardware", "outside")]
+"""All tests in these folders have the mark `system`."""
 
 
-# Nodes inside the tests' process log to stderr, as real ones do: stdout belongs to the commands under test.
-_stderr = CapturedStderr()
-structlog.configure(logger_factory=lambda *_: structlog.PrintLogger(cast(TextIO, _stderr)))
+def pytest_configure(config):
+    config.addinivalue_line("markers", "virtual_time: runs on tests.clock.VirtualLoop")
 
 
-@pytest.hookimpl(wrapper=True, trylast=True)  # Within the wrapper that captures.
-def pytest_runtest_setup() -> Iterator[None]:
-    with _stderr.captured(begins_test=True):
-        return (yield)
+def pytest_itemcollected(item):
+    if item.path.parent in SYSTEM_FOLDERS:
+        item.add_marker("system")
 
 
-@pytest.hookimpl(wrapper=True, trylast=True)
-def pytest_runtest_call() -> Iterator[None]:
-    with _stderr.captured():
-        return (yield)
+def pytest_asyncio_loop_factories(item):
+    return {"loop": VirtualLoop if item.get_closest_marker("virtual_time") else asyncio.new_event_loop}
 
 
-pytest_runtest_teardown = pytest_runtest_call
+def pytest_runtest_setup(item):
+    """Seed `random` for each test, whichever tests ran before it."""
+    random.seed(item.nodeid)
 
 
 @pytest.fixture(scope="session")

@@ -10,7 +10,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,9 @@ from node import app
 from node.app import Node
 from node.config import Config
 from node.trust.keys.signing_keys import create_log_key
+from tests.clock import SkippingLoop
 from tests.ports import free_port
+from tests.waiting import eventually
 
 STARTED_WITHIN_S = 60.0
 
@@ -108,7 +110,7 @@ class ServedNode:
         )
         self.fatal: list[BaseException] = []
         self.node = Node(self.config, self.fatal.append)
-        self.loop = asyncio.new_event_loop()
+        self.loop = SkippingLoop()
         self._thread = threading.Thread(target=self.loop.run_forever, daemon=True)
 
     @property
@@ -135,10 +137,7 @@ class ServedNode:
         return self
 
     def until_ready(self) -> None:
-        deadline = time.monotonic() + STARTED_WITHIN_S
-        while self.ask("GET", "/readyz").status != 200 or not self._keys_recorded():
-            assert time.monotonic() < deadline, "the node did not become ready"
-            time.sleep(0.01)
+        eventually(lambda: self.ask("GET", "/readyz").status == 200 and self._keys_recorded(), "it is ready")
 
     def _keys_recorded(self) -> bool:
         """Whether the blocks that a node writes for itself are there, so that tests can count on them."""
@@ -152,10 +151,32 @@ class ServedNode:
 
     def until_idle(self) -> None:
         """Return when no request but our own is being handled."""
-        deadline = time.monotonic() + STARTED_WITHIN_S
-        while b"stele_http_requests_in_flight 1.0" not in self.ask("GET", "/metrics").body:
-            assert time.monotonic() < deadline, "requests are still being handled"
-            time.sleep(0.01)
+        self.until_handling(0)
+
+    def until_handling(self, requests: int) -> None:
+        """Return when so many requests besides our own are being handled."""
+        line = b"stele_http_requests_in_flight %.1f" % (requests + 1)
+        eventually(lambda: line in self.ask("GET", "/metrics").body, f"{requests} requests are in flight")
+
+    def advance(self, seconds: float) -> None:
+        """Skip time on the node's monotonic clock. Returns once the timers that are due have fired."""
+
+        async def skip() -> None:
+            self.loop.skipped_s += seconds
+            await asyncio.sleep(1e-6)  # Timers fire in order.
+
+        self.run(skip())
+
+    @contextmanager
+    def paused(self):
+        """Keep the node's event loop from running."""
+        stopped, resumed = threading.Event(), threading.Event()
+        self.loop.call_soon_threadsafe(lambda: (stopped.set(), resumed.wait()))
+        try:
+            assert stopped.wait(STARTED_WITHIN_S)
+            yield
+        finally:
+            resumed.set()
 
     def run(self, work: Any) -> Any:
         """Run a coroutine on the node's own loop."""
@@ -210,7 +231,7 @@ class ServedNode:
         """Make a ledger with a table; its name."""
         for path in (f"/v1/ledgers/{name}", f"/v1/ledgers/{name}/tables/{table}"):
             # A slow machine may answer that the outcome is unknown.
-            until(lambda: self.ask("PUT", path).status in (200, 201), f"{path} is not made")  # noqa: B023
+            eventually(lambda: self.ask("PUT", path).status in (200, 201), f"{path} is not made")  # noqa: B023
         return name
 
     def size(self, ledger: str) -> int:
