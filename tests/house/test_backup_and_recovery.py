@@ -13,7 +13,7 @@ from tests.house.tree import ROOT
 TEXT = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.slow
+@pytest.mark.system
 def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
     parts = sections(TEXT, 2)

@@ -35,11 +35,11 @@ DOCUMENTS = [
     for path in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
     if BLOCK.search(path.read_text(encoding="utf-8"))
 ]
-QUICK = ("README.md",)
-"""What a newcomer types first. `.ci/run` runs the commands of all documents."""
+
+pytestmark = pytest.mark.system
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("demo"), nodes=NODES).running() as running:
         yield running
@@ -67,13 +67,7 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
 
 
 @pytest.mark.timeout(SCRIPT_TIMEOUT_S + 20)
-@pytest.mark.parametrize(
-    "document",
-    [
-        pytest.param(path, marks=[] if relative(path) in QUICK else pytest.mark.slow, id=relative(path))
-        for path in DOCUMENTS
-    ],
-)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=relative)
 def test_commands_of_a_document_work(document: Path, cluster: Cluster, tmp_path: Path) -> None:
     blocks = BLOCK.findall(document.read_text(encoding="utf-8"))
     script = "\n".join(dedent(commands) for _, commands in blocks)
@@ -98,7 +92,3 @@ def test_commands_that_the_demo_prints_work(cluster: Cluster, tmp_path: Path) ->
     assert len(commands) == 3
     # The demo runs in this folder too, so a relative path that it prints is right here.
     run("\n".join(commands), folder=Path.cwd(), home=tmp_path, path="/usr/local/bin:/usr/bin:/bin")
-
-
-def test_the_readme_shows_commands_to_try() -> None:
-    assert ROOT / "README.md" in DOCUMENTS

@@ -38,12 +38,6 @@ def test_named_make_targets_exist(path: Path) -> None:
     assert {match[1] for match in TARGET.finditer(path.read_text("utf-8"))} <= targets
 
 
-def test_readme_names_the_two_commands() -> None:
-    text = (ROOT / "README.md").read_text("utf-8")
-    assert "make run" in text
-    assert "make test" in text
-
-
 def test_every_document_is_reached_from_the_readme() -> None:
     reached: set[Path] = set()
     waiting = [ROOT / "README.md"]

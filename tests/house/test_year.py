@@ -108,7 +108,7 @@ EVENTS: dict[str, Callable[[Hosts], None]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.system
 @pytest.mark.parametrize("part", PARTS)
 def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     if "clock" in part and not hosts.clocks:

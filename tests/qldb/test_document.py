@@ -14,9 +14,8 @@ from stele.qldb.document import from_json, to_json
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion import read_binary, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
-from tests.vectors import load
-
-QLDB = load("qldb")
+from tests.qldb.samples import CASES
+from tests.vectors import cases
 
 
 def check(value: object) -> None:
@@ -30,7 +29,9 @@ def check(value: object) -> None:
             assert ion_hash(from_json(payload)) == ion_hash(document)
 
 
-@pytest.mark.parametrize("case", QLDB["ion_hash"], ids=lambda case: case.get("ion", "binary")[:24])
+@pytest.mark.parametrize(
+    "case", CASES + cases("qldb-vectors", "ion_hash"), ids=lambda case: case.get("ion", "binary")[:24]
+)
 def test_every_value_comes_back(case: dict[str, str]) -> None:
     check(read_text(case["ion"]) if "ion" in case else read_binary(bytes.fromhex(case["ion_binary_hex"])))
 
@@ -44,13 +45,10 @@ def test_nan_has_the_bits_that_clients_hash() -> None:
 
 
 def test_a_document_is_readable_json() -> None:
-    assert to_json(read_text(QLDB["revision"][0]["data"])) == (
-        b'{"$ion":{"ValidFromDate":"timestamp","ValidToDate":"timestamp"},"City":"Everett",'
-        b'"LicensePlateNumber":"LEWISR261LL",'
-        b'"Owners":{"PrimaryOwner":{"PersonId":"BFJKdXhnLRT27sXBnojNGW"},'
-        b'"SecondaryOwners":[{"PersonId":"CMVdR77XP8zAglmmFDGTvt"}]},'
-        b'"PendingPenaltyTicketAmount":90.25,"State":"WA","VIN":"1N4AL11D75C109151",'
-        b'"ValidFromDate":"2017-08-21","ValidToDate":"2020-05-11"}'
+    text = '{to: {port: "Oslo", via: [{port: "Kiel"}]}, fee: 12.75, left: 2031-05-06, due: 2031-05-09}'
+    assert to_json(read_text(text)) == (
+        b'{"$ion":{"due":"timestamp","left":"timestamp"},"due":"2031-05-09","fee":12.75,'
+        b'"left":"2031-05-06","to":{"port":"Oslo","via":[{"port":"Kiel"}]}}'
     )
 
 

@@ -12,14 +12,12 @@ from stele.qldb.errors import InvalidId
 from stele.qldb.ids import id_bytes, id_text, is_id
 from tests.vectors import load
 
-PUBLISHED = sorted(
-    set(re.findall('"([0-9A-Za-z]{22})"', str(load("qldb")["whole_block"]).replace('\\"', '"')))
-)
-
 
 def test_ids_of_the_real_service() -> None:
-    assert len(PUBLISHED) >= 5
-    for each in PUBLISHED:
+    block = str(load("qldb-vectors")["whole_block"]).replace('\\"', '"')
+    published = set(re.findall('"([0-9A-Za-z]{22})"', block))
+    assert len(published) >= 5
+    for each in published:
         assert id_text(id_bytes(each)) == each
 
 

@@ -94,7 +94,7 @@ def holds(case: dict[str, Any], environment: Any, *, strict: bool) -> bool:
 @pytest.mark.parametrize("mode", ["permissive", "strict"])
 @pytest.mark.parametrize("name", ["queries", "tables", "expressions", "functions", "dates", "strings"])
 def test_conformance(name: str, mode: str) -> None:
-    suite = load(f"partiql_{name}")
+    suite = load(f"partiql/{name}")
     different = DIFFERENT | DIFFERENT_IN_MODE[mode]
     environments = {key: value_of(each) for key, each in suite.get("environments", {}).items()}
     failed = set()
@@ -113,7 +113,7 @@ def test_conformance(name: str, mode: str) -> None:
 
 def test_expressions_have_the_same_value_in_queries() -> None:
     """Except aggregates, which then have rows."""
-    for case in load("partiql_expressions")["cases"][::3] + load("partiql_functions")["cases"][::3]:
+    for case in load("partiql/expressions")["cases"][::3] + load("partiql/functions")["cases"][::3]:
         if "expression" not in case.get("needs", ()) or re.match(
             "(?i)(count|sum|avg|min|max|any|some|every) ?\\(", case["statement"]
         ):
@@ -133,7 +133,7 @@ def test_expressions_have_the_same_value_in_queries() -> None:
 
 def test_syntax() -> None:
     wrong = []
-    for case in load("partiql_syntax")["cases"]:
+    for case in load("partiql/syntax")["cases"]:
         try:
             parse(case["statement"])
         except QueryError:

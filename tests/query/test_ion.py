@@ -24,8 +24,9 @@ from stele.query.selection import plan
 from stele.query.values import plain
 from tests.qldb.random_ion import ION as RANDOM
 from tests.qldb.random_ion import Written
+from tests.qldb.samples import CASES
 from tests.query.indexed import Indexed
-from tests.vectors import load
+from tests.vectors import cases
 
 ION = codec("ion")
 
@@ -44,7 +45,9 @@ def run(statement: str, *parameters: str, t: Table | None = None) -> list[Any]:
     ]
 
 
-@pytest.mark.parametrize("case", load("qldb")["ion_hash"], ids=lambda case: case.get("ion", "binary")[:24])
+@pytest.mark.parametrize(
+    "case", CASES + cases("qldb-vectors", "ion_hash"), ids=lambda case: case.get("ion", "binary")[:24]
+)
 def test_every_value_is_found_by_itself(case: dict[str, str]) -> None:
     value = read_text(case["ion"]) if "ion" in case else read_binary(bytes.fromhex(case["ion_binary_hex"]))
     text = write_text(value)

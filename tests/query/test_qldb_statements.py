@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
 from typing import Any
 
 from stele.query.answers import json_of
@@ -9,7 +11,8 @@ from stele.query.past import USER_TABLES, History, Moment, Snapshot
 from stele.query.selection import plan
 from stele.query.timestamps import Timestamp
 from tests.query.test_changes import Documents, run, table
-from tests.vectors import load
+
+STATEMENTS = json.loads(Path(__file__).with_name("qldb_statements.json").read_text(encoding="utf-8"))
 
 KEY = "8F0TPCmdNQ6JTRpiLj2TmW"
 WRITTEN: dict[str, tuple[Documents, Documents]] = {
@@ -50,7 +53,7 @@ WRITTEN: dict[str, tuple[Documents, Documents]] = {
 
 def test_writing() -> None:
     seen = set()
-    for case in load("partiql_qldb_statements"):
+    for case in STATEMENTS:
         statement = case["statement"]
         begin = max((each for each in WRITTEN if statement.startswith(each)), key=len, default=None)
         if begin is None:
@@ -180,7 +183,7 @@ READ: list[tuple[str, dict[Any, Documents | list[Any]], list[Any]]] = [
 
 def test_reading() -> None:
     seen = set()
-    for case in load("partiql_qldb_statements"):
+    for case in STATEMENTS:
         statement = case["statement"]
         if not statement.lower().startswith("select"):
             continue

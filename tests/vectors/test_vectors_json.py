@@ -10,7 +10,7 @@ import pytest
 
 from stele.format.canonical import canonicalize, parse
 from stele.format.errors import CanonicalError
-from tests.vectors import load
+from tests.vectors import cases
 
 # RFC 8785 appendix B: the double's bits and its text.
 NUMBERS = [
@@ -44,7 +44,7 @@ def double(bits: str) -> float:
     return value
 
 
-@pytest.mark.parametrize("case", load("jcs_vectors")["cases"], ids=lambda case: case["name"])
+@pytest.mark.parametrize("case", cases("vectors/jcs_vectors", "cases"), ids=lambda case: case["name"])
 def test_json_canonicalization_testdata(case: dict[str, Any]) -> None:
     value, canonical = parse(case["input"].encode())
     assert canonical.decode() == case["output"]

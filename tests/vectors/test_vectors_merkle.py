@@ -12,8 +12,8 @@ from stele.verify import merkle as checker
 from stele.verify.errors import VerificationError
 from tests.vectors import load
 
-ROOTS = load("roots")
-PROOFS = load("merkle_proofs")
+ROOTS = load("vectors/roots")
+PROOFS = load("vectors/merkle_proofs")
 LEAVES = [bytes.fromhex(leaf) for leaf in ROOTS["leaves_hex"]]
 
 

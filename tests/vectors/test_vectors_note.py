@@ -13,8 +13,8 @@ from stele.verify.errors import InvalidVerifierKey, VerificationError
 from stele.verify.note import COSIGNATURE_V1, ML_DSA_44, VerifierKey, cosignature_timestamp, open_note
 from tests.vectors import load
 
-NOTES = load("note_vectors")
-COSIGNATURES = load("cosig_vectors")
+NOTES = load("vectors/note_vectors")
+COSIGNATURES = load("vectors/cosig_vectors")
 
 
 def signing_key(skey: str) -> SigningKey:

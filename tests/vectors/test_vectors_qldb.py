@@ -12,7 +12,7 @@ from stele.qldb.ion import read_binary, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash, serialize
 from tests.vectors import load
 
-QLDB = load("qldb")
+QLDB = load("qldb-vectors")
 
 
 def decode(text: str) -> bytes:

@@ -16,8 +16,8 @@ from tests.vectors import load
 from tests.vectors.test_vectors_note import signing_key
 from tests.verify.cosigning import cosign
 
-PROOFS = load("tlog_proof_vectors")
-WITNESS = load("witness_vectors")
+PROOFS = load("vectors/tlog_proof_vectors")
+WITNESS = load("vectors/witness_vectors")
 
 
 @pytest.mark.parametrize("case", PROOFS["marshal"], ids=lambda case: f"index {case['index']}")

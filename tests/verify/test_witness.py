@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +15,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client.errors import Conflict, ServerFailed, Unavailable
 from stele.client.witnesses import ask_witness, has_cosigned
+from stele.format import merkle
 from stele.format.cosignature import Cosigner
+from stele.format.note import SigningKey, sign_note
 from stele.private_keys import PrivateKeyInvalid, load_or_create_key
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.note import VerifierKey, open_note
@@ -24,15 +27,20 @@ from stele.witness.records import Records, WitnessDamaged
 from stele.witness.server import WitnessService
 from tests.client.log import Log
 from tests.client.served import serving
-from tests.vectors.test_vectors_note import signing_key
-from tests.vectors.test_vectors_tlog import WITNESS
-from tests.verify.cosigning import private_key
 
-VECTOR_PATH = tuple(bytes.fromhex(text) for text in WITNESS["consistency_proof_5_to_8_hex"])
-VECTOR_LOG = VerifierKey.parse(WITNESS["log_vkey"])
-OWN = Cosigner("witness", private_key(signing_key(WITNESS["witness_skey"])))
+LOG_KEY = SigningKey("harbour", Ed25519PrivateKey.from_private_bytes(b"l" * 32))
+LOG = VerifierKey.parse(LOG_KEY.verifier_key())
+OWN = Cosigner("witness", Ed25519PrivateKey.from_private_bytes(b"w" * 32))
 OWN_KEY = VerifierKey.parse(OWN.verifier_key())
-SIZE_5, SIZE_8 = WITNESS["checkpoint_size5"], WITNESS["checkpoint_size8"]
+LEAVES = [merkle.leaf_hash(b"%d" % number) for number in range(8)]
+PATH_5_TO_8 = (LEAVES[4], LEAVES[5], merkle.root_of_leaves(LEAVES[6:]), merkle.root_of_leaves(LEAVES[:4]))
+
+
+def signed(size, key=LOG_KEY):
+    return sign_note(f"harbour\n{size}\n{b64encode(merkle.root_of_leaves(LEAVES[:size])).decode()}\n", key)
+
+
+SIZE_5, SIZE_8 = signed(5), signed(8)
 
 
 @pytest.fixture
@@ -43,7 +51,7 @@ def records(tmp_path: Path) -> Iterator[Records]:
 
 
 def service(records: Records, *logs: VerifierKey) -> WitnessService:
-    return WitnessService(OWN, logs or [VECTOR_LOG], records, now_s=lambda: 1_700_000_000.9)
+    return WitnessService(OWN, logs or [LOG], records, now_s=lambda: 1_700_000_000.9)
 
 
 def add(witness: WitnessService, old: int, path: tuple[bytes, ...], note: str) -> str:
@@ -56,13 +64,13 @@ def refused(witness: WitnessService, old: int, path: tuple[bytes, ...], note: st
     return caught.value
 
 
-def test_the_round_of_the_vectors(records: Records) -> None:
+def test_growth_is_cosigned(records: Records) -> None:
     witness = service(records)
     first = add(witness, 0, (), SIZE_5)
     (signature,) = open_note(SIZE_5 + first, [OWN_KEY]).signatures
     assert signature.timestamp_s == 1_700_000_000
-    second = add(witness, 5, VECTOR_PATH, SIZE_8)
-    policy = TrustPolicy.k_of_n(VECTOR_LOG, [OWN_KEY], 1)
+    second = add(witness, 5, PATH_5_TO_8, SIZE_8)
+    policy = TrustPolicy.k_of_n(LOG, [OWN_KEY], 1)
     assert parse_checkpoint(SIZE_8 + second, policy).size == 8
     assert add(witness, 8, (), SIZE_8) == second  # again, at the same second
 
@@ -72,20 +80,20 @@ def test_each_refusal_has_its_status(records: Records) -> None:
     add(witness, 0, (), SIZE_5)
     assert (refused(witness, 0, (), SIZE_8)).status == 409
     assert (refused(witness, 0, (), SIZE_8)).size == 5
-    assert (refused(witness, 5, VECTOR_PATH[::-1], SIZE_8)).status == 422
+    assert (refused(witness, 5, PATH_5_TO_8[::-1], SIZE_8)).status == 422
     assert (refused(witness, 5, (), SIZE_8)).status == 422
-    assert (refused(witness, 9, VECTOR_PATH, SIZE_8)).status == 400
-    assert (refused(witness, 5, VECTOR_PATH, SIZE_8.replace("monkeys", "bananas"))).status == 404
-    unsigned = SIZE_8.replace("— monkeys 202f", "— monkeys 203f")
-    assert (refused(witness, 5, VECTOR_PATH, unsigned)).status == 403
-    changed = SIZE_8.replace("V8K9", "V8K8")
-    assert (refused(witness, 5, VECTOR_PATH, changed)).status == 403
-    add(witness, 5, VECTOR_PATH, SIZE_8)
+    assert (refused(witness, 9, PATH_5_TO_8, SIZE_8)).status == 400
+    assert (refused(witness, 5, PATH_5_TO_8, SIZE_8.replace("harbour", "airport"))).status == 404
+    unsigned = signed(8, SigningKey("harbour", Ed25519PrivateKey.from_private_bytes(b"x" * 32)))
+    assert (refused(witness, 5, PATH_5_TO_8, unsigned)).status == 403
+    changed = SIZE_8.replace(SIZE_8.splitlines()[2], SIZE_5.splitlines()[2])
+    assert (refused(witness, 5, PATH_5_TO_8, changed)).status == 403
+    add(witness, 5, PATH_5_TO_8, SIZE_8)
     assert (refused(witness, 5, (), SIZE_5)).size == 8
 
 
 def test_a_proof_from_nothing_is_empty(records: Records) -> None:
-    assert (refused(service(records), 0, VECTOR_PATH, SIZE_8)).status == 422
+    assert (refused(service(records), 0, PATH_5_TO_8, SIZE_8)).status == 422
 
 
 @pytest.mark.parametrize(
@@ -130,7 +138,7 @@ def test_what_was_cosigned_outlives_the_process(tmp_path: Path) -> None:
     (file,) = tmp_path.glob("*.note")
     file.write_text("damaged", encoding="utf-8")
     with pytest.raises(WitnessDamaged):
-        add(service(again), 5, VECTOR_PATH, SIZE_8)
+        add(service(again), 5, PATH_5_TO_8, SIZE_8)
     again.close()
 
 
@@ -241,12 +249,12 @@ def test_the_key_is_made_once_and_private(tmp_path: Path) -> None:
 
 
 def test_extension_lines_are_cosigned() -> None:
-    text = f"monkeys\n5\n{SIZE_5.splitlines()[2]}\n"
+    text = f"harbour\n5\n{SIZE_5.splitlines()[2]}\n"
     extended = f"{text}more of it\n"
-    root = open_note(SIZE_5, [VECTOR_LOG]).text
+    root = open_note(SIZE_5, [LOG]).text
     assert root == text
     cosigner = Cosigner("w", Ed25519PrivateKey.generate())
-    checkpoint = parse_checkpoint(SIZE_5, VECTOR_LOG)
+    checkpoint = parse_checkpoint(SIZE_5, LOG)
     line = cosigner.cosign(checkpoint.origin, checkpoint.size, checkpoint.root, 7, "more of it\n")
     opened = open_note(f"{extended}\n{line}", [VerifierKey.parse(cosigner.verifier_key())])
     assert opened.signatures[0].timestamp_s == 7

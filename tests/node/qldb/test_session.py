@@ -31,6 +31,7 @@ from stele.qldb.tree import dot
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver, client
 from tests.node.served import ServedNode
+from tests.qldb.samples import CASES
 from tests.vectors import load
 
 
@@ -52,9 +53,11 @@ def failure(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
     return answer["Error"]["Code"], answer["ResponseMetadata"]["HTTPStatusCode"]
 
 
-def test_every_ion_value_comes_back(driver: Driver) -> None:
+@pytest.mark.parametrize("published", [False, True])
+def test_every_ion_value_comes_back(driver: Driver, published: bool) -> None:
+    values = load("qldb-vectors")["ion_hash"] if published else CASES
     driver.run("CREATE TABLE Vectors")
-    texts = [case["ion"] for case in load("qldb")["ion_hash"] if "ion" in case and len(case["ion"]) < 200]
+    texts = [case["ion"] for case in values if "ion" in case and len(case["ion"]) < 200]
     documents = [f"{{place: {place}, found: {text}}}" for place, text in enumerate(texts)]
     written = driver.run("INSERT INTO Vectors ?", f"[{','.join(documents)}]")
     assert len({row["documentId"] for row in written}) == len(texts)
