@@ -265,7 +265,7 @@ class Forwarder:
                 timeout=_timeout(call),
                 ssl=self._trusted(),
             ) as upstream:
-                body.answer = upstream
+                body.answered(upstream)
                 _check_vouch_accepted(call, upstream.status)
                 answer = await _relay(call, upstream)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, UnicodeError) as error:
@@ -404,7 +404,17 @@ class _Body:
     def __init__(self, call: Call) -> None:
         self._call = call
         self.broke: Exception | None = None
-        self.answer: aiohttp.ClientResponse | None = None
+        self._answer: aiohttp.ClientResponse | None = None
+
+    def answered(self, answer: aiohttp.ClientResponse) -> None:
+        """Note the head of the leader's response. The sender may break off before or after it."""
+        self._answer = answer
+        self._close_if_broken()
+
+    def _close_if_broken(self) -> None:
+        if self.broke is not None and self._answer is not None:
+            # The leader began to answer during the body, and now waits for the rest of it.
+            self._answer.close()
 
     def data(self) -> bytes | AsyncIterator[bytes] | None:
         request = self._call.request
@@ -426,9 +436,7 @@ class _Body:
                 raise ConnectionResetError(problem.detail) from problem
         except BROKEN_BODY as error:
             self.broke = error
-            if self.answer is not None:
-                # The leader began to answer during the body, and now waits for the rest of it.
-                self.answer.close()
+            self._close_if_broken()
             raise
 
 

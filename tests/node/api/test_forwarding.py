@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
+from aiohttp import ClientResponse
 
 from consensus.replica import Replica
 from consensus.wire.handshake import PROTOCOL_VERSION_MIN
@@ -21,11 +22,11 @@ from node import limits
 from node.api.v1.query_workers import QueryWorkers
 from node.api.v1.statements import Done, Statements
 from node.config import Peer
-from tests.cluster.cluster import wait_until
 from tests.node.api import test_garbage as garbage
 from tests.node.qldb.driver import Driver
 from tests.node.served import PATIENT, STARTED_WITHIN_S, ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually, eventually_async
 
 MANY = 300
 """Requests at once of one client."""
@@ -96,7 +97,29 @@ def test_any_node_takes_a_write_and_a_strong_read(cluster: list[ServedNode]) -> 
 def test_a_forwarded_body_is_freed_at_once(cluster: list[ServedNode], fail: Any) -> None:
     leader, follower = leader_and_follower(cluster)
     leader.ledger("large")
-    garbage.check_garbage(follower, fail)
+    garbage.check_garbage(follower, fail, *(each for each in cluster if each is not follower))
+
+
+def test_a_load_ends_if_its_sender_leaves_just_as_the_leader_responds(
+    cluster: list[ServedNode], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader, follower = leader_and_follower(cluster)
+    start, responded = ClientResponse.start, threading.Event()
+
+    async def start_late(response, connection):
+        await start(response, connection)
+        if response.url.name == "bulk":
+            responded.set()
+            await eventually_async(connection.protocol.exception, "the body breaks off")
+        return response
+
+    monkeypatch.setattr(ClientResponse, "start", start_late)
+    head = b"POST /v1/ledgers/books/bulk?table=cars HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"
+    with socket.create_connection(("127.0.0.1", follower.port)) as sender:
+        sender.sendall(head + b"{")
+        assert responded.wait(STARTED_WITHIN_S)
+    follower.until_idle()
+    leader.until_idle()
 
 
 def test_any_node_takes_a_query(cluster: list[ServedNode]) -> None:
@@ -175,9 +198,8 @@ def test_a_query_that_was_passed_on_ends_when_its_client_leaves(cluster: list[Se
     head = b"POST /v1/ledgers/books/query HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body)
     with socket.create_connection(("127.0.0.1", follower.port)) as connection:
         connection.sendall(head + body)
-        wait_until(
+        eventually(
             lambda: b"stele_http_requests_in_flight 2.0" in leader.ask("GET", "/metrics").body,
-            STARTED_WITHIN_S,
             "the leader answers the query",
         )
     leader.until_idle()
@@ -362,7 +384,7 @@ def test_requests_that_wait_at_the_leader_stop_nobody_at_a_follower(
         for _ in range(MANY):
             address = ("127.0.0.1", follower.port)
             waiting.enter_context(socket.create_connection(address, timeout=60)).sendall(waits)
-        wait_until(lambda: waiting_at_leader == MANY, STARTED_WITHIN_S, "all wait")
+        eventually(lambda: waiting_at_leader == MANY, "all wait")
         assert follower.ask("PUT", "/v1/ledgers/books/tables/cars/documents/now", {"n": 1}).status == 201
         leader.loop.call_soon_threadsafe(released.set)
 
@@ -499,10 +521,8 @@ def test_a_leader_that_stops_hands_over_first(cluster: list[ServedNode]) -> None
     # No election timeout passes: who is left hears of the next leader at once.
     began_s = time.monotonic()
     ids = {node.config.node_id for node in others}
-    wait_until(
-        lambda: {node.ask("GET", "/v1/cluster").json["leader"] for node in others} < ids,
-        STARTED_WITHIN_S,
-        "both know it",
+    eventually(
+        lambda: {node.ask("GET", "/v1/cluster").json["leader"] for node in others} < ids, "both know it"
     )
     assert time.monotonic() - began_s < PATIENT.election_s_min
 
