@@ -21,12 +21,13 @@ def eventually(condition, what, *, within_s=HANG_S):
 
 async def eventually_async(condition, what, *, within_s=HANG_S):
     """`eventually` on the event loop. `condition` may return an awaitable."""
-    deadline_s = time.monotonic() + within_s
+    clock = asyncio.get_running_loop().time
+    deadline_s = clock() + within_s
     while True:
         result = condition()
         if inspect.isawaitable(result):
             result = await result
         if result:
             return result
-        assert time.monotonic() < deadline_s, f"timed out: {what}"
+        assert clock() < deadline_s, f"timed out: {what}"
         await asyncio.sleep(_POLL_S)

@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from tests.cluster.cluster import wait_until
 from tests.house.hosts import Hosts, sections
 from tests.house.tree import ROOT
+from tests.waiting import eventually
 
 TEXT = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8")
 
@@ -25,7 +25,7 @@ def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     for node_id in ("n1", "n2"):
         hosts.boot(node_id)
     for node_id in ("n1", "n2"):
-        wait_until(lambda: "ended with status 70" in hosts.log(node_id), 60, f"{node_id} stops")  # noqa: B023
+        eventually(lambda: "ended with status 70" in hosts.log(node_id), f"{node_id} stops")  # noqa: B023
     recorded = hosts.run("stele document get accounts balances ada -o json")
     hosts.crash("n0")
     hosts.follow(parts["Recover from the loss of all nodes"])

@@ -9,9 +9,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.cluster.cluster import wait_until
 from tests.house.hosts import ADDRESSES, Hosts, sections
 from tests.house.tree import ROOT
+from tests.waiting import eventually
 
 TEXT = (ROOT / "docs" / "year.md").read_text(encoding="utf-8")
 PARTS = sections(TEXT, 2)
@@ -28,7 +28,9 @@ def fill_the_disk(hosts: Hosts) -> None:
     hosts.run(f"ssh n1 'mkdir {old}; head -c 64M /dev/zero > {old}/000012.sst'")
     used = "$(df --output=used /var/lib | tail -n 1 | tr -d \\ )k"
     hosts.run(f"ssh n1 'until mount -o remount,size={used} /var/lib; do :; done'")
-    wait_until(lambda: "ended with status 74" in hosts.log("n1"), NOTICED_WITHIN_S, "the disk is full")
+    eventually(
+        lambda: "ended with status 74" in hosts.log("n1"), "the disk is full", within_s=NOTICED_WITHIN_S
+    )
 
 
 def damage_the_data(hosts: Hosts) -> None:
@@ -40,14 +42,16 @@ def damage_the_data(hosts: Hosts) -> None:
     half = f"$(($(stat -c %s {log}) / 2))"
     hosts.run(f"ssh n1 'printf damaged | dd of={log} bs=1 seek={half} conv=notrunc'")
     hosts.boot("n1")
-    wait_until(lambda: "ended with status 70" in hosts.log("n1"), NOTICED_WITHIN_S, "the damage is found")
+    eventually(
+        lambda: "ended with status 70" in hosts.log("n1"), "the damage is found", within_s=NOTICED_WITHIN_S
+    )
 
 
 def lose_host(hosts: Hosts, node_id: str) -> None:
     """Until the others know."""
     hosts.crash(node_id)
     ask = "curl -K cluster/curl.conf -sS 'https://10.0.1.11:7400/readyz?for=restart'"
-    wait_until(lambda: "no-margin" in hosts.run(ask), NOTICED_WITHIN_S, f"{node_id} is missed")
+    eventually(lambda: "no-margin" in hosts.run(ask), f"{node_id} is missed", within_s=NOTICED_WITHIN_S)
 
 
 def lose_the_disk(hosts: Hosts) -> None:
@@ -57,10 +61,10 @@ def lose_the_disk(hosts: Hosts) -> None:
 
 def alarm(hosts: Hosts, words: str) -> None:
     """Wait until n1 raises it."""
-    wait_until(
+    eventually(
         lambda: words in hosts.run("curl -K cluster/curl.conf -sS https://10.0.1.12:7400/readyz"),
-        NOTICED_WITHIN_S,
         f"alarm: {words}",
+        within_s=NOTICED_WITHIN_S,
     )
 
 
@@ -75,10 +79,10 @@ def set_all_clocks_wrong(hosts: Hosts) -> None:
         hosts.clocks[node_id].set(86_400)
     late = (datetime.now(UTC) + timedelta(hours=12)).isoformat()
     put = "stele document put accounts balances late '{}' -o json"
-    wait_until(
+    eventually(
         lambda: json.loads(hosts.run(put)).get("at", "") > late,
-        NOTICED_WITHIN_S,
         "the wrong time is believed",
+        within_s=NOTICED_WITHIN_S,
     )
 
 
@@ -123,7 +127,7 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
         assert client.poll() is None, client.communicate()[0]
     hosts.run("stele cluster status --wait")
     look = "for node in ${STELE_ENDPOINTS//,/ }; do curl -K cluster/curl.conf -fsS $node/readyz; done"
-    wait_until(lambda: "alarms" not in hosts.run(look), NOTICED_WITHIN_S, "no node has an alarm")
+    eventually(lambda: "alarms" not in hosts.run(look), "no node has an alarm", within_s=NOTICED_WITHIN_S)
     (hosts.desk / "stop").touch()
     said, _ = client.communicate(timeout=60)
     assert client.returncode == 0, said

@@ -167,6 +167,10 @@ class ServedNode:
 
         self.run(skip())
 
+    def advance_until(self, condition: Callable[[], Any], step_s: float) -> None:
+        """Skip time in steps until a timeout has made `condition` true."""
+        eventually(lambda: condition() or self.advance(step_s), "the timeout takes effect")
+
     @contextmanager
     def paused(self):
         """Keep the node's event loop from running."""

@@ -16,9 +16,10 @@ import pytest
 
 from node.demo import sample
 from node.trust.keys.signing_keys import load_log_keys
-from tests.node.served import STARTED_WITHIN_S, until
+from tests.node.served import STARTED_WITHIN_S
 from tests.node.test_config import steled
 from tests.ports import free_demo_port
+from tests.waiting import eventually
 
 
 def alive(pid: int) -> bool:
@@ -46,7 +47,7 @@ class Demo:
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join(path for path in sys.path if path)}
         with (self.directory / "demo.log").open("ab") as log:
             self.process = subprocess.Popen(self.command(self.port), stdout=log, stderr=log, env=environment)
-        return dict(until(self.ready, "the demo did not come up"))
+        return dict(eventually(self.ready, "the demo did not come up"))
 
     def ready(self) -> dict[str, Any]:
         """What the ready file says; empty while there is none, or one that is not ours."""
@@ -98,8 +99,8 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
 
     first_pid = demo.node_pid
     os.kill(first_pid, signal.SIGKILL)
-    until(lambda: demo.node_pid != first_pid, "the node was not started again")
-    until(demo.serves, "the node that was started again does not serve")
+    eventually(lambda: demo.node_pid != first_pid, "the node was not started again")
+    eventually(demo.serves, "the node that was started again does not serve")
     assert demo.get(f"/v1/ledgers/{sample.LEDGER}") == ledger
 
     node_pid = demo.node_pid
@@ -113,7 +114,7 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
     assert demo.get(f"/v1/ledgers/{sample.LEDGER}") == ledger
     node_pid = demo.node_pid
     demo.signal(signal.SIGKILL)
-    until(lambda: not alive(node_pid), "the node outlived its supervisor")
+    eventually(lambda: not alive(node_pid), "the node outlived its supervisor")
 
 
 def test_a_port_in_use_and_a_directory_in_use_are_said_clearly(

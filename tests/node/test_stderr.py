@@ -19,8 +19,8 @@ import pytest
 
 from node import limits
 from node.trust.keys.signing_keys import create_log_key
-from tests.node.served import until
 from tests.ports import free_port
+from tests.waiting import eventually
 
 TIMEOUT_S = 60
 LINES = 5000
@@ -81,7 +81,7 @@ def serving(directory: Path, stderr: int) -> Iterator[tuple[subprocess.Popen[byt
         *(f"--log-key-file={directory / 'log-key.pem'}", f"--http-port={port}", f"--raft-port={free_port()}"),
     ]
     with python(*arguments, stderr=stderr) as node:
-        until(lambda: is_ready(f"http://127.0.0.1:{port}"), "the node is ready")
+        eventually(lambda: is_ready(f"http://127.0.0.1:{port}"), "the node is ready")
         yield node, f"http://127.0.0.1:{port}"
 
 

@@ -9,7 +9,6 @@ import ssl
 import subprocess
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -22,8 +21,9 @@ from node.trust.keys.signing_keys import create_log_key
 from storage.engine import Engine
 from storage.errors import InvariantBroken
 from tests.node.api.test_bulk import Stream
-from tests.node.served import ServedNode, until
+from tests.node.served import ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 
 def test_commits_on_their_way_are_answered_before_the_end(tmp_path: Path) -> None:
@@ -85,7 +85,7 @@ def test_clients_that_reconnect_until_the_end_lose_no_request(tmp_path: Path, en
     writers = [threading.Thread(target=write, args=(number,)) for number in range(8)]
     for writer in writers:
         writer.start()
-    until(lambda: len(statuses) > 8, "they write")
+    eventually(lambda: len(statuses) > 8, "they write")
     node.stop()
     for writer in writers:
         writer.join()
@@ -103,7 +103,7 @@ def test_kept_connections_get_a_last_answer(tmp_path: Path, monkeypatch: pytest.
     unused.connect()
     with ThreadPoolExecutor() as threads:
         stopping = threads.submit(node.stop)
-        until(lambda: node.node.health.draining, "it stops")
+        eventually(lambda: node.node.health.draining, "it stops")
         for connection in (used, unused):
             connection.request("GET", "/readyz")
             answer = connection.getresponse()
@@ -133,8 +133,7 @@ def test_a_node_ends_while_it_rewrites_files(tmp_path: Path, monkeypatch: pytest
 
     def compact(engine: Engine, _ranges: object) -> None:
         rewriting.set()
-        while not engine._is_cancelled:
-            time.sleep(0.01)
+        eventually(lambda: engine._is_cancelled, "the rewrite is cancelled")
 
     monkeypatch.setattr(Engine, "_compact", compact)
     node = ServedNode(tmp_path).start()

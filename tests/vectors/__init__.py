@@ -1,11 +1,14 @@
 """Known answers of other projects. Their files are outside the repository (CONTRIBUTING.md)."""
 
+import base64
 import json
 import os
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from stele.format.note import SigningKey
 from tests.house.tree import ROOT
 
 FOLDER = Path(os.environ.get("TEST_VECTORS") or ROOT.parent / "shared")
@@ -28,3 +31,11 @@ def cases(name, member):
         return load(name)[member]
     except pytest.skip.Exception as missing:
         return [pytest.param({}, marks=pytest.mark.skip(reason=missing.msg), id="missing")]
+
+
+def signing_key(skey: str) -> SigningKey:
+    """Read golang's "PRIVATE+KEY+<name>+<id>+<base64 of 01 || seed>"."""
+    _, _, name, key_id, encoded = skey.split("+", 4)
+    key = SigningKey(name, Ed25519PrivateKey.from_private_bytes(base64.b64decode(encoded)[1:]))
+    assert key.key_id.hex() == key_id
+    return key

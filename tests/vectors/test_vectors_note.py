@@ -6,23 +6,14 @@ import base64
 from typing import Any
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.format.note import SigningKey, sign_note
+from stele.format.note import sign_note
 from stele.verify.errors import InvalidVerifierKey, VerificationError
 from stele.verify.note import COSIGNATURE_V1, ML_DSA_44, VerifierKey, cosignature_timestamp, open_note
-from tests.vectors import load
+from tests.vectors import load, signing_key
 
 NOTES = load("vectors/note_vectors")
 COSIGNATURES = load("vectors/cosig_vectors")
-
-
-def signing_key(skey: str) -> SigningKey:
-    """Read golang's "PRIVATE+KEY+<name>+<id>+<base64 of 01 || seed>"."""
-    _, _, name, key_id, encoded = skey.split("+", 4)
-    key = SigningKey(name, Ed25519PrivateKey.from_private_bytes(base64.b64decode(encoded)[1:]))
-    assert key.key_id.hex() == key_id
-    return key
 
 
 @pytest.mark.parametrize("case", NOTES["cases"], ids=lambda case: case["name"])

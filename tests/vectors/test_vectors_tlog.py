@@ -12,8 +12,7 @@ from stele.verify.errors import InvalidProof, Malformed, Mismatch, Unsigned
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.tlog_proof import TlogProof
-from tests.vectors import load
-from tests.vectors.test_vectors_note import signing_key
+from tests.vectors import load, signing_key
 from tests.verify.cosigning import cosign
 
 PROOFS = load("vectors/tlog_proof_vectors")

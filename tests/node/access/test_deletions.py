@@ -11,12 +11,13 @@ from typing import Any, cast
 import pytest
 
 from consensus.config import MemberStatus, ReplicaStatus, Role
-from node import limits
 from node.access.deletions import Deletions, MembersBehind
 from storage.commands import DropLedger, SetLedger
 from storage.outcomes import Outcome, Refused
 from tests.storage.apply.signing import rule, set_rules, signers
 from tests.storage.driver import LEDGER, Driver, committed
+
+pytestmark = pytest.mark.virtual_time
 
 ADA = signers("ada")
 
@@ -76,9 +77,8 @@ def leader(tmp_path: Path) -> Iterator[Leader]:
 
 @pytest.mark.parametrize(("fault", "value"), [("unapplied", 1), ("unwritten", 1), ("name", "n2")])
 async def test_a_member_that_was_just_heard_can_prevent_the_deletion(
-    leader: Leader, monkeypatch: pytest.MonkeyPatch, fault: str, value: object
+    leader: Leader, fault: str, value: object
 ) -> None:
-    monkeypatch.setattr(limits, "DELETION_CONFIRM_TIMEOUT_S", 0.05)
     leader.unrequire()
     setattr(leader, fault, value)
     with pytest.raises(MembersBehind, match="n1"):
@@ -98,7 +98,6 @@ async def test_the_wait_ends_if_a_request_swallows_its_cancellation(
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
 
-    monkeypatch.setattr(limits, "DELETION_CONFIRM_TIMEOUT_S", 0.05)
     monkeypatch.setattr(leader, "get", get)
     leader.unrequire()
     with pytest.raises(MembersBehind, match="n1"):

@@ -26,9 +26,9 @@ from node.query.reading import Page, Wanted
 from stele.format.api_token import key_id_of, new_token, token_hash
 from stele.format.times import format_time
 from stele.qldb.ids import id_text
-from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded, now_us
 from tests.node.served import Answer, ServedNode, answer_of
+from tests.waiting import eventually
 
 SECRET = "what only readers may see"
 PATH_NAMES = {
@@ -409,7 +409,7 @@ def test_a_stream_shows_what_its_reader_may_read_and_ends_with_that(node: Guarde
     assert node.send(token, "GET", f"{stream}&tables=default,other").slug == "forbidden"
     with ThreadPoolExecutor(1) as pool:
         following = pool.submit(node.send, token, "GET", f"{stream}&tables=default")
-        wait_until(lambda: "stele_change_streams 1.0" in metrics(node), 60, "the stream begins")
+        eventually(lambda: "stele_change_streams 1.0" in metrics(node), "the stream begins")
         assert node.send(node.admin, "DELETE", f"/v1/access/tokens/{key_id_of(token)}").status == 200
         shown = following.result(60).body
     assert SECRET.encode() in shown

@@ -19,9 +19,9 @@ from multidict import CIMultiDict
 
 from node import limits
 from stele.client import BulkLine, Client
-from tests.cluster.cluster import wait_until
 from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 NGINX = shutil.which("nginx", path="/usr/sbin:/usr/local/sbin:/usr/bin:/usr/local/bin")
 pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
@@ -94,7 +94,7 @@ def nginx(
             return False
 
     try:
-        wait_until(serves, 60, "nginx serves")
+        eventually(serves, "nginx serves")
         yield proxied
     finally:
         process.terminate()

@@ -14,7 +14,8 @@ from aiohttp import web
 
 from node.api.edge.connection import Connection
 from node.api.edge.unread import UnreadAnswers
-from tests.node.served import ServedNode, until
+from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 LINES = b'{"data":{"n":1}}\n' * 2_000
 """Several chunks of a bulk load."""
@@ -39,7 +40,7 @@ def test_failed_commits_of_clients_that_left_are_not_logged(
             head = f"{method} {path} HTTP/1.1\r\nHost: stele\r\nContent-Length: {len(body)}\r\n\r\n"
             with socket.create_connection(("127.0.0.1", node.port)) as connection:
                 connection.sendall(head.encode() + body)
-                until(
+                eventually(
                     lambda: services.committer.entries_in_flight or services.committer.pending_commands,
                     "the request is not at work",
                 )

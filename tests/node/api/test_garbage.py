@@ -8,6 +8,7 @@ import socket
 import tracemalloc
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from urllib.parse import urlencode
 
 import pytest
@@ -144,18 +145,20 @@ def test_a_failed_request_leaves_no_large_garbage(
     check_garbage(node, fail)
 
 
-def check_garbage(node: ServedNode, fail: Callable[[ServedNode], None]) -> None:
-    gc.collect()
-    gc.disable()
-    tracemalloc.start()
-    try:
+def check_garbage(node: ServedNode, fail: Callable[[ServedNode], None], *others: ServedNode) -> None:
+    """`others` are all other nodes of this process."""
+    with ExitStack() as stack:
+        gc.disable()
+        stack.callback(gc.enable)
+        tracemalloc.start()
+        stack.callback(tracemalloc.stop)
         fail(node)
-        for _ in range(3):  # The node frees an answer only once it has noticed that the connection is closed.
-            node.until_idle()
+        # A node frees an answer only once it has noticed that the connection is closed.
+        for each in (node, *others) * 3:
+            each.until_idle()
+        for each in (node, *others):  # Otherwise, memory that a node frees meanwhile would count as garbage.
+            stack.enter_context(each.paused())
         before = large_blocks()
         gc.collect()
         freed = before - large_blocks()
-    finally:
-        tracemalloc.stop()
-        gc.enable()
     assert freed.total() < len(TEXT) // 2, freed

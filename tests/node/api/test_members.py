@@ -19,8 +19,9 @@ from node.api.edge.problems import Problem
 from node.api.v1.members import check_voters
 from node.config import Peer
 from node.upkeep.membership import ChangeInProgress, MembershipWatch
-from tests.node.served import Answer, ServedNode, until
+from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 MEMBERS = "/v1/cluster/members"
 
@@ -78,10 +79,10 @@ class Cluster:
         return next((each for each in self.status()["members"] if each["id"] == node_id), None)
 
     def leader(self) -> ServedNode:
-        return self.nodes[until(lambda: self.status().get("leader"), "nobody leads")]
+        return self.nodes[eventually(lambda: self.status().get("leader"), "nobody leads")]
 
     def promote(self, node_id: str) -> None:
-        until(lambda: self.member(node_id)["caught_up"], f"{node_id} does not catch up")
+        eventually(lambda: self.member(node_id)["caught_up"], f"{node_id} does not catch up")
         assert self.nodes["n0"].ask("POST", f"{MEMBERS}/{node_id}/promote").json["voter"] is True
 
     def stop(self) -> None:
@@ -162,7 +163,7 @@ def test_a_node_with_a_cluster_of_its_own_is_refused_and_keeps_its_data(cluster:
     other = cluster.nodes["n8"]
     try:
         other.ledger("others")
-        until(lambda: other.ask("GET", "/v1/ledgers/$system").status == 200, "n8 has no cluster id")
+        eventually(lambda: other.ask("GET", "/v1/ledgers/$system").status == 200, "n8 has no cluster id")
         refused = cluster.nodes["n1"].ask("POST", MEMBERS, new)
         assert (refused.status, refused.slug) == (409, "other-cluster")
         ids = [each.ask("GET", "/v1/ledgers/$system").json["id"] for each in (other, cluster.nodes["n0"])]
@@ -211,7 +212,7 @@ def add_and_promote(cluster: Cluster) -> None:
         assert cluster.nodes["n0"].ask("POST", f"{MEMBERS}/n3/promote").json["voter"] is True
     assert cluster.status()["quorum"] == 3
     for node in cluster.nodes.values():
-        until(lambda: node.ask("GET", "/readyz?for=restart").status == 200, "the next may be restarted")  # noqa: B023
+        eventually(lambda: node.ask("GET", "/readyz?for=restart").status == 200, "the next may be restarted")  # noqa: B023
     assert "even-voters" in [warning["kind"] for warning in cluster.status()["warnings"]]
 
 
@@ -229,7 +230,7 @@ def pass_requests_on(cluster: Cluster) -> None:
     led = cluster.nodes["n3"].ask("POST", "/v1/cluster/transfer", {"target": "n3"})
     assert led.json == {"leader": "n3"}
     for node in cluster.nodes.values():
-        until(partial(led_by, node, "n3"), "n3 is not known to lead")
+        eventually(partial(led_by, node, "n3"), "n3 is not known to lead")
         written = written_through(node, f"to-n3-from-{node.config.node_id}")
         assert (written.status, written.headers["X-Stele-Node"]) == (201, "n3")
 
@@ -253,10 +254,10 @@ def show_metrics(cluster: Cluster) -> None:
 def remove_the_leader(cluster: Cluster) -> None:
     gone = cluster.nodes["n3"].ask("DELETE", f"{MEMBERS}/n3")
     assert (gone.status, gone.body) == (204, b"")
-    until(lambda: cluster.status().get("leader") in {"n0", "n1", "n2"}, "nobody took over")
+    eventually(lambda: cluster.status().get("leader") in {"n0", "n1", "n2"}, "nobody took over")
     leader_id = cluster.leader().config.node_id
     for node_id in ("n0", "n1", "n2"):
-        until(partial(led_by, cluster.nodes[node_id], leader_id), f"{leader_id} is not known to lead")
+        eventually(partial(led_by, cluster.nodes[node_id], leader_id), f"{leader_id} is not known to lead")
     assert cluster.member("n3") is None
     for node_id in ("n0", "n1", "n2"):
         for method, path in (("DELETE", f"{MEMBERS}/n3"), ("POST", f"{MEMBERS}/n3/promote")):
@@ -266,8 +267,10 @@ def remove_the_leader(cluster: Cluster) -> None:
     assert (back.status, back.slug) == (409, "member-retired")
     assert written_through(cluster.nodes["n0"], "after").status == 201
     removed = cluster.nodes["n3"]
-    until(lambda: removed.ask("GET", "/readyz").status == 503, "the removed node takes itself for ready")
-    until(lambda: written_through(removed, "through-removed").slug == "not-a-member", "it passes requests on")
+    eventually(lambda: removed.ask("GET", "/readyz").status == 503, "the removed node takes itself for ready")
+    eventually(
+        lambda: written_through(removed, "through-removed").slug == "not-a-member", "it passes requests on"
+    )
     refused = written_through(removed, "through-removed").json["detail"]
     assert refused.startswith("n3 was removed from the cluster; send requests to a member, such as http://")
     stale = removed.ask("GET", "/v1/ledgers?consistency=snapshot")
@@ -328,7 +331,7 @@ def test_no_change_that_the_rest_could_not_commit(cluster: Cluster) -> None:
     def status() -> Any:
         return leader.ask("GET", "/v1/cluster?consistency=strong").json
 
-    until(lambda: "member-down" in [each["kind"] for each in status()["warnings"]], "nobody misses it")
+    eventually(lambda: "member-down" in [each["kind"] for each in status()["warnings"]], "nobody misses it")
     refused = leader.ask("DELETE", f"{MEMBERS}/{removed}")
     assert (refused.status, refused.slug) == (409, "quorum-at-risk")
     assert away in refused.json["detail"]

@@ -8,10 +8,10 @@ import json
 import os
 import signal
 import socket
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -21,9 +21,9 @@ from node import limits
 from node.api.edge.route import NDJSON
 from node.api.v1 import query_workers
 from stele.client import BlockingClient, Invalid, Unavailable
-from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -67,25 +67,44 @@ def test_a_query_shows_one_block(node: ServedNode) -> None:
     assert ask(node, names, view=f"as_of_seq={before}").json["rows"] == ["Saab", "Volvo"]
 
 
-def test_no_query_gets_past_the_limits(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert ask(node, "SELECT a.n FROM cars AS a, cars AS b").slug == "query-too-large"
-    monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 1.0)
+@pytest.fixture
+def running(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The queries whose time has begun to run."""
+    found, converse = [], query_workers.QueryWorkers._converse
+
+    def note(workers, query, *arguments):
+        found.append(query)
+        return converse(workers, query, *arguments)
+
+    monkeypatch.setattr(query_workers.QueryWorkers, "_converse", note)
+    return found
+
+
+def test_queries_end_when_their_time_is_over(node: ServedNode, running: list[Any]) -> None:
     endless = "SELECT COUNT(*) FROM cars AS a, cars AS b, cars AS c"
     with ThreadPoolExecutor(limits.QUERIES_MAX) as clients:
         answers = clients.map(lambda _: ask(node, endless), range(limits.QUERIES_MAX))
+        eventually(lambda: len(running) == limits.QUERIES_MAX, "all run")
+        node.advance(limits.QUERY_TIMEOUT_S)
         assert [each.slug for each in answers] == ["query-too-large"] * limits.QUERIES_MAX
+
+
+def test_rows_and_memory_are_limited(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert ask(node, "SELECT a.n FROM cars AS a, cars AS b").slug == "query-too-large"
     hungry = f"SELECT VALUE '{'x' * 10_000}' || CAST(b.n AS STRING) FROM cars AS a, cars AS b ORDER BY a.n"  # noqa: S608
-    monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 60.0)
     monkeypatch.setattr(limits, "QUERY_MEMORY_SIZE_BYTES_MAX", 160 << 20)
     assert ask(node, hungry).slug == "query-too-large"
     assert ask(node, "SELECT 1").json["rows"] == [{"_1": 1}]
 
 
-def test_a_timeout_names_the_index_that_is_missing(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 5.0)  # A busy machine needs seconds to begin.
-    answer = ask(node, "SELECT (SELECT COUNT(*) FROM cars AS b WHERE b.n < a.n) AS n FROM cars AS a")
-    assert answer.slug == "query-too-large"
-    assert answer.json["detail"].endswith("took longer than 5 s: narrow it or CREATE INDEX ON cars (n)")
+def test_a_timeout_names_the_index_that_is_missing(node: ServedNode, running: list[Any]) -> None:
+    statement = "SELECT (SELECT COUNT(*) FROM cars AS b WHERE b.n < a.n) AS n FROM cars AS a"
+    with ThreadPoolExecutor(1) as client:
+        asked = client.submit(ask, node, statement)
+        eventually(lambda: running and running[0].missing_indexes, "the query is planned")
+        node.advance(limits.QUERY_TIMEOUT_S)
+    assert asked.result().slug == "query-too-large"
+    assert "CREATE INDEX ON cars (n)" in asked.result().json["detail"]
 
 
 def test_errors_reach_the_client(node: ServedNode) -> None:
@@ -146,11 +165,6 @@ def begun(node: ServedNode, statement: str) -> socket.socket:
     return connection
 
 
-def wait_for_requests(node: ServedNode, count: int) -> None:
-    while b"stele_http_requests_in_flight %.1f" % (count + 1) not in node.ask("GET", "/metrics").body:
-        time.sleep(0.01)
-
-
 def test_a_query_ends_when_its_client_leaves(node: ServedNode) -> None:
     """The last one finds no rows, and reads no more documents: nothing but the connection says it."""
     with BlockingClient(node.url) as client:
@@ -159,7 +173,7 @@ def test_a_query_ends_when_its_client_leaves(node: ServedNode) -> None:
             assert next(rows) == {"n": 0}
             rows.close()
     with begun(node, f"{ENDLESS} WHERE a.n + b.n + c.n < 0"):
-        wait_for_requests(node, 1)
+        node.until_handling(1)
     node.until_idle()
 
 
@@ -171,7 +185,7 @@ def test_queries_that_compute_for_long_make_way_for_others(
         count = limits.QUERIES_MAX + limits.QUERIES_LONG_MAX
         for _ in range(count):
             connections.enter_context(begun(node, "SELECT COUNT(*) FROM cars AS a, cars AS b, cars AS c"))
-        wait_for_requests(node, count)
+        node.until_handling(count)
         for _ in range(3):
             assert ask(node, "SELECT 1").json["rows"] == [{"_1": 1}]
     node.until_idle()
@@ -195,20 +209,22 @@ def test_an_idle_process_that_was_killed_is_replaced(node: ServedNode) -> None:
     assert killed
     for each in killed:
         os.kill(int(each.name), signal.SIGKILL)
-    wait_until(lambda: not any(each.exists() for each in killed), 60, "the processes are gone")
+    eventually(lambda: not any(each.exists() for each in killed), "the processes are gone")
     assert ask(node, "SELECT 1").status == 200
 
 
-def test_a_query_waits_for_its_reader_until_its_time_is_over(
-    node: ServedNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 1.0)
-    # Large rows, of which the buffers between node and client hold few: each takes the client a while.
+def test_a_query_waits_for_its_reader_until_its_time_is_over(node: ServedNode) -> None:
+    # Large rows, of which the buffers between node and client hold few.
     large = ENDLESS.replace("a.n AS n", f"'{'x' * 5_000}' AS text")
     with BlockingClient(node.url) as client:
         rows = client.ledger("shop").rows(large)
-        with pytest.raises(Invalid, match="longer than 1 s"):
-            collections.deque(map(time.sleep, (0.0005 for _ in rows)), maxlen=0)
+        next(rows)
+        # In two steps: the connection would end if the client read nothing for as long.
+        node.advance(0.6 * limits.QUERY_TIMEOUT_S)
+        assert len(list(islice(rows, 5_000))) == 5_000
+        node.advance(0.4 * limits.QUERY_TIMEOUT_S)
+        with pytest.raises(Invalid, match=f"{limits.QUERY_TIMEOUT_S:g} s"):
+            collections.deque(rows, maxlen=0)
 
 
 def test_slow_readers_make_way_for_others(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,6 +31,7 @@ from stele.qldb.ids import id_text
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode, until
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -224,7 +225,7 @@ def test_no_line_of_a_bulk_load_is_committed_after_the_revocation(node: Guarded)
 
     with ThreadPoolExecutor() as threads:
         loads = [threads.submit(load) for _ in range(4)]
-        until(lambda: node.journals()["cars"] > size + 8, "the loads have begun")
+        eventually(lambda: node.journals()["cars"] > size + 8, "the loads have begun")
         assert node.send(node.admin, "DELETE", f"/v1/access/tokens/{key_id_of(token)}").status == 200
         size = node.journals()["cars"]
         for each in loads:

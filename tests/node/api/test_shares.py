@@ -10,8 +10,8 @@ from contextlib import ExitStack
 import pytest
 
 from node import limits
-from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded
+from tests.waiting import eventually
 
 DOCUMENT = "/v1/ledgers/cars/tables/default/documents/a"
 Begin = Callable[[str], socket.socket]
@@ -52,7 +52,7 @@ def test_waiting_requests_leave_connections_for_others(
     target = f"{DOCUMENT}?consistency=snapshot&min_seq={seq + 999}"
     head = f"GET {target} HTTP/1.1\nHost: x\nAuthorization: Bearer {token}\n\n"
     clients = [begin(head * 3) for _ in range(12)]
-    wait_until(lambda: len(answered(clients)) >= 4, 30, "the requests beyond the share are refused")
+    eventually(lambda: len(answered(clients)) >= 4, "the requests beyond the share are refused")
     assert all(each.recv(100).startswith(b"HTTP/1.1 429") for each in answered(clients))
     for _ in range(8):
         assert begin(head * 3).recv(100).startswith(b"HTTP/1.1 429")

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 import random
 import select
 import socket
-import time
+import tracemalloc
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 import pytest
 
 from node import limits
-from tests.cluster.cluster import Cluster, wait_until
 from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 DOCUMENT_SIZE_BYTES = 1_000_000
 
@@ -44,6 +41,11 @@ def ended(connection: socket.socket) -> bool:
     return bool(poll.poll(0))
 
 
+def until_disconnected(node: ServedNode, connection: socket.socket) -> None:
+    eventually(lambda: metric(node, "stele_http_unread_bytes") > 0, "an answer is stuck")
+    node.advance_until(lambda: ended(connection), limits.UNREAD_TIMEOUT_S)
+
+
 def metric(node: ServedNode, name: str) -> float:
     lines = node.ask("GET", "/metrics").body.decode().splitlines()
     return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
@@ -52,86 +54,57 @@ def metric(node: ServedNode, name: str) -> float:
 @pytest.fixture
 def large(node: ServedNode, ledger: str) -> str:
     """The path of a document of 1 MB."""
+    eventually(lambda: metric(node, "stele_http_unread_bytes") == 0, "other tests' connections are closed")
     path = f"{ledger}/tables/cars/documents/large"
     assert node.ask("PUT", f"/v1/ledgers/{path}", {"x": "a" * DOCUMENT_SIZE_BYTES}).status == 201
     return path
 
 
-def ask(port: int, method: str, path: str, document: dict[str, str] | None = None) -> None:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-    connection.request(method, f"/v1/ledgers/{path}", json.dumps(document) if document else None)
-    assert connection.getresponse().status == 201
-    connection.close()
-
-
-def resident_size_bytes(pid: int) -> int:
-    status = Path(f"/proc/{pid}/status").read_text()
-    return int(status.split("VmRSS:")[1].split()[0]) << 10
-
-
-def test_pipelined_requests_cost_a_node_one_answer_a_connection(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 1, "--insecure")
-    try:
-        cluster.start()
-        (node,) = cluster.nodes()
-        port = int(node.http.rpartition(":")[2])
-        ask(port, "PUT", "library")
-        ask(port, "PUT", "library/tables/books")
-        ask(port, "PUT", "library/tables/books/documents/large", {"x": "a" * DOCUMENT_SIZE_BYTES})
-        request = get("library/tables/books/documents/large?consistency=snapshot")
-        before = resident_size_bytes(node.pid)
-        with ExitStack() as open_connections:
-            for _ in range(4):
-                open_connections.enter_context(unread(port, request, 100))
-            largest = 0
-            until = time.monotonic() + 3
-            while time.monotonic() < until:
-                largest = max(largest, resident_size_bytes(node.pid))
-                time.sleep(0.05)
-        assert largest - before < 60 * DOCUMENT_SIZE_BYTES
-    finally:
-        cluster.kill_everything()
+def test_pipelined_requests_cost_a_node_one_answer_a_connection(node: ServedNode, large: str) -> None:
+    with ExitStack() as stack:
+        tracemalloc.start()
+        stack.callback(tracemalloc.stop)
+        for _ in range(4):
+            stack.enter_context(unread(node.port, get(f"{large}?consistency=snapshot"), 100))
+        eventually(
+            lambda: metric(node, "stele_http_unread_bytes") > 2 * DOCUMENT_SIZE_BYTES, "answers are stuck"
+        )
+        for _ in range(100):  # Each takes turns of the loop, in which the node could answer the others.
+            assert node.ask("GET", "/livez").status == 200
+        assert tracemalloc.get_traced_memory()[1] < 30 * DOCUMENT_SIZE_BYTES
 
 
 @pytest.mark.parametrize("ending", ["", "Connection: close\r\n"])
-def test_a_client_that_does_not_read_is_disconnected(
-    node: ServedNode, large: str, monkeypatch: pytest.MonkeyPatch, ending: str
-) -> None:
-    monkeypatch.setattr(limits, "UNREAD_TIMEOUT_S", 0.3)
+def test_a_client_that_does_not_read_is_disconnected(node: ServedNode, large: str, ending: str) -> None:
     before = metric(node, "stele_http_slow_readers_total")
     with unread(node.port, get(large, headers=ending), 1 if ending else 5) as connection:
-        wait_until(lambda: ended(connection), 60, "the connection ends")
+        until_disconnected(node, connection)
     assert metric(node, "stele_http_slow_readers_total") == before + 1
     assert metric(node, "stele_http_unread_bytes") == 0
 
 
-def test_a_backup_waits_longer_for_its_client(
-    node: ServedNode, large: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_backup_waits_longer_for_its_client(node: ServedNode, large: str) -> None:
     """The client also waits for an object store."""
-    monkeypatch.setattr(limits, "UNREAD_TIMEOUT_S", 0.3)
     content = {"x": random.randbytes(DOCUMENT_SIZE_BYTES // 2).hex()}
     assert node.ask("PUT", f"/v1/ledgers/{large}", content).status == 200
     request = b"POST /v1/backup HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
     with unread(node.port, request, 1) as backup:
-        wait_until(lambda: metric(node, "stele_http_unread_bytes") > 0, 60, "the backup waits")
-        with unread(node.port, get(large), 5) as other:
-            wait_until(lambda: ended(other), 60, "the other connection ends")
+        eventually(lambda: metric(node, "stele_http_unread_bytes") > 0, "the backup waits")
+        for _ in range(5):
+            node.advance(limits.UNREAD_TIMEOUT_S)
         assert not ended(backup)
-    wait_until(lambda: metric(node, "stele_http_unread_bytes") == 0, 60, "the backup ends")
+    eventually(lambda: metric(node, "stele_http_unread_bytes") == 0, "the backup ends")
 
 
-def test_a_client_that_reads_slowly_gets_everything(
-    node: ServedNode, large: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "UNREAD_TIMEOUT_S", 2.0)
+def test_a_client_that_reads_slowly_gets_everything(node: ServedNode, large: str) -> None:
+    large += "?consistency=snapshot"
     request = get(large) * 2 + get(large, "HEAD") + get(large, headers="Connection: close\r\n")
     with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
         connection.sendall(request)
         answer = b""
         while piece := connection.recv(100_000):
             answer += piece
-            time.sleep(0.08)
+            node.advance(1.5 * limits.UNREAD_TIMEOUT_S * len(piece) / DOCUMENT_SIZE_BYTES)
     assert answer.count(b"HTTP/1.1 200 OK") == 4
     assert answer.count(b"a" * DOCUMENT_SIZE_BYTES) == 3
 
@@ -153,11 +126,11 @@ def test_all_unread_answers_together_have_a_bound(
     before = metric(node, "stele_http_slow_readers_total")
     with ExitStack() as open_connections:
         connections = [open_connections.enter_context(unread(node.port, get(large), 20)) for _ in range(12)]
-        wait_until(lambda: metric(node, "stele_http_slow_readers_total") >= before + 7, 60, "some end")
+        eventually(lambda: metric(node, "stele_http_slow_readers_total") >= before + 7, "some end")
         assert metric(node, "stele_http_unread_bytes") <= 5 * DOCUMENT_SIZE_BYTES
         assert not all(ended(connection) for connection in connections)
         assert len(node.ask("GET", f"/v1/ledgers/{large}").body) > DOCUMENT_SIZE_BYTES
-    wait_until(lambda: metric(node, "stele_http_unread_bytes") == 0, 60, "what was unread is dropped")
+    eventually(lambda: metric(node, "stele_http_unread_bytes") == 0, "what was unread is dropped")
 
 
 def test_a_node_stops_while_a_client_does_not_read(
@@ -169,5 +142,5 @@ def test_a_node_stops_while_a_client_does_not_read(
     path = f"{ledger}/tables/cars/documents/large"
     assert node.ask("PUT", f"/v1/ledgers/{path}", {"x": "a" * DOCUMENT_SIZE_BYTES}).status == 201
     with unread(node.port, get(path), 5):
-        wait_until(lambda: metric(node, "stele_http_unread_bytes") > 0, 60, "an answer is stuck")
+        eventually(lambda: metric(node, "stele_http_unread_bytes") > 0, "an answer is stuck")
         node.stop()

@@ -7,7 +7,6 @@ import resource
 import socket
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -22,6 +21,7 @@ from storage.format_upgrade import UNCOUNTED_FORMAT
 from storage.store import Store
 from tests.node.test_config import steled
 from tests.ports import free_port
+from tests.waiting import eventually
 
 STARTED_WITHIN_S = 60.0
 
@@ -58,16 +58,15 @@ def starting(
 
 
 def until_ready(process: subprocess.Popen[str], port: int) -> None:
-    deadline = time.monotonic() + STARTED_WITHIN_S
-    while True:
+    def is_ready() -> bool:
         assert process.poll() is None
-        assert time.monotonic() < deadline
         try:
             urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=60).close()
         except OSError:
-            time.sleep(0.05)
-        else:
-            return
+            return False
+        return True
+
+    eventually(is_ready, "the node is ready")
 
 
 @pytest.mark.parametrize(

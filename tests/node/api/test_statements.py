@@ -17,7 +17,8 @@ from node.api.v1.statements import Statements
 from node.query.reading import Page, Wanted
 from storage.commands import Operation, Transact
 from tests.node.guarded import Guarded
-from tests.node.served import Answer, ServedNode, until
+from tests.node.served import Answer, ServedNode
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -115,7 +116,7 @@ def test_steady_writes_do_not_starve_a_statement_without_an_index(
 
     monkeypatch.setattr(Statements, "_run", overtaken)
     assert rows(node, "UPDATE steady SET n = 1 WHERE n = 0") == [{"documentId": "c"}]
-    until(lambda: others[-1].done(), "the delayed write is committed")
+    eventually(lambda: others[-1].done(), "the delayed write is committed")
     assert rows(node, "SELECT VALUE COUNT(*) FROM steady") == [1 + len(others)]
 
 
@@ -358,7 +359,7 @@ def test_a_unique_index_replaces_one_that_has_failed(node: ServedNode) -> None:
         rows(node, f"INSERT INTO mails VALUE {{'mail': 'x'}} AT '{key}'")
     path = "/v1/ledgers/shop/tables/mails/indexes"
     node.ask("POST", path, {"name": "by_mail", "fields": ["mail"], "unique": True})
-    until(lambda: node.ask("GET", path).json["indexes"][0]["state"] == "failed", "the index has failed")
+    eventually(lambda: node.ask("GET", path).json["indexes"][0]["state"] == "failed", "the index has failed")
     rows(node, "DELETE FROM mails BY id WHERE id = 'b'")
     rows(node, "CREATE UNIQUE INDEX ON mails (mail)")
     assert [each["state"] for each in node.ask("GET", path).json["indexes"]] == ["ready"]

@@ -36,9 +36,9 @@ from node.config import Peer
 from node.upkeep.expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
 from stele.files import write_private
-from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded
 from tests.ports import free_port
+from tests.waiting import eventually
 
 NODES = ("n0", "n1", "n2")
 
@@ -134,7 +134,7 @@ def test_the_console_knows_browsers_by_their_certificates(
     page = node.ask("GET", "/console")
     assert page.status == 200
     assert b"looking" in page.body
-    wait_until(lambda: b"does not answer" not in node.ask("GET", "/console").body, 60, "all nodes answer")
+    eventually(lambda: b"does not answer" not in node.ask("GET", "/console").body, "all nodes answer")
 
 
 def test_who_is_not_known_by_a_certificate(cluster: list[Guarded], folder: Path, tmp_path: Path) -> None:
@@ -277,7 +277,11 @@ def test_unread_answers_are_bounded_over_tls(
             head = f"GET {document} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {first.admin}\r\n\r\n"
             connection.sendall(head.encode())
             ended.register(connection, select.POLLERR)
-        wait_until(lambda: len(ended.poll(0)) >= 8, limits.UNREAD_TIMEOUT_S / 2, "most connections are reset")
+        eventually(
+            lambda: len(ended.poll(0)) >= 8,
+            "most connections are reset",
+            within_s=limits.UNREAD_TIMEOUT_S / 2,
+        )
 
 
 def test_what_is_said_to_those_who_come_otherwise(cluster: list[Guarded]) -> None:
@@ -390,24 +394,23 @@ def test_an_authority_that_did_not_certify_this_node_is_not_taken_up(tmp_path: P
     assert tls.client_context() is not former
 
 
+def is_closed(connection: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(connection, select.POLLRDHUP)
+    return bool(poll.poll(0))
+
+
 def test_unfinished_handshakes_make_way_for_others(
     cluster: list[Guarded], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HANDSHAKES_MAX", 4)
     idle = [socket.create_connection(("127.0.0.1", cluster[0].port)) for _ in range(12)]
     assert cluster[0].ask("GET", "/livez").status == 200
-    begun_s = time.monotonic()
-    closed = 0
-    for each in idle:
-        each.settimeout(0.2)
-        try:
-            closed += each.recv(1) == b""
-        except ConnectionResetError:
-            closed += 1
-        except TimeoutError:
-            pass
-    assert closed >= 8
-    assert time.monotonic() - begun_s < limits.HANDSHAKE_TIMEOUT_S
+    eventually(
+        lambda: sum(map(is_closed, idle)) >= 8,
+        "the oldest are closed",
+        within_s=limits.HANDSHAKE_TIMEOUT_S / 2,
+    )
     for each in idle:
         each.close()
 
@@ -441,7 +444,7 @@ def test_connections_end_with_a_node_that_stops(folder: Path, tmp_path: Path) ->
     settings = {"http_certificate_file": files.certificate, "http_key_file": files.key}
     node = Guarded(tmp_path, settings, tls=trusting(folder)).start()
     with socket.create_connection(("127.0.0.1", node.port)) as unfinished:
-        wait_until(lambda: node.ask("GET", "/livez").status == 200, 60, "the node lives")
+        eventually(lambda: node.ask("GET", "/livez").status == 200, "the node lives")
         node.stop()
         assert unfinished.recv(1) == b""
 

@@ -16,8 +16,9 @@ from node import limits
 from node.api.edge.gate import Gate
 from node.api.edge.route import Call
 from node.config import Peer
-from tests.node.served import ServedNode, until
+from tests.node.served import ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 TABLE = "/console/ledgers/shop/tables/cars"
 
@@ -156,7 +157,7 @@ def test_pages_beyond_the_bound_are_refused_until_others_end(
     with ThreadPoolExecutor() as pool:
         slow = [pool.submit(node.ask, "GET", TABLE, None, {"X-Request-Id": "slow"}) for _ in range(2)]
         try:
-            until(lambda: len(waiting) == 2, "the pages do not ask the API")
+            eventually(lambda: len(waiting) == 2, "the pages do not ask the API")
             refused = node.ask("GET", TABLE)
             assert node.ask("GET", "/v1/ledgers/shop").status == 200
         finally:

@@ -21,6 +21,8 @@ from node.ledger.committer import (
 from storage.commands import DropLedger, Operation, Transact, decode_group
 from storage.outcomes import LedgerChanged
 
+pytestmark = pytest.mark.virtual_time
+
 
 class HeldProposer:
     """Keeps every proposal until the test answers it."""
@@ -289,50 +291,18 @@ async def test_streams_let_others_go_first_and_are_never_left_behind(monkeypatch
     assert committer.pending_commands == 0
 
 
-async def test_where_entries_take_long_they_carry_less_of_streams(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Single writes wait for whole entries, and would time out beside a load."""
-    monkeypatch.setattr(committing, "STREAMED_ENTRY_S_MAX", 0.0)
-    proposer = HeldProposer()
-    committer = Committer(proposer, entries_in_flight_max=1)
-    chunk = committing.GROUP_SIZE_BYTES_MAX // 16
-    carried: list[int] = []
-
-    async def load() -> None:
-        while True:
-            await committer.submit_patiently(large(chunk))
-
-    loading = asyncio.create_task(load())
-    while len(carried) < 20:
-        await asyncio.sleep(0)
-        if len(proposer.proposed) > len(carried):
-            carried.append(len(proposer.proposed[-1][0]))
-            if len(carried) > 6:
-                monkeypatch.setattr(committing, "STREAMED_ENTRY_S_MAX", 60.0)
-            proposer.answer(len(carried) - 1)
-    loading.cancel()
-    assert min(carried[1:]) == carried[6]
-    assert max(carried[1:6]) > 3 * carried[6]
-    assert carried[-1] > 3 * carried[6]
-    await committer.close(0)
-
-
 async def test_streams_wait_as_long_as_entries_are_applied(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(committing, "GROUP_COMMANDS_MAX", 1)
-    now_s = 0.0
-    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now_s)
     proposer = HeldProposer()
     committer = Committer(proposer, entries_in_flight_max=1, timeout_s=10.0)
     futures = [await committer.submit_patiently(command(f"line {n}")) for n in range(20)]
     for index in range(20):
-        now_s += 1.0  # 20 entries take twice the time that a single command has
-        for _ in range(3):  # It looks for expired commands then.
-            await asyncio.sleep(0)
+        await asyncio.sleep(1.0)  # 20 entries take twice the time that a single command has
         proposer.answer(index)
     await asyncio.gather(*futures)
 
 
-async def test_a_stall_fails_all_of_a_stream_and_what_follows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(committing, "SWEEP_S", 0.01)
+async def test_a_stall_fails_all_of_a_stream_and_what_follows() -> None:
     proposer = HeldProposer()
     committer = Committer(proposer, entries_in_flight_max=1, timeout_s=0.05)
     first = await committer.submit_patiently(command("line 0"))
@@ -386,32 +356,32 @@ async def test_closing_waits_then_gives_up() -> None:
         committer.submit(command("e"))
 
 
-async def test_after_a_large_group_its_clients_are_given_a_moment() -> None:
-    proposer = HeldProposer()
-    committer = Committer(proposer, delay_s=60.0)
-    for n in range(10):
-        committer.submit(command(f"a{n}"))
-    await asyncio.sleep(0)
-    proposer.answer(0)
-    for n in range(8):
-        committer.submit(command(f"b{n}"))
-        await asyncio.sleep(0)
-    assert [len(names) for names, _ in proposer.proposed] == [10], "nine are expected again"
-    committer.submit(command("b8"))
-    await asyncio.sleep(0)
-    assert [len(names) for names, _ in proposer.proposed] == [10, 9]
-    proposer.answer(1)
-    await asyncio.sleep(0)
-    committer.submit(command("c"))
-    committer.submit_ahead(command("seal"))
-    await asyncio.sleep(0)
-    assert [names for names, _ in proposer.proposed][2:] == [["seal", "c"]], "what is ahead waits for nobody"
-    proposer.answer(2)
-    await asyncio.sleep(0)
-    lone = committer.submit(command("d"))
-    await asyncio.sleep(0)
-    proposer.answer(3)
-    await lone
+async def test_no_command_waits_longer_than_the_delay_for_others() -> None:
+    committer = Committer(PromptProposer(), delay_s=1.0)
+    for clients in (10, 9, 1, 30, 2, 1):
+        async with asyncio.timeout(1.001):
+            await asyncio.gather(*(committer.submit(command(f"l{n}")) for n in range(clients)))
+
+
+async def test_single_writes_do_not_time_out_beside_a_load_on_a_slow_network() -> None:
+    class SlowProposer(HeldProposer):
+        def propose(self, payload):
+            takes_s = 0.8 * limits.COMMIT_TIMEOUT_S * len(payload) / committing.GROUP_SIZE_BYTES_MAX
+            asyncio.get_running_loop().call_later(takes_s, self.answer, len(self.proposed))
+            return super().propose(payload)
+
+    committer = Committer(SlowProposer(), entries_in_flight_max=1)
+
+    async def load():
+        while True:
+            await committer.submit_patiently(large(committing.GROUP_SIZE_BYTES_MAX // 16))
+
+    loading = asyncio.create_task(load())
+    await asyncio.sleep(3 * limits.COMMIT_TIMEOUT_S)
+    for _ in range(5):
+        assert await committer.submit(command("odd")) == LedgerChanged(created=True)
+    loading.cancel()
+    await committer.close(0)
 
 
 async def test_without_a_delay_nobody_waits_for_others() -> None:
@@ -424,26 +394,6 @@ async def test_without_a_delay_nobody_waits_for_others() -> None:
     committer.submit(command("b"))
     await asyncio.sleep(0)
     assert [len(names) for names, _ in proposer.proposed] == [10, 1]
-
-
-async def test_clients_that_do_not_come_back_are_waited_for_once() -> None:
-    proposer = HeldProposer()
-    another = asyncio.Event()
-    committer = Committer(proposer, delay_s=0.001, on_group=lambda commands, size_bytes: another.set())
-    for n in range(10):
-        committer.submit(command(f"a{n}"))
-    await asyncio.sleep(0)
-    another.clear()
-    late = committer.submit(command("late"))
-    proposer.answer(0)
-    await asyncio.sleep(0)
-    assert len(proposer.proposed) == 1
-    await asyncio.wait_for(another.wait(), 5)
-    proposer.answer(1)
-    await late
-    committer.submit(command("alone"))
-    await asyncio.sleep(0)
-    assert [names for names, _ in proposer.proposed][1:] == [["late"], ["alone"]]
 
 
 class PromptProposer(HeldProposer):
@@ -470,12 +420,11 @@ async def test_a_lock_delays_only_the_writes_of_others_to_its_tables() -> None:
     assert proposer.ledgers == ["other", "big", "big", "big"]
 
 
-async def test_delayed_writes_do_not_outlast_settling_or_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_delayed_writes_do_not_outlast_settling_or_the_limit() -> None:
     committer = Committer(PromptProposer())
     async with committer.locked("big", ["t"]):
         delayed = committer.submit(large(1))
         await committer.settle()
         assert delayed.done()
-    monkeypatch.setattr(limits, "TABLE_LOCK_S_MAX", 0.01)
     async with committer.locked("big", ["t"]):
         await asyncio.wait_for(committer.submit(large(1)), 30)

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import NotLeader
-from node import limits as node_limits
 from node.ledger.indexing import Indexing
 from storage import limits
 from storage.commands import Command
 from storage.outcomes import Outcome
 from tests.storage.driver import LEDGER, Driver, committed
+
+pytestmark = pytest.mark.virtual_time
 
 DOCUMENTS = 10
 
@@ -42,7 +43,6 @@ class Cluster:
 @pytest.fixture
 def driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Driver]:
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 2)
-    monkeypatch.setattr(node_limits, "INDEX_POLL_S", 0.001)
     made = Driver(tmp_path / "store")
     made.create("cars", "people")
     for number in range(DOCUMENTS):

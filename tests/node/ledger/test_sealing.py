@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -23,6 +23,9 @@ from storage.limits import SEAL_SLICE_KEYS
 from storage.outcomes import Committed, Outcome, Refused
 from tests.node.served import ServedNode
 from tests.storage.driver import LEDGER, Driver
+from tests.waiting import eventually, eventually_async
+
+pytestmark = pytest.mark.virtual_time
 
 
 class Leader:
@@ -63,21 +66,13 @@ class Leader:
         return outcomes[0]
 
 
-async def until(condition: Callable[[], object]) -> None:
-    for _ in range(5_000):
-        if condition():
-            return
-        await asyncio.sleep(0.001)
-    raise TimeoutError("the condition did not come true")
-
-
 async def test_one_seal_comes_after_the_first_unsealed_block(driver: Driver) -> None:
     leader = Leader(driver, interval_s=0.05)
     began_s = asyncio.get_running_loop().time()
     leader.write("a")
     leader.write("b")
     assert leader.submitted == []
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     assert asyncio.get_running_loop().time() - began_s >= 0.05
     leader.write("c")
     assert len(leader.submitted) == 1
@@ -88,7 +83,7 @@ async def test_one_seal_comes_after_the_first_unsealed_block(driver: Driver) -> 
     assert sealed is not None
     assert sealed.size == driver.store.journal(LEDGER).size
     leader.write("d")
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     command, _ = leader.submitted[0]
     assert (command.previous_size, command.previous_root) == (sealed.size, sealed.root)
 
@@ -109,7 +104,7 @@ async def test_every_replica_works_ahead_of_the_seal(driver: Driver, leads: bool
     state = driver.store.machine.ledgers[LEDGER]
     leader.write(*(f"k{n}" for n in range(SEAL_SLICE_KEYS)))
     assert (state.map.staged_rows, state.unsealed_keys) == (0, SEAL_SLICE_KEYS)
-    await until(lambda: state.map.staged_rows)
+    await eventually_async(lambda: state.map.staged_rows, "rows are staged")
     assert (state.map.staged_rows, len(state.unsealed)) == (SEAL_SLICE_KEYS, 0)
     leader.write(*(f"l{n}" for n in range(SEAL_SLICE_KEYS)))
     leader.sealing.stop()
@@ -121,12 +116,12 @@ async def test_who_asks_for_a_proof_waits_for_no_timer(driver: Driver) -> None:
     leader = Leader(driver, interval_s=3600)
     leader.write("a")
     first = asyncio.ensure_future(leader.sealing.covering(LEDGER, 3))
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     # A block that comes while the seal is under way, and is asked for then, gets the next seal at once.
     leader.commit()
     leader.write("b")
     second = asyncio.ensure_future(leader.sealing.covering(LEDGER, 5))
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     assert (await first).size == 5
     leader.commit()
     assert (await second).size == 7
@@ -136,9 +131,9 @@ async def test_who_asks_for_a_proof_waits_for_no_timer(driver: Driver) -> None:
 async def test_a_seal_that_fails_is_tried_again(driver: Driver) -> None:
     leader = Leader(driver, interval_s=0.02)
     leader.write("a")
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     leader.submitted.pop()[1].set_exception(NotLeader(None))
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
     leader.commit()
     assert driver.store.sealed(LEDGER) is not None
 
@@ -151,7 +146,7 @@ async def test_only_a_leader_seals_and_a_new_one_seals_what_was_left(driver: Dri
     assert leader.submitted == []
     leader.leads = True
     leader.sealing.leadership(True)
-    await until(lambda: leader.submitted)
+    await eventually_async(lambda: leader.submitted, "a seal is proposed")
 
 
 async def test_nothing_is_proposed_while_the_node_stops(driver: Driver) -> None:
@@ -185,7 +180,7 @@ def test_a_node_seals_by_itself_and_after_a_restart(tmp_path: Path) -> None:
         sealed = store.sealed(name)
         return sealed is not None and sealed.size > seq
 
-    served.run(until(is_sealed))
+    eventually(is_sealed, "it is sealed")
     sealed = store.sealed(name)
     assert sealed is not None
     header = parse_header(store.journal(name).header(sealed.seal_seq))

@@ -56,12 +56,13 @@ def failure(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
 @pytest.mark.parametrize("published", [False, True])
 def test_every_ion_value_comes_back(driver: Driver, published: bool) -> None:
     values = load("qldb-vectors")["ion_hash"] if published else CASES
-    driver.run("CREATE TABLE Vectors")
+    table = "Published" if published else "Samples"
+    driver.run(f"CREATE TABLE {table}")
     texts = [case["ion"] for case in values if "ion" in case and len(case["ion"]) < 200]
     documents = [f"{{place: {place}, found: {text}}}" for place, text in enumerate(texts)]
-    written = driver.run("INSERT INTO Vectors ?", f"[{','.join(documents)}]")
+    written = driver.run(f"INSERT INTO {table} ?", f"[{','.join(documents)}]")
     assert len({row["documentId"] for row in written}) == len(texts)
-    rows = driver.run("SELECT * FROM Vectors")
+    rows = driver.run(f"SELECT * FROM {table}")  # noqa: S608
     found = {row["place"]: row["found"] for row in rows}
     for place, text in enumerate(texts):
         assert ion_hash(found[place]) == ion_hash(read_text(text)), text
