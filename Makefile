@@ -1,7 +1,7 @@
 # Stele. `make run` starts a three-node cluster, `make test` runs the tests; both set up what they need.
 # Nothing but Python 3.11-3.13, make and a package index is required.
 
-# A Python whose library is a shared object answers a tenth fewer writes (docs/operating.md, "Which Python"). So
+# A Python whose library is a shared object answers a tenth fewer writes. So
 # where python3 is one, and the system's is none, that is taken. `make PYTHON=...` takes any other.
 SUITED := import sys, ensurepip, venv; v = sys.version_info[:2]; \
 	sys.exit(not (3, 11) <= v <= (3, 13) or "libpython" in open("/proc/self/maps").read())
@@ -14,8 +14,8 @@ STAMP  := $(VENV)/.setup-stamp
 # Where `make run` keeps its data and which ports it takes (node i serves on PORT + i).
 DATA ?= var/demo
 PORT ?= 7400
-# Processes that run tests side by side: two for each of two cores, because some tests wait for nodes.
-WORKERS ?= 4
+# Processes that run tests side by side: one for each core, so that no node waits for the processor.
+WORKERS ?= $(shell nproc)
 # Seeds that `make simulate` plays, first..last.
 SEEDS ?= 0..9999
 # What `make chaos` passes on, for example CHAOS="--minutes 60 --seed 7" or CHAOS="--scenario zone-lost".
@@ -27,10 +27,10 @@ BENCH ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run test test-slow simulate chaos check format bench lock clean
+.PHONY: help setup run test test-system test-slow simulate chaos check format bench lock clean
 
 help:  ## show this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
 setup: $(STAMP)  ## make .venv with everything in it
 
@@ -47,8 +47,14 @@ $(STAMP): requirements.lock pyproject.toml sdk/pyproject.toml
 run: $(STAMP)  ## start three nodes in three zones with a sample ledger
 	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT)
 
-test: $(STAMP)  ## run the tests (without the slow ones)
-	$(BIN)/python -m pytest -q -n $(WORKERS) --dist worksteal --durations=10
+# A module runs on one worker, in its order: its tests may share a node.
+PYTEST := $(BIN)/python -m pytest -q -n $(WORKERS) --maxprocesses 8 --dist loadfile --durations=10
+
+test: $(STAMP)  ## run the tests that need nothing but Python
+	$(PYTEST) -m "not system and not slow"
+
+test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
+	$(PYTEST) -m "system and not slow"
 
 test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10

@@ -21,6 +21,8 @@ from tests.node.test_config import steled
 from tests.ports import free_demo_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 def alive(pid: int) -> bool:
     """Whether a process runs; one that has ended and was not waited for does not."""

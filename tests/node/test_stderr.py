@@ -22,6 +22,8 @@ from node.trust.keys.signing_keys import create_log_key
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 TIMEOUT_S = 60
 LINES = 5000
 FLOOD = f"""

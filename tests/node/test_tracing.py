@@ -16,6 +16,8 @@ from node.trust.keys.signing_keys import create_log_key
 from tests.node.test_stderr import TIMEOUT_S, serving
 from tests.ports import free_port
 
+pytestmark = pytest.mark.system
+
 TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 

@@ -24,7 +24,7 @@ from tests.ports import free_port
 from tests.waiting import eventually
 
 NGINX = shutil.which("nginx", path="/usr/sbin:/usr/local/sbin:/usr/bin:/usr/local/bin")
-pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+pytestmark = [pytest.mark.system, pytest.mark.skipif(NGINX is None, reason="nginx is not installed")]
 
 OPERATING = Path(__file__).parents[3] / "docs" / "operating.md"
 DOCUMENTED = re.search("```nginx\n(.*?)```", OPERATING.read_text(), re.DOTALL)

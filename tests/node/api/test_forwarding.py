@@ -28,6 +28,8 @@ from tests.node.served import PATIENT, STARTED_WITHIN_S, ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually, eventually_async
 
+pytestmark = pytest.mark.system
+
 MANY = 300
 """Requests at once of one client."""
 

@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import os
 import signal
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from node.api.edge import canonicalizer
 from node.limits import CANONICAL_AT_ONCE_SIZE_BYTES_MAX, CANONICAL_MEDIUM_SIZE_BYTES_MAX
 from stele.format.canonical import canonicalize
 from tests.node.served import Answer, ServedNode
-
-ANSWERED_MEANWHILE_MIN = 20
 
 
 def text_of(value: str, size_bytes: int) -> str:
@@ -38,7 +36,7 @@ def put_of(key: str, text: str) -> str:
     ],
 )
 def test_others_are_served_while_a_large_body_is_read(
-    node: ServedNode, ledger: str, kind: str, value: str
+    node: ServedNode, ledger: str, kind: str, value: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = text_of(value, 900_000)
     path = f"/v1/ledgers/{ledger}"
@@ -49,15 +47,16 @@ def test_others_are_served_while_a_large_body_is_read(
         "document": ("PUT", document, text),
         "bulk": ("POST", f"{path}/bulk", put_of("a", text)),
     }[kind]
-    answered = 0
-    with ThreadPoolExecutor(1) as other:
-        write = other.submit(node.ask, method, path, body.encode())
-        while not write.done():
-            assert node.ask("GET", "/livez").status == 200
-            answered += 1
-    assert write.result().status in (200, 201), write.result().body
+    ask, statuses = canonicalizer.ask, set()
+
+    def ask_after_another_request(*arguments, **options):
+        statuses.add(node.ask("GET", "/livez").status)
+        return ask(*arguments, **options)
+
+    monkeypatch.setattr(canonicalizer, "ask", ask_after_another_request)
+    assert node.ask(method, path, body.encode()).status in (200, 201)
     assert canonicalize(json.loads(text)) in node.ask("GET", document).body
-    assert answered >= ANSWERED_MEANWHILE_MIN
+    assert statuses == {200}
 
 
 SIZES = [100, CANONICAL_AT_ONCE_SIZE_BYTES_MAX + 100, CANONICAL_MEDIUM_SIZE_BYTES_MAX + 100]

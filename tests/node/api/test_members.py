@@ -23,6 +23,8 @@ from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 MEMBERS = "/v1/cluster/members"
 
 

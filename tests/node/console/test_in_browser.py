@@ -20,7 +20,7 @@ from tests.verify.claims import COSIGNERS, REPLICAS
 if TYPE_CHECKING:
     from playwright.async_api import Browser, Route
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module")]
 
 TABLE = "/console/ledgers/shop/tables/cars"
 ODD_KEY = "odd%20%3Cb%3E%22"

@@ -12,6 +12,8 @@ from tests.node.console.browser import Watched, started_browser
 from tests.node.guarded import Guarded
 from tests.node.served import Answer
 
+pytestmark = pytest.mark.system
+
 DOCUMENT = "/console/ledgers/shop/tables/cars/documents/k"
 
 
