@@ -15,7 +15,7 @@ import threading
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -40,13 +40,17 @@ from rocksdict import (
 from storage import disk, limits
 from storage.errors import FilesRemain, StoreDamaged, StoreInUse
 from storage.failures import failure, opening_failure
-from storage.log_records import check_log_records
+from storage.log_records import check_log_records, newest_log_named
 
 RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
 _LEVEL_FACTOR = 10
 """How much larger each level is than the one above it: RocksDB's default."""
 _FIRST_MANIFEST = "MANIFEST-000001"
+_ROCKSDICT_SETTINGS = "rocksdict-config.json"
+_OPTIONS_FOLDER = Path(__file__).with_name("rocksdb")
+_LOSS_ACCEPTED = "000001.log"
+"""An operator creates this file to open a database without its lost logs. RocksDB then deletes it."""
 _LOGGED_KEY = re.compile(rb"(?<=')[0-9A-F]+(?=' seq:)")
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
 
@@ -65,8 +69,8 @@ class Batch:
         return self._batch
 
 
-def _options(write_buffer_size_bytes: int, cache: Cache) -> Options:
-    options = Options(raw_mode=True)
+def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = False) -> Options:
+    options = Options.load_latest(str(_OPTIONS_FOLDER))[0] if tracks_logs else Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
     options.set_paranoid_checks(True)
@@ -121,7 +125,8 @@ class Engine:
         self._is_closing = threading.Event()
         self._is_cancelled = False
         cache = Cache(limits.BLOCK_CACHE_SIZE_BYTES)
-        self._options = _options(limits.WRITE_BUFFER_SIZE_BYTES, cache)
+        tracks_logs = not os.path.exists(path / _LOSS_ACCEPTED)
+        self._options = _options(limits.WRITE_BUFFER_SIZE_BYTES, cache, tracks_logs)
         # Nearly all rows end up in the last level, which is rewritten least. Zstandard makes them a fifth
         # smaller than LZ4, and a read that is not cached 10 us longer.
         self._options.set_bottommost_compression_type(DBCompressionType.zstd())
@@ -134,7 +139,8 @@ class Engine:
             elif not path.is_dir():
                 raise FileNotFoundError(f"there is no directory {path}")
             _check_current(path)
-            _check_log_exists(path)
+            if tracks_logs:
+                _check_log_exists(path)
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
                 check_log_records(file)
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
@@ -332,6 +338,19 @@ class Engine:
         del self._raft, self._raft_handle, self._database
 
 
+@contextmanager
+def linked(path: Path) -> Iterator[Path]:
+    """A temporary folder of links to a database, to open it read-only on a read-only disk.
+
+    rocksdict rewrites its settings file whenever it opens a database. Raises OSError.
+    """
+    with TemporaryDirectory(prefix="stele-") as folder:
+        for file in path.absolute().iterdir():
+            if file.name != _ROCKSDICT_SETTINGS:
+                Path(folder, file.name).symlink_to(file)
+        yield Path(folder)
+
+
 def check_table_file(file: Path) -> None:
     """Read all blocks of a table file (.sst), and verify their checksums. Other files are skipped.
 
@@ -388,10 +407,12 @@ def _check_current(path: Path) -> None:
 
 
 def _check_log_exists(path: Path) -> None:
-    """Raises StoreDamaged if no write-ahead log is left: RocksDB would not notice."""
+    """Raises StoreDamaged if the newest write-ahead log is missing: RocksDB tracks only the closed ones."""
     # RocksDB syncs the name of a new log before it writes the first OPTIONS file, and before it deletes an
     # older log. Its copies for snapshots and backups include the current log, also an empty one.
-    if any(path.glob("OPTIONS-*")) and not any(path.glob("*.log")):
+    begun = newest_log_named(path)
+    numbers = [int(each.stem) for each in path.glob("*.log") if each.stem.isdecimal()]
+    if any(path.glob("OPTIONS-*")) and max(numbers, default=-1) < begun:
         raise StoreDamaged(
             f"cannot open {path}: the write-ahead log (*.log) is missing, and with it the newest writes",
             file="*.log",

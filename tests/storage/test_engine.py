@@ -10,12 +10,12 @@ import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from rocksdict import Cache, Options
+from rocksdict import Options
 
 from storage import directory, keys
 from storage import engine as engine_module
@@ -259,8 +259,8 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
 def test_a_rewrite_does_not_need_space_for_a_second_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def with_small_files(write_buffer_size_bytes: int, cache: Cache) -> Options:
-        options = _options(write_buffer_size_bytes, cache)
+    def with_small_files(*arguments: Any) -> Options:
+        options = _options(*arguments)
         options.set_target_file_size_base(1 << 20)
         return options
 
@@ -287,3 +287,28 @@ def test_a_rewrite_does_not_need_space_for_a_second_database(
         rewriting.result()
     engine.close()
     assert peak_bytes < 1.2 * before_bytes
+
+
+@pytest.mark.parametrize("lost", range(3))
+def test_the_loss_of_one_of_several_logs_is_noticed(tmp_path: Path, lost: int) -> None:
+    with closing(Engine(tmp_path / "running")) as engine:
+        for number in range(3):
+            engine._database.flush()  # The Raft log's rows keep the previous log.
+            batch = Batch()
+            batch.put(b"row", b"%d" % number)
+            engine.write(batch)
+            engine.raft_rows.write([(b"%d" % number, b"acknowledged")])
+            engine.raft_rows.sync()
+        crashed = shutil.copytree(tmp_path / "running", tmp_path / "crashed")
+    with closing(Engine(crashed, read_only=True)) as whole:
+        assert len(list(whole.raft_rows.scan(b"0", b"9"))) == 3
+    sorted(crashed.glob("*.log"))[lost].unlink()
+    for read_only in (True, False):
+        with pytest.raises(StoreDamaged):
+            Engine(crashed, read_only=read_only)
+    for each in crashed.glob("*.log"):
+        each.unlink()
+    (crashed / "000001.log").touch()
+    for _ in range(2):
+        Engine(crashed).close()
+        assert not (crashed / "000001.log").exists()
