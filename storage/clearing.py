@@ -195,4 +195,5 @@ class Clearing:
                 found[keys.idempotency(number, keys.request_hash(idempotency_key))] = None
             if len(found) > limits.ERASURE_ANSWERS_APART_MAX:
                 return [*ranges, (answers, keys.end_of(answers))]
-        return [*ranges, *((row, row + b"\0") for row in found)]
+        # Format 5 had longer keys, whose deleted rows may still be in the files.
+        return [*ranges, *((row, keys.end_of(row)) for row in found)]

@@ -543,6 +543,12 @@ class Group(msgspec.Struct, array_like=True, frozen=True):
     commands: list[Command]
 
 
+class UndatedGroup(Group, array_like=True, frozen=True):
+    """An entry of store formats 5 and 6: commands alone. `at` is the latest of their own times."""
+
+
+_UndatedCommand = CreateLedger | SetLedger | DropLedger | CreateTable | DropTable | Transact | Erase | Seal
+
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Group)
 _GROUP_HEAD = struct.Struct(">BBQBI")
@@ -566,4 +572,15 @@ def join_group(encoded: Sequence[bytes], at: int) -> bytes:
 
 def decode_group(payload: bytes) -> Group:
     """Raises `msgspec.ValidationError` or `msgspec.DecodeError` on anything that is not a group."""
+    if payload and payload[0] == _ARRAY32:
+        return _decode_undated(payload)
     return _decoder.decode(payload)
+
+
+def _decode_undated(payload: bytes) -> UndatedGroup:
+    listed = msgspec.msgpack.decode(payload, type=list[list[object]])
+    for fields in listed:
+        if fields[:1] == ["transact"] and isinstance(fields[-1], int):
+            fields[-1] = [fields[-1]]  # Format 5 has a line's number in place of a StreamPart.
+    commands: list[Command] = [*msgspec.convert(listed, list[_UndatedCommand])]
+    return UndatedGroup(max((getattr(each, "at", 0) for each in commands), default=0), commands)

@@ -9,10 +9,12 @@ from typing import Any
 
 import msgspec
 
+from stele.format.errors import FormatError
 from storage import keys, rows
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken
+from storage.format_packing import UNPACKED_FORMATS, pack
 
 STORE_FORMAT = b"stele-store-12"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
@@ -21,7 +23,14 @@ version is reported as such, and not as damaged."""
 UNCOUNTED_FORMAT = b"stele-store-7"
 """Does not count what ledgers and tables hold."""
 
-PREVIOUS_FORMATS = UNCOUNTED_FORMAT, b"stele-store-8", b"stele-store-9", b"stele-store-10", b"stele-store-11"
+PREVIOUS_FORMATS = (
+    *UNPACKED_FORMATS,
+    UNCOUNTED_FORMAT,
+    b"stele-store-8",
+    b"stele-store-9",
+    b"stele-store-10",
+    b"stele-store-11",
+)
 """The newer ones lack only fields that are optional."""
 
 Progress = Callable[[int, int], None]
@@ -59,7 +68,7 @@ def why_unreadable(engine: Engine) -> str | None:
 
 
 def upgrade(engine: Engine, progress: Progress = silent) -> None:
-    """Convert a store of PREVIOUS_FORMATS in one step; leave others as they are.
+    """Convert a store of PREVIOUS_FORMATS; leave others as they are. A crash loses nothing.
 
     If contents must be counted, this reads all blocks and revisions, which may take minutes. Raises
     StorageFailed and InvariantBroken.
@@ -68,8 +77,14 @@ def upgrade(engine: Engine, progress: Progress = silent) -> None:
     if found not in PREVIOUS_FORMATS:
         return
     batch = Batch()
-    if found == UNCOUNTED_FORMAT:
-        _count(engine, batch, progress)
+    if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
+        reader = _Reader(engine, progress, passes=1 if found == UNCOUNTED_FORMAT else 2)
+        try:
+            if found != UNCOUNTED_FORMAT:
+                pack(engine, UNCOUNTED_FORMAT, reader.count_row)
+            _count(reader, batch)
+        except (msgspec.MsgspecError, struct.error, FormatError, ValueError) as error:
+            raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
     batch.put(keys.FORMAT, STORE_FORMAT)
     engine.write(batch, sync=True)
 
@@ -89,35 +104,34 @@ def upgrade_closed(path: Path) -> None:
             engine.close()
 
 
-def _count(engine: Engine, batch: Batch, progress: Progress) -> None:
-    """Add what each ledger and table holds to their rows. Raises InvariantBroken."""
-    reader = _Reader(engine, progress)
-    try:
-        for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
-            number = rows.decode_ledger(row).number
-            _count_blocks(reader, batch, number)
-            _count_revisions(reader, batch, number)
-    except (msgspec.MsgspecError, struct.error) as error:
-        raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
+def _count(reader: _Reader, batch: Batch) -> None:
+    """Add what each ledger and table holds to their rows."""
+    for _, row in reader.engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
+        number = rows.decode_ledger(row).number
+        _count_blocks(reader, batch, number)
+        _count_revisions(reader, batch, number)
 
 
 class _Reader:
     """Reads rows, and reports how many."""
 
-    def __init__(self, engine: Engine, progress: Progress) -> None:
+    def __init__(self, engine: Engine, progress: Progress, passes: int) -> None:
         self.engine = engine
         self._progress = progress
-        self._rows_max = engine.rows_estimated
+        self._rows_max = passes * engine.rows_estimated
         self._count = 0
         progress(0, self._rows_max)
 
     def rows(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows whose keys begin with `prefix`."""
         for row in self.engine.scan(prefix, keys.end_of(prefix)):
-            self._count += 1
-            if self._count % ROWS_REPORTED == 0:
-                self._progress(self._count, max(self._count, self._rows_max))
+            self.count_row()
             yield row
+
+    def count_row(self) -> None:
+        self._count += 1
+        if self._count % ROWS_REPORTED == 0:
+            self._progress(self._count, max(self._count, self._rows_max))
 
 
 def _count_blocks(reader: _Reader, batch: Batch, number: int) -> None:

@@ -45,6 +45,7 @@ FORMAT = b"Mformat"
 NEXT_LEDGER = b"Mnext-ledger"
 PASSED_TIME = b"Mpassed-time"
 REQUIRED_VERSION = b"Mrequired-version"
+WAS_FORMAT_6 = b"Mwas-format-6"
 
 LEDGERS = b"L"
 DROPPED_LEDGERS = b"G"

@@ -399,6 +399,19 @@ class FirstAnswer(msgspec.Struct, array_like=True, frozen=True):
     table_ids: tuple[str, ...] = ()
 
 
+def legacy_load(request_digest: bytes, last_line: int) -> FirstAnswer:
+    """A bulk load of store format 5, which kept only its last committed line."""
+    return FirstAnswer(request_digest, None, U64.pack(last_line))
+
+
+def legacy_refusal(tx: bytes) -> FirstAnswer:
+    """A refused request of store format 5, which refused its repetitions too.
+
+    It is stored under the whole hash of its key, where only apply/legacy.py looks.
+    """
+    return FirstAnswer(b"", None, tx)
+
+
 class LineRun(NamedTuple):
     """Consecutive lines of a bulk stream that were committed in one block, `seq`.
 

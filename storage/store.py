@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from stele.format.erasure import Erasure, parse_erasure
+from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import StateProof, key_hash
 from storage import directory, keys, limits, rows
 from storage.apply.forgetting import expired_key, key_forgotten
@@ -400,6 +401,15 @@ class Store:
         found = self._state(ledger).row.id
         if found != wanted:
             raise LedgerReplaced(ledger, wanted, found)
+
+    def has_legacy_request(self, ledger: str, idempotency_key: str) -> bool:
+        """Whether a request with this key was committed in store format 5 or 6, whose digests are longer."""
+        state = self.machine.ledgers.get(ledger)
+        row = state and self.engine.get(keys.idempotency(state.number, keys.request_hash(idempotency_key)))
+        if not row:
+            return False
+        answer = rows.decode_first_answer(row)
+        return answer.seq is not None and len(answer.request_digest) == HASH_SIZE_BYTES
 
     def journal(self, ledger: str) -> Journal:
         """Raises `LedgerUnknown`."""

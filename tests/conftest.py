@@ -7,14 +7,11 @@ import random
 import signal
 from pathlib import Path
 
-import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
 from consensus import limits as consensus_limits
-from consensus.wire.handshake import PROTOCOL_VERSION_MIN
 from tests.clock import VirtualLoop
-from tests.earlier import extract_earlier
 
 # Every run has the same examples. No time counts, because the machine is shared.
 settings.register_profile(
@@ -51,10 +48,6 @@ SYSTEM_FOLDERS = [Path(__file__).parent / name for name in ("cluster", "deploy",
 """All tests in these folders have the mark `system`."""
 
 
-def pytest_configure(config):
-    config.addinivalue_line("markers", "virtual_time: runs on tests.clock.VirtualLoop")
-
-
 def pytest_itemcollected(item):
     if item.path.parent in SYSTEM_FOLDERS:
         item.add_marker("system")
@@ -67,11 +60,3 @@ def pytest_asyncio_loop_factories(item):
 def pytest_runtest_setup(item):
     """Seed `random` for each test, whichever tests ran before it."""
     random.seed(item.nodeid)
-
-
-@pytest.fixture(scope="session")
-def earlier(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the oldest code whose clusters can be upgraded."""
-    tree = tmp_path_factory.mktemp("earlier")
-    extract_earlier(tree, PROTOCOL_VERSION_MIN)
-    return tree

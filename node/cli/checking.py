@@ -17,7 +17,7 @@ from node.cli import repairing
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.repairing import NothingDamaged
 from storage.check import fsck as storage_fsck
-from storage.errors import NotAStore, OwnedByOther, StoreInUse
+from storage.errors import FormatUnknown, NotAStore, OwnedByOther, StoreInUse
 
 
 def fsck(
@@ -42,7 +42,7 @@ def fsck(
             _show_report(each, report, as_json=json_output)
             if report.findings:
                 code = EXIT_FAILED
-    except (NotAStore, OwnedByOther, StoreInUse, OSError) as error:
+    except (FormatUnknown, NotAStore, OwnedByOther, StoreInUse, OSError) as error:
         return fail(str(error), EXIT_USAGE)
     return code
 
@@ -76,7 +76,7 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
             aside, found = repairing.repair(directory, force=force, progress=show)
     except NothingDamaged as error:
         return fail(str(error), EXIT_FAILED)
-    except (NotAStore, OwnedByOther, StoreInUse, OSError) as error:
+    except (FormatUnknown, NotAStore, OwnedByOther, StoreInUse, OSError) as error:
         return fail(str(error), EXIT_USAGE)
     sys.stdout.write(
         f"damaged: {found}\n"

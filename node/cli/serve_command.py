@@ -13,7 +13,7 @@ from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
 from node.fatal import ending_of
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from storage.errors import OwnedByOther, RestoreUnfinished, StorageError
+from storage.errors import FormatUnknown, OwnedByOther, RestoreUnfinished, StorageError
 
 serve_app = App(name="serve", config=SOURCES)
 
@@ -33,7 +33,7 @@ def serve(settings: Config, *, config: ConfigFile = None) -> int:
         uvloop.run(run(settings))
     except CredentialsOutOfDate as error:
         return fail(f"{error}; renew it, or set the clock right", EXIT_FAILED)
-    except (SigningKeyInvalid, CredentialsInvalid, OwnedByOther, RestoreUnfinished) as error:
+    except (SigningKeyInvalid, CredentialsInvalid, FormatUnknown, OwnedByOther, RestoreUnfinished) as error:
         return fail(str(error), EXIT_USAGE)
     except (StartFailed, StorageError, LogCorrupt) as error:
         ending = ending_of(error, settings.data_dir)

@@ -62,12 +62,12 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
     refused = erasure_refusal(state, transition, number, erasure, command.signed, transition.at, written_at)
     if refused is not None:
         return refused
-    outcome = _commit(state, transition, command, index, erasure, number, found, request_keys)
+    outcome = commit_erasure(state, transition, command, index, erasure, number, found, request_keys)
     transition.record_commit(state, outcome, key_hash, command.request_digest)
     return outcome
 
 
-def _commit(
+def commit_erasure(
     state: LedgerState,
     transition: Transition,
     command: Erase,

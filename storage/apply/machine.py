@@ -17,6 +17,7 @@ from storage.apply.current_rows import CurrentRows
 from storage.apply.erasure import erase
 from storage.apply.forgetting import forget_requests
 from storage.apply.imported import import_blocks
+from storage.apply.legacy import UndatedEntry
 from storage.apply.recovery import load_ledgers
 from storage.apply.replayed import replay
 from storage.apply.requested import (
@@ -60,6 +61,7 @@ from storage.commands import (
     SetApprovals,
     SetLedger,
     Transact,
+    UndatedGroup,
     decode_group,
 )
 from storage.disk import Disk
@@ -129,12 +131,18 @@ class LedgerMachine:
             raise InvariantBroken(f"entry {index} is not a group of commands: {error}") from error
         if group.at > limits.IMPORTED_TIME_US_MAX:  # No block could follow, not even that of a recovery.
             raise InvariantBroken(f"entry {index} is dated after the year 8940")
+        if isinstance(group, UndatedGroup) and self.required_version:
+            raise InvariantBroken(f"entry {index} has no time, but follows entries of a newer version")
         self._ahead_of_disk = True
         self._write_back.write(self.disk)
         transition = Transition(self.disk, self._current_rows, group.at)
         transition.check_time, transition.required_version = self.check_time, self.required_version
         transition.earliest_at = self.earliest_at(group.at)
-        outcomes = [self._apply_command(transition, command, index) for command in group.commands]
+        if isinstance(group, UndatedGroup):
+            entry = UndatedEntry(transition, index, self._apply_command)
+            outcomes = [entry.apply(self.ledgers.get(each.ledger), each) for each in group.commands]
+        else:
+            outcomes = [self._apply_command(transition, command, index) for command in group.commands]
         transition.finish()
         transition.put(keys.APPLIED_INDEX, rows.U64.pack(index))
         self.disk.write(transition.batch)

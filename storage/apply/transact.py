@@ -117,7 +117,7 @@ def commit(
     if (
         isinstance(command, Load)
         and "delete" in map(_op_of, operations)
-        and (found := _missing(state, transition, operations))
+        and (found := missing_documents(state, transition, operations))
     ):
         operations = [operation for at, operation in enumerate(operations) if at not in found]
         missing = tuple([msgspec.structs.replace(each, index=indexes[at]) for at, each in found.items()])
@@ -193,7 +193,7 @@ def refusal(
             return refused
     missing = None
     if deletes and not isinstance(command, Load):
-        missing = next(iter(_missing(state, transition, operations).values()), None)
+        missing = next(iter(missing_documents(state, transition, operations).values()), None)
     if missing is None:
         # The lines of a load are refused one by one.
         if not has_rules or isinstance(command, Load):
@@ -237,7 +237,7 @@ def _restoring_refusal(table: TableState) -> Refused | None:
     return None
 
 
-def _missing(
+def missing_documents(
     state: LedgerState, transition: Transition, operations: Sequence[Operation]
 ) -> dict[int, Missing]:
     """Deletes of documents that do not exist at that point, by the operation's index."""

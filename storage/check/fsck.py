@@ -22,9 +22,9 @@ from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
 from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_state import ReplayedState
-from storage.engine import Engine, RaftRows
-from storage.errors import NotAStore, StorageFailed, StoreInUse
-from storage.format_upgrade import why_unreadable
+from storage.engine import Engine, RaftRows, linked
+from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreInUse
+from storage.format_upgrade import PREVIOUS_FORMATS, why_unreadable
 
 __all__ = [
     "CheckLog",
@@ -62,18 +62,23 @@ def check(
 
     A file that RocksDB itself finds damaged (each of its blocks carries a checksum) is a finding too,
     named by file and offset. Raises `StoreInUse` while a node runs on the directory, `NotAStore` when it
-    holds no store, and `OwnedByOther`; anything else that is wrong with the data is a finding, never an
-    exception.
+    holds no store, and `FormatUnknown` before its conversion; anything else that is wrong
+    with the data is a finding, never an exception. Writes nothing to `path`.
     """
     report = FsckReport()
     database = path / directory.STORE
-    with _locked(database):
+    with _locked(database), linked(database) as links:
         try:
-            engine = Engine(database, read_only=True)
+            engine = Engine(links, read_only=True)
         except StorageFailed as error:
-            report.add("store", str(error))
+            report.add("store", str(error).replace(str(links), str(database)))
             return report
         try:
+            if engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
+                raise FormatUnknown(
+                    f"{path} has the format of an older version: check it with that version, or start the "
+                    "node once, which converts it"
+                )
             reason = why_unreadable(engine)
             if reason is not None:
                 report.add("store format", reason)
@@ -84,7 +89,7 @@ def check(
             if fault is not None:
                 report.add("Raft log", fault)
         except StorageFailed as error:
-            report.add("store", str(error))
+            report.add("store", str(error).replace(str(links), str(database)))
         finally:
             engine.close()
     return report
@@ -98,10 +103,12 @@ def _locked(path: Path) -> Iterator[None]:
     """
     if not is_store(path.parent):
         raise NotAStore(f"{path.parent} is not the data directory of a node: there is no store in it")
-    directory.check_owner(path.parent)  # A restored backup has no LOCK yet.
-    with (path / "LOCK").open("a+b") as lock:
+    if not (path / "LOCK").exists():  # No node has opened a restored backup yet.
+        yield
+        return
+    with (path / "LOCK").open("rb") as lock:
         try:
-            fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.lockf(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise StoreInUse(f"{path} is in use by another process; stop the node first") from error
         yield
@@ -210,6 +217,7 @@ def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numb
         keys.NEXT_LEDGER,
         keys.PASSED_TIME,
         keys.REQUIRED_VERSION,
+        keys.WAS_FORMAT_6,
     }
     for key, _ in found:
         report.rows += 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
+import random
 import re
 import signal
 import subprocess
@@ -18,9 +18,10 @@ from typing import Any
 from node.trust.keys.signing_keys import create_log_key
 from tests.cluster.cluster import START_TIMEOUT_S, wait_until
 from tests.cluster.forks import Forked, start_steled
+from tests.cluster.settled import settled
 from tests.commands import Finished, stele
-from tests.earlier import environment_of
 from tests.ports import free_port
+from tests.releases import environment_of
 
 LEDGER = "books"
 STOP_TIMEOUT_S = 60.0
@@ -31,19 +32,18 @@ BULK_PATH = f"/v1/ledgers/{LEDGER}/bulk?table=cars"
 class Members:
     """n0, n1, n2 in zones of their own, over plain TCP on the loopback."""
 
-    def __init__(self, root: Path, **settings: object) -> None:
+    def __init__(self, root: Path, ids: Iterable[str] = ("n0", "n1", "n2"), **settings: object) -> None:
         self.root = root
-        self.http = {f"n{i}": free_port() for i in range(3)}
-        raft = {f"n{i}": free_port() for i in range(3)}
+        self.http = {each: free_port() for each in ids}
+        raft = {each: free_port() for each in ids}
         self._processes: dict[str, subprocess.Popen[bytes] | Forked] = {}
         self.prefixes: dict[str, list[str]] = {}
         """By node: what it is started with, such as a command that gives it a mount of its own."""
         self.trees: dict[str, Path] = {}
         """By node: a checkout of the code that it runs instead of this one."""
-        create_log_key(root / "log-key.pem")
-        peers = [
-            f"n{i},zone-{i},127.0.0.1:{raft[f'n{i}']},http://127.0.0.1:{self.http[f'n{i}']}" for i in range(3)
-        ]
+        if not (root / "log-key.pem").exists():
+            create_log_key(root / "log-key.pem")
+        peers = [f"{each},zone-{each[1:]},127.0.0.1:{raft[each]},{self.url(each)}" for each in ids]
         for node_id, port in self.http.items():
             document = {
                 "node_id": node_id,
@@ -75,9 +75,10 @@ class Members:
             if module == NODE_MODULE and tree is None:
                 self._processes[node_id] = start_steled(serve, log, self.prefixes.get(node_id, ()))
                 continue
+            is_first_release = tree is not None and (tree / "node/main.py").exists()
             with log.open("ab") as file:
                 self._processes[node_id] = subprocess.Popen(
-                    [sys.executable, "-m", module, *serve],
+                    [sys.executable, "-m", "node.main" if is_first_release else module, *serve],
                     stdin=subprocess.DEVNULL,
                     stdout=file,
                     stderr=file,
@@ -157,11 +158,13 @@ class Members:
 
     # What clients do.
 
-    def ask(self, node_id: str, method: str, path: str, body: bytes | None = None) -> tuple[int, Any]:
+    def ask(
+        self, node_id: str, method: str, path: str, body: bytes | None = None, headers=None
+    ) -> tuple[int, Any]:
         """(status, JSON); status 0 when the node does not answer."""
         connection = HTTPConnection("127.0.0.1", self.http[node_id], timeout=30)
         try:
-            connection.request(method, path, body)
+            connection.request(method, path, body, headers or {})
             answer = connection.getresponse()
             text = answer.read()
         except (OSError, HTTPException):
@@ -170,6 +173,13 @@ class Members:
             connection.close()
         lines = text.splitlines()
         return answer.status, json.loads(lines[-1]) if lines else None
+
+    def url(self, node_id: str) -> str:
+        return f"http://127.0.0.1:{self.http[node_id]}"
+
+    def settled(self, *among: str) -> str:
+        """The leader, once the named nodes have settled; by default all."""
+        return settled(map(self.url, among or self.http))
 
     def leader(self, *among: str) -> str:
         """The leader that the named nodes, by default all, agree on."""
@@ -195,7 +205,7 @@ class Members:
     def load(self, leader: str, name: str, mebibytes: float) -> int:
         """Writes documents of 4 KiB that compression does not shrink; returns how many."""
         count = int(mebibytes * 256)
-        data = os.urandom(2048)
+        data = random.Random(name).randbytes(2048)
         lines = [
             b'{"key":"%b-%d","data":{"text":"%b"}}'
             % (name.encode(), n, (data[n % 999 :] + data).hex()[:4000].encode())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import json
 from typing import get_args
 
 import msgspec
@@ -32,7 +32,8 @@ from storage.commands import (
     Transact,
 )
 from storage.errors import FormatUnknown
-from tests.earlier import COMMITS, extract_earlier, structs_of
+from tests.releases import DATA
+from tests.releases.programs.structs import COMMANDS
 from tests.storage.driver import Driver
 
 ADDED = {
@@ -75,11 +76,10 @@ def test_a_node_stops_where_later_versions_begin(driver: Driver) -> None:
         driver.one(RequireVersion(LATEST_VERSION + 1))
 
 
-@pytest.mark.parametrize("released", COMMITS)
-def test_what_a_released_version_lacks_needs_a_newer_one(tmp_path: Path, released: int) -> None:
+@pytest.mark.parametrize("released", sorted(int(each.stem.split("-")[1]) for each in DATA.glob("protocol-*")))
+def test_what_a_released_version_lacks_needs_a_newer_one(released: int) -> None:
     """Older nodes ignore a new field, and make another block than newer ones."""
-    extract_earlier(tmp_path, released)
-    known, present = fields_of_commands(tmp_path), fields_of_commands(None)
+    known, present = json.loads((DATA / f"protocol-{released}.json").read_text()), COMMANDS
     later = {each.__name__ for each, version in COMMAND_VERSIONS.items() if version > released}
     assert {each.__name__ for each in COMMAND_VERSIONS} - set(known) <= later, (
         f"version {released} is released: give new commands a newer one in storage/command_versions.py"
@@ -89,12 +89,6 @@ def test_what_a_released_version_lacks_needs_a_newer_one(tmp_path: Path, release
     assert added == expected, (
         f"version {released} is released: give new fields a newer one in storage/command_versions.py and here"
     )
-
-
-def fields_of_commands(tree: Path | None) -> dict[str, list[str]]:
-    """The fields of commands and their parts, and of the contents that imports bring."""
-    entry = structs_of("storage.ledger_state", tree)["CatalogueEntry"]
-    return {**structs_of("storage.commands", tree), "CatalogueEntry": entry}
 
 
 SIGNED = Signed(())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import msgspec
@@ -16,7 +17,8 @@ from storage.errors import FormatUnknown
 from storage.format_upgrade import PREVIOUS_FORMATS, STORE_FORMAT, UNCOUNTED_FORMAT, upgrade
 from storage.snapshot.received_check import check_received
 from storage.store import Store
-from tests.earlier import COMMITS, extract_earlier, structs_of
+from tests.releases import DATA
+from tests.releases.programs.structs import ROWS
 from tests.storage.driver import LEDGER, Driver, committed
 
 
@@ -84,12 +86,10 @@ def test_a_snapshot_of_the_previous_format_is_converted(written: Driver, tmp_pat
     check_received(copy, applied)
 
 
-def test_changed_rows_have_another_format(tmp_path: Path) -> None:
+def test_changed_rows_have_another_format() -> None:
     """Nodes of the released version would otherwise read such rows, and drop their new fields."""
-    extract_earlier(tmp_path, max(COMMITS))
-    if structs_of("storage.rows", tmp_path) != structs_of("storage.rows", None):
-        released = (tmp_path / "storage/format_upgrade.py").read_text()
-        assert f"\nSTORE_FORMAT = {STORE_FORMAT!r}\n".replace("'", '"') not in released
+    released = DATA / f"{STORE_FORMAT.decode()}.json"
+    assert not released.exists() or json.loads(released.read_text()) == ROWS
 
 
 def test_a_store_that_requires_a_newer_protocol_is_refused(written: Driver) -> None:

@@ -122,7 +122,7 @@ def request_digest(call: Call, canonical_body: bytes) -> bytes:
 
     The digest covers principal, method, path, preconditions and canonical body. Names are decoded first, so
     that different escapes of a path are the same request. Each part is preceded by its length, so that
-    different requests have different input.
+    different requests have different input. Store formats 5 and 6 had no principals, and kept all 32 bytes.
     """
     headers = call.request.headers
     parts = [
@@ -135,8 +135,8 @@ def request_digest(call: Call, canonical_body: bytes) -> bytes:
         headers.get("If-None-Match", ""),
     ]
     digest = hashlib.sha256()
-    for part in parts:
+    for part in parts[1:] if call.is_legacy_repeat else parts:
         encoded = part.encode("utf-8", "surrogateescape")
         digest.update(len(encoded).to_bytes(4, "big") + encoded)
     digest.update(canonical_body)
-    return digest.digest()[:_REQUEST_DIGEST_SIZE_BYTES]
+    return digest.digest()[: None if call.is_legacy_repeat else _REQUEST_DIGEST_SIZE_BYTES]

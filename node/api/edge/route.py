@@ -45,6 +45,7 @@ class Call:
         "_arrived_s",
         "body",
         "counted_for",
+        "is_legacy_repeat",
         "ledger_id",
         "names",
         "principal",
@@ -79,6 +80,9 @@ class Call:
 
         self.tx: bytes | None = None
         """The id of the request's transaction, once it is chosen."""
+
+        self.is_legacy_repeat = False
+        """Whether its Idempotency-Key was used in store format 5 or 6."""
 
         self.names: tuple[str, ...] = ()
         self.route: Route

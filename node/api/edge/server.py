@@ -213,6 +213,8 @@ class Dispatcher:
         Raises NotLeader for a read that only the leader can answer, and what the handler raises.
         """
         handle = self._handlers[call.route.operation_id]
+        if call.route.transacts and call.names and (key := call.header("Idempotency-Key")) and key.isascii():
+            call.is_legacy_repeat = self._store.has_legacy_request(call.names[0], key)
         try:
             return await handle(call)
         except (Problem, StorageError) as error:

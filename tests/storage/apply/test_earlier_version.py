@@ -6,8 +6,6 @@ A cluster that is upgraded has both. Their journals would otherwise differ for g
 from __future__ import annotations
 
 import random
-import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -18,7 +16,7 @@ from node.stamps import Stamps
 from storage.command_versions import least_version
 from storage.commands import Command, Load, StreamPart, Transact, encode_group
 from storage.store import Store
-from tests.earlier import COMMITS, environment_of, extract_earlier
+from tests.releases import PREVIOUS, python, tree_of
 from tests.storage.apply.test_restarts import seals
 
 ENTRIES = 3_000
@@ -37,12 +35,10 @@ for index, line in enumerate(sys.stdin, 1):
 """Applies entries, and prints outcomes and the roots of all journals, which cover the state maps."""
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("version", COMMITS)
-def test_an_earlier_version_applies_its_commands_in_the_same_way(tmp_path: Path, version: int) -> None:
-    earlier = tmp_path / "earlier"
-    earlier.mkdir()
-    extract_earlier(earlier, version)
+@pytest.mark.system
+def test_the_previous_release_applies_its_commands_in_the_same_way(tmp_path: Path) -> None:
+    earlier = tree_of(PREVIOUS)
+    version = int(python(earlier, "-c", "from storage.command_versions import *; print(LATEST_VERSION)"))
     rng, now = random.Random(version), 1_790_000_000_000_000
     workload, stamps = Workload(rng), Stamps(lambda: now * 1000, rng.randbytes)
     store, entries = Store.open(tmp_path / "generated"), list[str]()
@@ -58,12 +54,8 @@ def test_an_earlier_version_applies_its_commands_in_the_same_way(tmp_path: Path,
     store.close()
 
     def applied(tree: Path | None) -> list[str]:
-        command = [sys.executable, "-c", APPLY, str(tmp_path / ("new" if tree is None else "old"))]
-        environment, text = environment_of(tree), "\n".join(entries)
-        done = subprocess.run(
-            command, input=text, cwd=tree, env=environment, stdout=subprocess.PIPE, text=True, check=True
-        )
-        return done.stdout.splitlines()
+        folder = tmp_path / ("new" if tree is None else "old")
+        return python(tree, "-c", APPLY, folder, text="\n".join(entries)).splitlines()
 
     for number, (new, old) in enumerate(zip(applied(None), applied(earlier), strict=True), 1):
         assert new == old, f"entry {number}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import random
 import subprocess
 import sys
@@ -277,3 +278,15 @@ def test_an_altered_cosignature_is_found(stopped: Path) -> None:
     finally:
         store_row(stopped, stray, None)
     assert "no checkpoint of that size" in finding.what
+
+
+def test_a_check_writes_nothing(tmp_path: Path) -> None:
+    """So it works on a read-only copy."""
+    driver = Driver(tmp_path)
+    driver.create("cars")
+    driver.store.close()
+    (tmp_path / "store/LOCK").unlink()
+    for each in tmp_path.rglob("*"):
+        os.utime(each, (0, 0))
+    assert fsck.check(tmp_path).blocks == 2
+    assert {each.stat().st_mtime for each in tmp_path.rglob("*")} == {0}

@@ -221,7 +221,7 @@ def test_digests_of_erased_requests_leave_the_files_and_others_are_not_touched(
     whole = keys.of_ledger(b"I", number)
     answers = [each for each in ranges if each[0].startswith(b"I")]
     if keys_used <= limits.ERASURE_ANSWERS_APART_MAX:
-        assert sorted(end for _, end in answers) == sorted(start + b"\0" for start, _ in answers)
+        assert sorted(end for _, end in answers) == sorted(keys.end_of(start) for start, _ in answers)
         assert len(answers) == keys_used
     else:
         assert answers == [(whole, keys.end_of(whole))]

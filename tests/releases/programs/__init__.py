@@ -1,0 +1,1 @@
+"""Programs that run with the code of a release. They import nothing of `tests`."""
