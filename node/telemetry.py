@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
-from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from consensus.config import ReplicaStatus, Role
@@ -115,6 +115,13 @@ class Latencies(Collector):
             buckets = list(zip(bounds, accumulate(counts), strict=True))
             family.add_metric((method, route, str(status)), buckets, sum_s[0])
         yield family
+        # A series of the histogram appears with its first requests, which `rate` therefore misses.
+        for name, text, statuses in (
+            ("stele_http_errors", "Requests that failed with status 500.", (500,)),
+            ("stele_http_denials", "Requests that were refused with status 401 or 403.", (401, 403)),
+        ):
+            found = (counts for label, (counts, _) in self._by_label.items() if label[2] in statuses)
+            yield CounterMetricFamily(name, text, value=sum(map(sum, found)))
 
 
 Observe = Callable[[str, str, int, float], None]

@@ -80,13 +80,13 @@ groups:
           summary: "{{ $value }} blocks of {{ $labels.ledger }} cannot be proved yet"
           action: "The leader is overloaded, or seal_interval_s is 0"
       - alert: SteleErrors
-        expr: sum by (instance) (rate(stele_http_request_seconds_count{status="500"}[5m])) > 0
+        expr: sum by (instance) (rate(stele_http_errors_total[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails to answer requests"
           action: "Its log has the reason"
       - alert: SteleDenials
-        expr: sum by (instance) (rate(stele_http_request_seconds_count{status=~"401|403"}[5m])) > 1
+        expr: sum by (instance) (rate(stele_http_denials_total[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

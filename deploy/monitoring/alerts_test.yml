@@ -12,7 +12,7 @@ tests:
       - {series: 'stele_clock_offset_seconds{instance="n0"}', values: "-3x40"}
       - {series: 'stele_disk_free_bytes{instance="n0"}', values: "5000000000x20 500000000x20"}
       - {series: 'stele_disk_reserve_bytes{instance="n0"}', values: "536870912x40"}
-      - {series: 'stele_http_request_seconds_count{instance="n0", status="500"}', values: "0x40"}
+      - {series: 'stele_http_errors_total{instance="n0"}', values: "0x40"}
     alert_rule_test:
       - {alertname: SteleNodeDown, eval_time: 1m, exp_alerts: []}
       - alertname: SteleNodeDown

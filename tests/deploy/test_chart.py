@@ -101,9 +101,30 @@ def test_each_node_has_its_own_place_and_probes_that_do_not_depend_on_others(hel
     assert container["livenessProbe"]["httpGet"]["path"] == "/livez"
     assert pod["nodeSelector"] == {"topology.kubernetes.io/zone": "eu-1a"}
     assert found["Service", "bank-n0"]["spec"]["publishNotReadyAddresses"] is True
-    assert found["PodDisruptionBudget", "bank"]["spec"]["maxUnavailable"] == 1
     secret = next(each for each in pod["volumes"] if each["name"] == "files")["secret"]
     assert secret == {"secretName": "bank-n0", "defaultMode": 0o440}
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_the_budget_also_counts_nodes_without_a_pod(helm: Path, count: int) -> None:
+    budget = render(helm, *(f"nodes[{n}].name=n{n}" for n in range(count)))["PodDisruptionBudget", "bank"][
+        "spec"
+    ]
+    assert (budget["minAvailable"], budget.get("maxUnavailable")) == (count - 1, None)
+
+
+def test_all_pods_take_pull_secrets_tolerations_and_a_service_account(helm: Path) -> None:
+    found = render(
+        helm,
+        "backup.enabled=true",
+        "imagePullSecrets[0].name=a",
+        "tolerations[0].key=b",
+        "serviceAccountName=c",
+    )
+    for owner in (found["StatefulSet", "bank-n1"], found["CronJob", "bank-backup"]["spec"]["jobTemplate"]):
+        pod = owner["spec"]["template"]["spec"]
+        assert (pod["imagePullSecrets"], pod["tolerations"]) == ([{"name": "a"}], [{"key": "b"}])
+        assert (pod["serviceAccountName"], pod["automountServiceAccountToken"]) == ("c", False)
 
 
 def test_backups_and_monitoring_come_when_they_are_asked_for(helm: Path) -> None:
@@ -139,7 +160,6 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 @pytest.mark.skipif(
     not (shutil.which("kube-apiserver") and shutil.which("etcd")), reason="needs kube-apiserver and etcd"
 )
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
     found = render(helm, "backup.enabled=true")

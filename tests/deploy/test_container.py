@@ -20,7 +20,6 @@ AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
 
 pytestmark = [
     pytest.mark.skipif(not TOOLS or os.geteuid() != 0, reason="needs root, buildah and debootstrap"),
-    pytest.mark.slow,
     pytest.mark.timeout(600),
 ]
 

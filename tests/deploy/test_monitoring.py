@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from node.telemetry import Metrics
 from tests.house.tree import ROOT
 from tests.node.served import ServedNode
 
@@ -61,3 +62,11 @@ def test_the_documents_name_what_is_there() -> None:
     text = (ROOT / "deploy" / "README.md").read_text()
     for name in re.findall(r"\]\(([a-z][^):#]*)\)", text):
         assert (Path(ROOT) / "deploy" / name).exists(), name
+
+
+def test_counters_of_alerts_begin_at_zero() -> None:
+    found, names = Metrics(), ("stele_http_errors_total", "stele_http_denials_total")
+    assert [found.registry.get_sample_value(each) for each in names] == [0, 0]
+    for status in (200, 500, 401, 403):
+        found.request("GET", "/", status, 0.1)
+    assert [found.registry.get_sample_value(each) for each in names] == [1, 2]

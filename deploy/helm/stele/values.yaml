@@ -7,6 +7,11 @@ nodes:
 
 image: {repository: stele, tag: "", pullPolicy: IfNotPresent}
 
+# As in a pod's spec, for the nodes and the backup job. The service account must exist.
+imagePullSecrets: []
+tolerations: []
+serviceAccountName: ""
+
 storage: {size: 20Gi, className: ""}
 
 # A node takes 1 GiB, and up to four large queries 1 GiB each. Kubernetes ends the whole pod beyond the limit.

@@ -13,3 +13,12 @@ readOnlyRootFilesystem: true
 capabilities: {drop: [ALL]}
 seccompProfile: {type: RuntimeDefault}
 {{- end }}
+
+{{- define "stele.pod" -}}
+automountServiceAccountToken: false
+{{- range $name := list "imagePullSecrets" "tolerations" "serviceAccountName" }}
+{{- with get $.Values $name }}
+{{ $name }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}

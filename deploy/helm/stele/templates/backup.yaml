@@ -13,7 +13,7 @@ spec:
       template:
         spec:
           restartPolicy: Never  # A failed pod keeps its log.
-          automountServiceAccountToken: false
+          {{- include "stele.pod" . | nindent 10 }}
           securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
           containers:
             - name: backup

@@ -21,7 +21,7 @@ spec:
     spec:
       # At each start, the default policy would give the group write access to the private key in the volume.
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      automountServiceAccountToken: false
+      {{- include "stele.pod" $ | nindent 6 }}
       terminationGracePeriodSeconds: 30
       {{- if .zone }}
       nodeSelector: {topology.kubernetes.io/zone: {{ .zone | quote }}}
@@ -101,6 +101,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "stele.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  # Not maxUnavailable, which leaves out a StatefulSet without a pod.
+  minAvailable: {{ sub (len .Values.nodes) 1 }}
   selector:
     matchLabels: {{- include "stele.labels" . | nindent 6 }}

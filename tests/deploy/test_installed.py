@@ -1,0 +1,63 @@
+"""The wheels work without extras, outside the checkout."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.house.tree import ROOT, relative, repository_files
+from tests.ports import free_demo_port
+from tests.waiting import eventually
+
+
+def install(folder):
+    """Install the two wheels, with the versions of the lock. Returns the folder of their commands."""
+    source, wheels, venv = folder / "source", folder / "wheels", folder / "venv"
+    for path in repository_files():
+        (source / relative(path)).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, source / relative(path))
+    pins = re.findall(r"^(\S+==.+?) \\$", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
+    (folder / "pins").write_text("\n".join(pins))
+    pip = sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"
+    subprocess.run(
+        [*pip, "wheel", "--no-deps", "--no-build-isolation", "-w", wheels, source, source / "sdk"], check=True
+    )
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+    into = "--python", venv / "bin/python", "install", "--no-compile", "--constraint", folder / "pins"
+    subprocess.run([*pip, *into, *wheels.iterdir()], check=True)
+    shutil.rmtree(source)
+    return venv / "bin"
+
+
+def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    commands = install(tmp_path)
+    port, project = free_demo_port(), tmp_path / "project"
+    for package in ("storage", "node", "stele"):  # The user's own.
+        (project / package).mkdir(parents=True)
+        (project / package / "__init__.py").write_text("raise SystemExit('not of Stele')")
+    monkeypatch.chdir(project)
+    monkeypatch.setenv("STELE_ENDPOINTS", f"http://127.0.0.1:{port}")
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+
+    def stele(*arguments, code=0):
+        done = subprocess.run([commands / "stele", *arguments], capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    for unknown in ("help", "documnt"):
+        assert "document" in stele(unknown, code=2)
+    with subprocess.Popen([commands / "steled", "demo", f"--port={port}", "--ready-file=ready"]) as demo:
+        try:
+            eventually(lambda: demo.poll() or Path("ready").exists(), "the demo is ready")
+            stele("table", "create", "sample", "own")
+            stele("document", "put", "sample", "own", "large", json.dumps({"numbers": [0.5] * 20_000}))
+            assert "20000" in stele("query", "sample", "SELECT SIZE(numbers) FROM own")
+            stele("verify", "sample")
+            stele("backup", "create", "backups")
+            stele("backup", "verify", "backups")
+        finally:
+            demo.terminate()
+    assert demo.returncode == 0
