@@ -10,14 +10,14 @@ from cryptography.hazmat import asn1
 
 from stele.verify.errors import InvalidTimestamp
 from stele.verify.timestamp import check_size
-from stele.verify.timestamp_der import Reply
+from stele.verify.timestamp_der import Reply, as_granted
 
 
 def in_der_order(reply: bytes) -> bytes:
     """A TimeStampResp with its certificates and revocation lists sorted. Raises InvalidTimestamp."""
     check_size(reply)
     try:
-        decoded = asn1.decode_der(Reply, reply)
+        decoded = asn1.decode_der(Reply, as_granted(reply))
         if decoded.token is None:
             return reply
         signed_data = decoded.token.signed_data

@@ -96,6 +96,7 @@ class Token:
     content_type: bytes = TST_INFO
     has_attributes: bool = True
     names_certificate: bool = True
+    named: Holder | None = None
     parameters: bytes = PSS_PARAMETERS
     salt_size_bytes: int = 32
 
@@ -104,7 +105,9 @@ class Token:
         imprint = der(0x30, HASH, der(4, hashlib.sha256(self.text.encode()).digest()))
         one, time = der(2, b"\1"), der(0x18, self.time.encode())
         content = der(0x30, one, oid("1.2.3"), imprint, one, time, self.accuracy)
-        named = der(0x30, der(0x30, der(0x30, der(4, certificate.fingerprint(SHA256())))))
+        named = der(
+            0x30, der(0x30, der(0x30, der(4, (self.named or self.signer).certificate.fingerprint(SHA256()))))
+        )
         attributes = [
             attribute("3", self.content_type),
             attribute("4", der(4, hashlib.sha256(content).digest())),
@@ -164,6 +167,7 @@ INVALID = {
     "no attributes": Token(has_attributes=False),
     "signed as data": Token(content_type=oid("1.2.840.113549.1.7.1")),
     "certificate not named": Token(names_certificate=False),
+    "another certificate of its key": Token(named=certified("signer", 2, ISSUER, FOR_TIMESTAMPS)),
     "another checkpoint": Token(text="another"),
     "not granted": Token(status=2),
     "expired": Token(time="20230101000000Z"),
@@ -244,3 +248,9 @@ def test_an_authority_with_a_key_for_pss_only_is_named(name: str) -> None:
     assert verify_timestamp(Token(issuer=issuer).encoded(), TEXT, [root.certificate])
     with pytest.raises(InvalidTimestamp, match=f"'CN={name}' has a key of the type RSA-PSS"):
         verify_timestamp(Token(is_pss=True, issuer=issuer).encoded(), TEXT, [root.certificate])
+
+
+@pytest.mark.parametrize("is_pss", [False, True])
+def test_granted_with_changes_is_granted(is_pss: bool) -> None:
+    token = Token(status=1, is_pss=is_pss).encoded()
+    assert verify_timestamp(token, TEXT, [ROOT.certificate]) == datetime(2021, 1, 1, 23, 59, 59, tzinfo=UTC)

@@ -19,6 +19,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat import asn1
 from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import SignatureAlgorithmOID
 from rfc3161_client import TimeStampResponse, VerifierBuilder, decode_timestamp_response
 from rfc3161_client.tsp import PKIStatus
@@ -26,7 +27,15 @@ from rfc3161_client.tsp import PKIStatus
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import InvalidTimestamp
 from stele.verify.note import split_note
-from stele.verify.timestamp_der import Accuracy, Reply, SignedData, SignerInfo, TstInfo
+from stele.verify.timestamp_der import (
+    Accuracy,
+    Reply,
+    SignedData,
+    SignerInfo,
+    SigningCertificate,
+    TstInfo,
+    as_granted,
+)
 from stele.verify.timestamp_pss import check_chain, check_signature
 
 TOKEN_SIZE_BYTES_MAX = 64 << 10
@@ -39,7 +48,8 @@ _DIGESTS: Final = {
 _TST_INFO: Final = x509.ObjectIdentifier("1.2.840.113549.1.9.16.1.4")
 _CONTENT_TYPE: Final = "1.2.840.113549.1.9.3"
 _MESSAGE_DIGEST: Final = "1.2.840.113549.1.9.4"
-_SIGNING_CERTIFICATES: Final = ("1.2.840.113549.1.9.16.2.12", "1.2.840.113549.1.9.16.2.47")
+_SIGNING_CERTIFICATES: Final = {"1.2.840.113549.1.9.16.2.12": "sha1", "1.2.840.113549.1.9.16.2.47": "sha256"}
+"""The attributes that name the signer's certificate, with their default hash."""
 
 _generalized_time = re.compile(r"([0-9]{14})(\.[0-9]+)?Z").fullmatch
 
@@ -113,7 +123,7 @@ def verify_timestamp(
     """
     check_size(response)
     with _refusing():
-        decoded = decode_timestamp_response(response)
+        decoded = decode_timestamp_response(as_granted(response))
         if decoded.status != PKIStatus.GRANTED:
             raise ValueError(f"the authority did not grant the request (status {decoded.status})")
         # The library could check the signature with one certificate, and the key's purpose with another.
@@ -121,6 +131,8 @@ def verify_timestamp(
             raise ValueError("several certificates claim to be that of its signer")
         signed = _signed_data(response)
         signer = _signer(signed)
+        for certificate in _of_signer(decoded, authorities):
+            _check_named(signer, certificate)
         if signer.signature_algorithm[0].parse(x509.ObjectIdentifier) == SignatureAlgorithmOID.RSASSA_PSS:
             _verify_pss(decoded, signer, signed.content.data, text, authorities)
         else:
@@ -153,6 +165,18 @@ def _signer(signed: SignedData) -> SignerInfo:
     if not _values(signers[0], *_SIGNING_CERTIFICATES):
         raise ValueError("its signed attributes do not name the signer's certificate")
     return signers[0]
+
+
+def _check_named(signer: SignerInfo, certificate: x509.Certificate) -> None:
+    """Check that the signer meant this certificate, and not another one for its key (RFC 5035)."""
+    for attribute, default in _SIGNING_CERTIFICATES.items():
+        for value in _values(signer, attribute):
+            named = value.parse(SigningCertificate).certificates[0]
+            name = (
+                _digest(named.algorithm[0].parse(x509.ObjectIdentifier)).name if named.algorithm else default
+            )
+            if named.hash != hashlib.new(name, certificate.public_bytes(Encoding.DER)).digest():
+                raise ValueError("its signed attributes name another certificate than its signer's")
 
 
 def _values(signer: SignerInfo, *types: str) -> list[asn1.TLV]:

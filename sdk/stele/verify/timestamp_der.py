@@ -96,5 +96,32 @@ class Token:
 
 @asn1.sequence
 class Reply:
-    status: asn1.TLV
+    status: list[asn1.TLV]
     token: Token | None
+
+
+@asn1.sequence
+class CertificateId:
+    """ESSCertID and ESSCertIDv2 (RFC 5035). Only the second can name an algorithm."""
+
+    algorithm: list[asn1.TLV] | None
+    hash: bytes
+    issuer_and_serial: list[asn1.TLV] | None
+
+
+@asn1.sequence
+class SigningCertificate:
+    certificates: list[CertificateId]
+    policies: list[asn1.TLV] | None
+
+
+def as_granted(reply: bytes) -> bytes:
+    """A reply with the status "granted" in place of "granted with changes", which the library refuses.
+
+    No signature covers the status. Raises ValueError.
+    """
+    decoded = asn1.decode_der(Reply, reply)
+    if not decoded.status or decoded.status[0].parse(int) != 1:
+        return reply
+    decoded.status[0] = asn1.decode_der(asn1.TLV, asn1.encode_der(0))
+    return asn1.encode_der(decoded)
