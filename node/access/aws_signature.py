@@ -22,7 +22,8 @@ AGE_MAX_S = 300
 
 _AUTHORIZATION = re.compile(
     rf"{ALGORITHM} Credential=(?P<key_id>[\w-]{{1,128}})/(?P<day>[0-9]{{8}})/(?P<region>[\w-]{{1,64}})"
-    rf"/{SERVICE}/aws4_request,\s*SignedHeaders=(?P<headers>[a-z0-9;-]{{1,4096}}),\s*Signature=(?P<signature>[0-9a-f]{{64}})"
+    rf"/{SERVICE}/aws4_request,\s*SignedHeaders=(?P<headers>[a-z0-9;!#$%&'*+.^_`|~-]{{1,4096}})"
+    r",\s*Signature=(?P<signature>[0-9a-f]{64})"
 )
 _DATE = "X-Amz-Date"
 _MUST_BE_SIGNED = frozenset(("host", _DATE.lower()))
@@ -88,12 +89,12 @@ def _canonical_request(
 ) -> str:
     path, _, query = target.partition("?")
     # Parameters without a value are signed with an equals sign.
-    parameters = sorted(each if "=" in each else f"{each}=" for each in query.split("&") if each)
+    parameters = sorted(each.partition("=")[::2] for each in query.split("&") if each)
     return "\n".join(
         (
             method,
             quote(path, safe="/-_.~"),  # The path is encoded twice: by the client, and for the signature.
-            "&".join(parameters),
+            "&".join(map("=".join, parameters)),
             *(f"{name}:{' '.join(','.join(headers.getall(name, ())).split())}" for name in signed),
             "",
             ";".join(signed),

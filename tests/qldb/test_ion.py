@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from decimal import Decimal
 from typing import Any
@@ -17,6 +18,7 @@ from stele.qldb.document import from_json, to_json
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion import read_binary, read_plain_stream, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
+from stele.qldb.limits import ANNOTATIONS_MAX
 from tests.qldb.random_ion import DOCUMENTS, ION, Written
 
 ZEROS = "0" * 64
@@ -154,3 +156,17 @@ def test_a_fraction_that_would_change_is_refused(fraction: str) -> None:
     with pytest.raises(InvalidIon, match="9 digits after the seconds"):
         read_text(f"{{a:[{text}]}}")
     assert read_text(f'"{text}"') == text
+
+
+@pytest.mark.parametrize("annotation", ["a::", "'x y' /* :: */ :: ", "a// c\n::"])
+def test_annotations_are_limited(annotation: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    most = read_text(annotation * ANNOTATIONS_MAX + f'"{"a::" * 99}"')
+    assert len(read_binary(write_binary(most)).ion_annotations) == ANNOTATIONS_MAX
+    monkeypatch.delattr("amazon.ion.simpleion.load_python")  # Its time is quadratic.
+    text = annotation * (ANNOTATIONS_MAX + 1) + "1"
+    with pytest.raises(InvalidIon, match=str(ANNOTATIONS_MAX)):
+        read_text(text)
+    assert dict(from_json(json.dumps({"n": 1, "$ion": {"n": text}}).encode())) == {"n": 1}
+    most.ion_annotations += most.ion_annotations[:1]
+    with pytest.raises(InvalidIon, match=f"{ANNOTATIONS_MAX} annotations"):
+        read_binary(ion_binary.write(most))

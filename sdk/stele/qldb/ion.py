@@ -24,14 +24,15 @@ from amazon.ion.simpleion import IonPyValueModel
 from stele.qldb import ion_binary
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion_binary import check_decimal, is_symbol_table, is_version_marker
-from stele.qldb.ion_guard import TOO_LONG, TOO_PRECISE, VERSION_MARKER, check_binary
-from stele.qldb.limits import EXPONENT_MAX, FRACTION_DIGITS_MAX, NUMBER_DIGITS_MAX
+from stele.qldb.ion_guard import TOO_LONG, TOO_MANY_ANNOTATIONS, TOO_PRECISE, VERSION_MARKER, check_binary
+from stele.qldb.limits import ANNOTATIONS_MAX, EXPONENT_MAX, FRACTION_DIGITS_MAX, NUMBER_DIGITS_MAX
 
 IonValue = ion_binary.IonValue
 """A value of the types in the module's docstring."""
 
 # The C reader refuses text with more than ten annotations on a value; the Python reader has no limit.
 _TOO_MANY_ANNOTATIONS = "IERR_TOO_MANY_ANNOTATIONS"
+_has_too_many_annotations = re.compile(rb"(?:a\s*+::\s*+){%d}" % (ANNOTATIONS_MAX + 1)).search
 
 # The C reader's error for a value that Python does not accept, such as an integer with too many digits.
 _REFUSED_BY_PYTHON = "IERR_INTERNAL_ERROR"
@@ -242,6 +243,9 @@ def _load(data: bytes, model: IonPyValueModel = IonPyValueModel.MAY_BE_BARE) -> 
 
 def _load_slowly(text: bytes, model: IonPyValueModel) -> list[IonValue]:
     """Read text with the Python reader, and return the types of the C reader."""
+    # One letter for each token, so that strings and comments do not count.
+    if _has_too_many_annotations(_TOKEN.sub(lambda token: b"" if token[0][:1] == b"/" else b"a", text)):
+        raise InvalidIon(TOO_MANY_ANNOTATIONS)
     # The Python reader decodes characters beyond ASCII byte by byte, unless they are escaped.
     escaped = text.decode().encode("ascii", "backslashreplace")
     values = cast("list[IonValue]", simpleion.load_python(io.BytesIO(escaped), single_value=False))

@@ -7,7 +7,13 @@ both, and reports the offset.
 from __future__ import annotations
 
 from stele.qldb.errors import InvalidIon
-from stele.qldb.limits import FRACTION_DIGITS_MAX, ION_DEPTH_MAX, NUMBER_DIGITS_MAX, VAR_UINT_SIZE_BYTES_MAX
+from stele.qldb.limits import (
+    ANNOTATIONS_MAX,
+    FRACTION_DIGITS_MAX,
+    ION_DEPTH_MAX,
+    NUMBER_DIGITS_MAX,
+    VAR_UINT_SIZE_BYTES_MAX,
+)
 
 VERSION_MARKER = b"\xe0\x01\x00\xea"
 
@@ -31,6 +37,8 @@ _INVALID = frozenset(
 TOO_PRECISE = f"a timestamp can have {FRACTION_DIGITS_MAX} digits after the seconds, not more"
 
 TOO_LONG = f"a number can have {NUMBER_DIGITS_MAX} digits, not more"
+
+TOO_MANY_ANNOTATIONS = f"a value can have {ANNOTATIONS_MAX} annotations, not more"
 
 _TOO_LONG_FROM = 10**NUMBER_DIGITS_MAX
 _NUMBER_SIZE_BYTES = _TOO_LONG_FROM.bit_length() // 8
@@ -139,8 +147,12 @@ def _check_annotated(data: bytes, position: int, end: int, depth: int) -> bool:
     value = position + length
     if not length or value >= end:
         raise InvalidIon(f"byte {position}: annotations of {length} bytes in a space of {end - position}")
-    while position < value:
+    for _ in range(ANNOTATIONS_MAX):
         _, position = read_var_uint(data, position, value)
+        if position == value:
+            break
+    else:
+        raise InvalidIon(f"byte {position}: {TOO_MANY_ANNOTATIONS}")
     descriptor = data[value]
     if descriptor >> 4 == _ANNOTATED or descriptor < _PLAIN_NULL:
         raise InvalidIon(f"byte {value}: {descriptor:02X} begins no value that can be annotated")

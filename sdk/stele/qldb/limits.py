@@ -7,6 +7,9 @@ from typing import Final
 ION_DEPTH_MAX: Final = 128
 """Levels of nested containers and annotated values."""
 
+ANNOTATIONS_MAX: Final = 50
+"""Annotations of one value. The C writers refuse more, and the Python reader takes quadratic time."""
+
 VAR_UINT_SIZE_BYTES_MAX: Final = 9
 """Bytes of a length or a symbol id in binary Ion: 63 bits."""
 

@@ -21,7 +21,7 @@ def signed(method: str, target: str, **changed: str) -> dict[str, str]:
     request = AWSRequest(
         method,
         f"http://127.0.0.1:7400{target}",
-        {"X-Amz-Target": "QLDBSession.SendCommand", "X-Note": "  two   blanks "},
+        {"X-Amz-Target": "QLDBSession.SendCommand", "X-Note": "  two   blanks ", "X_Trace.Id": "1"},
         BODY,
     )
     SigV4Auth(Credentials("0123456789abcdef", SECRET), "qldb", "eu-central-2").add_auth(request)
@@ -47,6 +47,7 @@ def holds(
     ("method", "target"),
     [
         ("POST", "/"),
+        ("GET", "/ledgers?a-b=2&a=1&a1&a=0"),
         ("GET", "/ledgers?next_token=a%2Fb&max_results=5"),
         ("DELETE", "/tags/arn%3Aaws%3Aqldb%3Aeu-central-2%3A1%3Aledger%2Fcars?tagKeys=b&tagKeys=a%20c"),
     ],
