@@ -44,6 +44,7 @@ def open_store(url: str) -> ObjectStore:
     # The parameter `client_options` would replace all options in the environment, such as AWS_ALLOW_HTTP.
     for service, (name, value) in product(("AWS", "AZURE", "GOOGLE"), _TIME_LIMITS.items()):
         os.environ.setdefault(f"{service}_{name}", value)
+    os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
     return from_url(url)
 
 

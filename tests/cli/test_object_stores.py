@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import time
+from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from threading import Thread
 from typing import cast
 
+import obstore
 import pytest
 from obstore.store import from_url
 
 from stele.object_store import open_store, open_writer, read_pieces
 from tests.cli.conftest import Stele
 from tests.ports import free_port
+from tests.releases import PREVIOUS, unpack
 
 CONTENT = bytes(range(256)) * (10 << 10)
 SLOW_S = 32
@@ -29,6 +34,7 @@ class Bucket(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.requests: list[str] = []
+        self.checksums: list[str] = []
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -53,7 +59,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_PUT(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
-        time.sleep(SLOW_S)
+        cast(Bucket, self.server).checksums.append(self.headers["x-amz-checksum-sha256"])
+        if self.path.endswith("slow"):
+            time.sleep(SLOW_S)
         self.send_response(200)
         self.send_header("ETag", '"1"')
         self.end_headers()
@@ -106,3 +114,19 @@ def test_errors_of_a_store_are_one_line_with_the_way_out(
     assert refused.code == 5
     assert refused.err.endswith("Connection refused\n")
     assert refused.err.count("\n") == 1
+
+
+def test_an_upload_has_the_checksum_that_object_lock_requires(bucket: Bucket) -> None:
+    with open_writer(open_store("s3://bucket"), "file") as target:
+        target.write(CONTENT)
+    assert bucket.checksums == [b64encode(sha256(CONTENT).digest()).decode()]
+
+
+@pytest.mark.parametrize("version", [None, "3HL4kqtJ"])
+def test_pruning_warns_of_versions(
+    alone: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version
+) -> None:
+    head = obstore.head
+    monkeypatch.setattr(obstore, "head", lambda *arguments: head(*arguments) | {"version": version})
+    pruned = alone("backup", "prune", unpack(PREVIOUS, tmp_path) / "backups", "--keep", 1)
+    assert (pruned.code, "lifecycle" in pruned.err) == (0, version is not None)

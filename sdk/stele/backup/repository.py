@@ -393,6 +393,13 @@ class Repository:
                 f"{hashed.hexdigest()}, expected {file.size_bytes} bytes with {file.sha256}"
             )
 
+    def keeps_versions(self, backup: Backup) -> bool:
+        """Whether the store gave a backup a version, which a deletion may keep. Raises RepositoryFailed."""
+        try:
+            return obstore.head(self.store, f"{_BACKUPS}/{backup.id}.json")["version"] is not None
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+
     def remove(self, removed: list[Backup]) -> None:
         """Delete backups, and files used only by them.
 

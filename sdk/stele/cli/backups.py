@@ -14,26 +14,20 @@ import msgspec
 from cyclopts import App, Parameter
 from cyclopts.validators import Number
 
-try:
-    from stele.backup.create import Copying
-    from stele.backup.repository import (
-        Backup,
-        BackupInvalid,
-        Origin,
-        Repository,
-        RepositoryFailed,
-        RepositoryUnreachable,
-        by_origin,
-        generation,
-        mixed,
-        with_less,
-    )
-    from stele.backup.restore import NotEmpty, NotWritten, SharedFiles, restore
-except ModuleNotFoundError as error:
-    raise SystemExit(
-        f"stele: the package {error.name} is missing: pip install 'stele-ledger[backup]'"
-    ) from error
-
+from stele.backup.create import Copying
+from stele.backup.repository import (
+    Backup,
+    BackupInvalid,
+    Origin,
+    Repository,
+    RepositoryFailed,
+    RepositoryUnreachable,
+    by_origin,
+    generation,
+    mixed,
+    with_less,
+)
+from stele.backup.restore import NotEmpty, NotWritten, SharedFiles, restore
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.member_addresses import with_reachable_addresses
@@ -315,6 +309,11 @@ def prune(
                     f"nothing was deleted, because files of {', '.join(each.id for each in kept)} are "
                     "missing: make a new backup first. stele backup verify names the files"
                 )
+        if repository.keeps_versions(backups[-1]):
+            complain(
+                f"warning: {place} has versions of its objects, so pruned backups and their erased contents "
+                "can stay readable. Add a lifecycle rule that deletes noncurrent versions"
+            )
         for origin in chosen:
             repository.remove(origins[origin][:-keep])
         if recent := repository.remove_orphans():
