@@ -14,8 +14,9 @@ from urllib.request import urlopen
 import pytest
 
 from node.cli.main import app as steled
-from stele.client import BlockingClient, Forbidden, Unauthenticated
+from stele.client import BlockingClient, Conflict, Forbidden, Unauthenticated
 from tests.cluster.members import Members
+from tests.waiting import eventually
 
 HEARD_WITHIN_S = 60.0
 
@@ -230,3 +231,30 @@ def test_denials_are_logged_by_the_node_that_the_client_asked(members: Members, 
     write = {"op": "put", "table": "other", "key": "a", "data": {}}
     send(follower, "/v1/ledgers/cars/transactions", {"operations": [write]}, "application/json")
     send(leader, "/v1/ledgers/cars/bulk", write, "application/x-ndjson")
+
+
+def test_an_operator_cannot_choose_where_clients_send_their_tokens(members: Members, tmp_path: Path) -> None:
+    admin, leader = admin_and_leader(members, tmp_path)
+    with BlockingClient(members.url(leader), token=admin) as client:
+        token = client.create_token("olga", client.tokens()[0].expires_at)
+        client.add_grant("olga", "operator")
+    new = members.join("n3", leader)
+    with BlockingClient(members.url(leader), token=token) as operator:
+
+        def shown():
+            return operator.cluster().member("n3")
+
+        for _ in range(2):
+            assert (
+                operator.add_member("n3", zone=new["zone"], raft=new["raft"], http="127.0.0.1:9").http == ""
+            )
+        eventually(lambda: shown().caught_up, "it has the log")
+        assert shown().http == ""
+        with pytest.raises(Conflict):
+            operator.promote_member("n3")
+        members.stop("n3")
+        settings, own = tmp_path / "n3.toml", f"n3,{new['zone']},{new['raft']},{members.url('n3')}"
+        settings.write_text(settings.read_text().replace("peers = [", f'peers = ["{own}", '))
+        members.start("n3")
+        eventually(lambda: shown().http == members.url("n3") and shown().caught_up, "it states its address")
+        assert operator.promote_member("n3").voter

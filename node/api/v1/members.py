@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from consensus.membership import Member, Membership
 from consensus.replica import Replica
@@ -47,9 +48,14 @@ async def add_member(
 
     The node must be started with join = true. It receives the log, and has no vote until it is promoted. A
     node that runs with the data of another cluster is refused.
+
+    Clients send their tokens to `http`, so only an administrator's word counts for it. After an operator's
+    request it is empty until the node, which has a certificate, states it from its own line in `peers`.
     """
     asked, _ = await bodies.parse(call, NewMember)
     member = _member_of(asked, config)
+    if not call.principal.may("grant"):
+        member = replace(member, http="")
     await replica.check_cluster(member)
     existing = (await watch.settled()).get(member.id)
     if existing is not None and _same_place(existing, member):
@@ -72,6 +78,12 @@ async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -
     member = _known(membership, member_id)
     if not member.voter:
         check_voters(membership)
+        if not member.http:
+            detail = (
+                f"{member_id} has not stated its HTTP address yet: its own line in its setting peers must "
+                f"have it, with the replication address {address(member.host, member.port)}"
+            )
+            raise Problem("member-not-caught-up", detail)
         await replica.promote(member_id)
         member = _known(replica.membership, member_id)
     return answer_struct(_changed(member))
@@ -150,7 +162,12 @@ def _member_of(asked: NewMember, config: Config) -> Member:
 
 
 def _same_place(one: Member, other: Member) -> bool:
-    return (one.zone, one.host, one.port, one.http) == (other.zone, other.host, other.port, other.http)
+    return (one.zone, one.host, one.port, one.http) == (
+        other.zone,
+        other.host,
+        other.port,
+        other.http or one.http,
+    )
 
 
 def _changed(member: Member) -> MemberChanged:
