@@ -30,6 +30,7 @@ from node.access.approvers import Approvers
 from node.access.aws_credentials import AwsCredentials
 from node.access.cluster_wide import ClusterWide
 from node.access.deletions import Deletions
+from node.access.erasure_switch import refuse_erasure
 from node.access.first_token import give_first_token
 from node.access.http_tls import HttpTls, http_tls
 from node.access.node_requests import NodeRequests
@@ -341,6 +342,8 @@ class Node:
         quotas = Quotas(store, lambda key: replica.is_new_leader or committer.is_pending(key))
 
         def admit(command: Command) -> None:
+            if not config.allow_erasure:
+                refuse_erasure(store, command)
             upgrading.admit(command)
             approvers.admit(command)
             quotas.admit(command)
@@ -632,7 +635,7 @@ def _http_url(replica: Replica, config: Config, node_id: str) -> str | None:
     if peer is not None:
         return peer.http_url
     member = replica.membership.get(node_id)
-    return None if member is None else member.http
+    return None if member is None else member.http or None
 
 
 def _mutual_tls(config: Config) -> MutualTls | None:

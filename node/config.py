@@ -176,6 +176,9 @@ class Config:
         MiB a second that this node, as leader, sends at most to all nodes that are far behind.
     log_retained_mib
         MiB of log kept for nodes that are behind or down. A node that needs older entries gets a snapshot.
+    allow_erasure
+        With false, this node as leader refuses all erasures and expiries, whatever the roles. Set the same on
+        every node.
     read_lease
         Let the leader answer strong reads under a lease, without a round to the followers, once a majority
         has this setting. It relies on clocks, and after a leader's failure the cluster always waits for a
@@ -245,6 +248,7 @@ class Config:
     entries_in_flight_max: int = limits.ENTRIES_IN_FLIGHT_MAX
     catch_up_rate_mib_s: int = limits.CATCH_UP_RATE_MIB_S
     log_retained_mib: int = limits.LOG_RETAINED_MIB
+    allow_erasure: bool = True
     read_lease: Annotated[bool, Parameter(negative="")] = False
     clock_drift_max_ppm: int = limits.CLOCK_DRIFT_MAX_PPM
     clock_offset_max_s: float = limits.CLOCK_OFFSET_S_MAX

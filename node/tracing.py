@@ -46,8 +46,8 @@ class Tracing:
             from opentelemetry.sdk.trace.export import BatchSpanProcessor
         except ImportError as error:
             raise ConfigInvalid(
-                f"{' or '.join(_ENDPOINTS)} is set, but {error.name} is not installed: install the extra "
-                "`tracing` of stele-server, or unset the variable"
+                f"{' or '.join(_ENDPOINTS)} is set, but {error.name} is not installed: in a clone of Stele, "
+                "run pip install ./sdk '.[tracing]', or unset the variable"
             ) from error
         except ValueError as error:
             raise ConfigInvalid(f"OTEL_PROPAGATORS: {error}") from error

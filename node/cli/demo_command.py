@@ -21,6 +21,7 @@ def demo(
     ready_file: Path | None = None,
     sample: bool = True,
     insecure: Annotated[bool, Parameter(negative="")] = False,
+    allow_erasure: bool = True,
     seal_interval_s: float = limits.SEAL_INTERVAL_S,
 ) -> int:
     """Run a cluster on this machine, with a process for each node and a sample ledger.
@@ -40,6 +41,8 @@ def demo(
         Fill the sample ledger with a few hundred fictitious vehicle registrations.
     insecure
         Replicate over plain TCP instead of mutual TLS.
+    allow_erasure
+        The setting of this name, for every node.
     seal_interval_s
         The longest time in seconds until a committed block is sealed. 0 turns proofs off: for benchmarks
         only.
@@ -52,6 +55,7 @@ def demo(
             ready_file=ready_file,
             sample=sample,
             insecure=insecure,
+            allow_erasure=allow_erasure,
             seal_interval_s=seal_interval_s,
         )
     except ConfigInvalid as error:

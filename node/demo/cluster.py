@@ -41,6 +41,7 @@ def run_demo(
     sample: bool,
     insecure: bool,
     seal_interval_s: float,
+    allow_erasure: bool = True,
 ) -> int:
     """Run until SIGTERM or SIGINT, and return the exit code.
 
@@ -66,6 +67,7 @@ def run_demo(
                 ready_file,
                 insecure=insecure,
                 seal_interval_s=seal_interval_s,
+                allow_erasure=allow_erasure,
             )
         except OSError as error:
             raise DemoFailed(f"data: {data} cannot be used: {error}") from error
@@ -116,9 +118,11 @@ class DemoCluster:
         *,
         insecure: bool,
         seal_interval_s: float,
+        allow_erasure: bool = True,
     ) -> None:
         self._data = data
         self._seal_interval_s = seal_interval_s
+        self._allow_erasure = allow_erasure
         self._insecure = insecure
         self._ready_file = ready_file
         self._peers = [
@@ -213,6 +217,7 @@ class DemoCluster:
             "raft_port": peer.raft_port,
             "peers": [str(each) for each in self._peers],
             "seal_interval_s": self._seal_interval_s,
+            "allow_erasure": self._allow_erasure,
             "disk_reserve_mib": limits.DISK_RESERVE_MIB_MIN,  # Demos run on small disks, too.
             **self._replication_settings(peer.id),
         }

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node import limits
+from stele.child_process import module_command, module_environment
 
 _PR_SET_PDEATHSIG = 1
 _KILLED_FROM_OUTSIDE = (-signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT, 0)
@@ -115,12 +116,7 @@ class Supervisor:
     async def _spawn(self, node: NodeProcess) -> None:
         with node.log_file.open("ab") as log:
             self._processes[node.node_id] = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-m",
-                "node.cli.main",
-                "serve",
-                "--config",
-                str(node.config_file),
+                *module_command("node.cli.main", "serve", "--config", str(node.config_file)),
                 *self._arguments.get(node.node_id, ()),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
@@ -170,9 +166,9 @@ def _ending(code: int) -> str:
 
 def _environment() -> dict[str, str]:
     """The environment of nodes: this process's import paths, and no STELED_ settings."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("STELED_")}
-    environment["PYTHONPATH"] = os.pathsep.join(path for path in sys.path if path)
-    return environment
+    environment = {
+        name: value for name, value in module_environment().items() if not name.startswith("STELED_")
+    }
 
 
 def _die_with(parent_pid: int) -> Callable[[], None] | None:

@@ -35,6 +35,8 @@ from node.trust.quorum import CosignerQuorum
 from node.trust.signing import Signing
 from node.trust.timestamp_reply import in_der_order
 from node.trust.witnessing import Witnessing
+from stele.client.errors import Invalid
+from stele.client.proxies import proxy_to_service, reason_of
 from stele.client.route import without_password
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
@@ -128,7 +130,7 @@ def _signers(note: str) -> set[tuple[str, bytes]]:
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"no complete answer within {limits.TIMESTAMP_TIMEOUT_S:g} s; check the authority"
-    return str(error) or type(error).__name__
+    return reason_of(error)
 
 
 def _check_time(existed_at: datetime) -> None:
@@ -219,7 +221,7 @@ class Timestamping:
                 refused = await self._record(info, note, await self._token(session, note))
                 if refused is not None:
                     return refused.detail
-        except (aiohttp.ClientError, TimeoutError, UnicodeError, InvalidTimestamp) as error:
+        except (aiohttp.ClientError, TimeoutError, UnicodeError, Invalid, InvalidTimestamp) as error:
             return f"{without_password(self._url)}: {_reason(error)}"
         except (NotLeader, CommitError, LogKeyMissing, MalformedNote) as error:
             return str(error)
@@ -270,7 +272,11 @@ class Timestamping:
         request = TimestampRequestBuilder().data(note.encode()).build()
         headers = {"Content-Type": "application/timestamp-query"}
         async with session.post(
-            self._url, data=request.as_bytes(), headers=headers, allow_redirects=False
+            self._url,
+            data=request.as_bytes(),
+            headers=headers,
+            allow_redirects=False,
+            proxy=proxy_to_service(self._url),
         ) as answer:
             if answer.status != 200:  # A redirect is not followed: anybody on the path can send one.
                 raise InvalidTimestamp("the authority's HTTP status", expected=200, found=answer.status)

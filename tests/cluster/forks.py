@@ -146,7 +146,7 @@ def _run(arguments: list[str], address: str) -> None:
         async def start(*command: str, env: Mapping[str, str], stdout: IO[bytes], **_: Any) -> _NodeOfDemo:
             """In place of `python -m node.cli.main serve …`."""
             reader, writer = await asyncio.open_unix_connection(address)
-            writer.write(_request(command[3:], env, Path(stdout.name)))
+            writer.write(_request(command[command.index("serve") :], env, Path(stdout.name)))
             return _NodeOfDemo(int(await reader.readline()), reader, writer)
 
         asyncio.create_subprocess_exec = start  # type: ignore[assignment]

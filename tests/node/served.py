@@ -136,6 +136,12 @@ class ServedNode:
         self.until_ready()
         return self
 
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, *_):
+        self.stop()
+
     def until_ready(self) -> None:
         eventually(lambda: self.ask("GET", "/readyz").status == 200 and self._keys_recorded(), "it is ready")
 

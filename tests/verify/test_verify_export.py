@@ -284,11 +284,6 @@ def test_rewritten_history_does_not_fit_the_signed_root() -> None:
     assert isinstance(refused([LINES[0], *lines[1:]]), Mismatch)
 
 
-def test_a_field_of_a_newer_version_asks_for_an_upgrade() -> None:
-    assert "upgrade this client" in str(refused(rewritten(lambda b: b["info"].update(newer=1))))
-    assert "upgrade" not in str(refused(rewritten(lambda b: b["header"].update(tx="00"))))
-
-
 def start_with(**members: Any) -> list[bytes]:
     return [to_line({**JOURNAL.start(), **members}), *LINES[1:]]
 
@@ -304,7 +299,7 @@ def test_the_first_line_must_be_the_journals() -> None:
     assert isinstance(refused(start_with(to=size + 1, size=size + 1)), Mismatch)
     assert isinstance(refused(start_with(to=size + 1)), Malformed)
     for member in (
-        {"export": 2},
+        {"export": 0},
         {"name": "a/b"},
         {"ledger": "AB" * 16},
         {"from": -1},

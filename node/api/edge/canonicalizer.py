@@ -8,9 +8,7 @@ after another.
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
-import sys
 from functools import partial
 from typing import BinaryIO, cast
 
@@ -20,6 +18,7 @@ from node.api.edge.connection import check_client
 from node.api.edge.problems import Problem
 from node.api.edge.route import Call
 from node.background import on_thread
+from stele.child_process import module_command, module_environment
 
 
 class Canonicalizer:
@@ -96,9 +95,9 @@ class _Process:
 
 
 def _start() -> subprocess.Popen[bytes]:
-    return subprocess.Popen(
-        [sys.executable, "-m", "node.api.edge.canonical_process"],
+    return subprocess.Popen(  # noqa: S603
+        module_command("node.api.edge.canonical_process"),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        env=module_environment(),
     )

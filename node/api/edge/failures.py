@@ -17,6 +17,7 @@ from consensus.membership import MembershipInvalid, MembershipRefused
 from node import limits
 from node.access.approvers import ApproversRefused
 from node.access.deletions import MembersBehind
+from node.access.erasure_switch import ErasureNotAllowed
 from node.access.registry import AccessRefused
 from node.api.edge.problems import Problem
 from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, ShuttingDown, StreamInterrupted
@@ -60,6 +61,7 @@ _SLUGS: dict[type[Exception], str] = {
     QuotaExceeded: "quota-exceeded",
     UpgradeIncomplete: "upgrade-incomplete",
     ApproversRefused: "rule-refused",
+    ErasureNotAllowed: "erasure-not-allowed",
     MembersBehind: "member-not-caught-up",
     LogKeyMissing: "log-key-missing",
     Overloaded: "overloaded",

@@ -49,6 +49,14 @@ Cosigners = Annotated[
         "nodes ask: the id of a key, or `2(ID,ID,ID)` for any two of three, which may be nested.",
     ),
 ]
+Witnesses = Annotated[
+    str,
+    Meta(
+        max_length=limits.COSIGNERS_LENGTH_MAX,
+        description="Deprecated: use `cosigners`. Names of outside witnesses to wait for: `a,b`.",
+        extra_json_schema={"deprecated": True},
+    ),
+]
 TableId = Annotated[str, Meta(pattern="^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}@(0|[1-9][0-9]{0,15})$")]
 """A table's name with the block that created it."""
 

@@ -68,6 +68,7 @@ CATALOGUE: dict[str, Kind] = {
     "ledger-replaced": Kind(409, "Another ledger has this name now"),
     "position-lost": Kind(409, "The cluster was recovered without the last change that was received"),
     "key-statement-refused": Kind(409, "The statement about keys is not allowed"),
+    "erasure-not-allowed": Kind(403, "This cluster does not allow erasure"),
     "system-ledger": Kind(403, "This ledger belongs to the cluster"),
     "ledger-time-ahead": Kind(409, "A wrong clock has put the ledger's time ahead"),
     "time-not-ahead": Kind(409, "The ledger's time needs no correction"),
@@ -220,6 +221,22 @@ class Problem(Exception):
     def encoded(self) -> bytes:
         """The JSON without a request id, for a line of a stream."""
         return _encoder.encode(self.document())
+
+    def event(self) -> bytes:
+        """The problem as a server-sent event."""
+        return b"event: problem\ndata: %b\n\n" % self.encoded()
+
+    def response_to(self, request: web.BaseRequest, request_id: str) -> web.Response:
+        """As `response`, but a browser's EventSource reconnects only after the status 200."""
+        is_stream = request.method == "GET" and request.path.endswith("/stream")
+        if not (self.kind.retryable and is_stream and request.headers.get("Accept") == "text/event-stream"):
+            return self.response(request_id)
+        body = b"retry: %d\n\n%b" % (RETRY_AFTER_S * 1000, self.event())
+        response = web.Response(
+            body=body, content_type="text/event-stream", headers={"Cache-Control": "no-store"}
+        )
+        response.force_close()
+        return response
 
     def response(self, request_id: str) -> web.Response:
         response = web.Response(

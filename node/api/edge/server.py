@@ -170,7 +170,7 @@ class Dispatcher:
                 drop_tracebacks(error)
                 outcome = error
             # Nothing was written. Wait while the leadership is transferred, unless another node does.
-            now_s = perf_counter()
+            now_s = asyncio.get_running_loop().time()
             deadline_s = deadline_s or now_s + limits.LEADER_WAIT_S
             is_final = call.streaming or call.route.streams or call.header(FORWARDED) is not None
             if is_final or call.route.leader == "never" or now_s >= deadline_s:
@@ -267,7 +267,7 @@ class Dispatcher:
         if problem.slug == "outcome-unknown" and call.tx is not None:
             problem.members["tx"] = call.tx.hex()
         page = self._problem_page(call, problem)
-        return problem.response(call.request_id) if page is None else page
+        return problem.response_to(call.request, call.request_id) if page is None else page
 
 
 def _lacks_leader(outcome: Response | NotLeader | Problem) -> bool:

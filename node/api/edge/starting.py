@@ -55,4 +55,4 @@ class Opening:
         """Answer /livez, and 503 `starting` to all other requests."""
         if request.path == "/livez":
             return web.json_response({"status": "ok"})
-        return Problem("starting", f"the node is {self._doing}; retry in a moment").response("")
+        return Problem("starting", f"the node is {self._doing}; retry in a moment").response_to(request, "")

@@ -148,6 +148,7 @@ class ApprovalState(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=Tru
     body=ApprovalBody,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX + limits.SETTINGS_SIZE_BYTES_MAX,
     problems=(
+        "erasure-not-allowed",
         "table-unknown",
         "table-dropped",
         "not-found",
@@ -260,6 +261,7 @@ async def get_approval(call: Call, query: ReadQuery, views: Views, writer: Write
     permission="verify",
     body=schemas.SignatureBody,
     problems=(
+        "erasure-not-allowed",
         "approval-unknown",
         "approval-not-needed",
         "approval-required",

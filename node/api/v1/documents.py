@@ -30,6 +30,7 @@ from node.api.edge.parameters import (
     ReadQuery,
     Version,
     ViewQuery,
+    Witnesses,
     table_of,
 )
 from node.api.edge.preconditions import idempotency_key, matches_copy, request_digest
@@ -64,6 +65,7 @@ class DocumentQuery(ViewQuery, kw_only=True, frozen=True):
     proof: Proof = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
 
 
 class ListQuery(ViewQuery, kw_only=True, frozen=True):
@@ -85,6 +87,7 @@ class HistoryQuery(ReadQuery, kw_only=True, frozen=True):
     proof: Proof = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
     after: (
         Annotated[
             str,

@@ -129,6 +129,7 @@ def _no_erasure(ledger: str, seq: int) -> Problem:
     body=ErasureBody,
     answer_headers={"Location": "The path of the erasure and its progress."},
     problems=(
+        "erasure-not-allowed",
         "approval-required",
         "signature-invalid",
         "retained",

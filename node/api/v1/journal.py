@@ -14,7 +14,16 @@ from msgspec import UNSET, Meta, UnsetType
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, begin_stream, encode
 from node.api.edge.gate import Gate, require
-from node.api.edge.parameters import NUMBER_MAX, Cosignatures, Cosigners, LedgerQuery, ReadQuery, Seq, Size
+from node.api.edge.parameters import (
+    NUMBER_MAX,
+    Cosignatures,
+    Cosigners,
+    LedgerQuery,
+    ReadQuery,
+    Seq,
+    Size,
+    Witnesses,
+)
 from node.api.edge.problems import Problem
 from node.api.edge.route import NDJSON, TEXT, Call, Content, Routes
 from node.api.v1 import schemas
@@ -39,6 +48,7 @@ class BlockQuery(LedgerQuery, kw_only=True, frozen=True):
     proof: Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")] = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
 
 
 class BlocksQuery(LedgerQuery, kw_only=True, frozen=True, rename={"start": "from"}):
@@ -49,6 +59,7 @@ class BlocksQuery(LedgerQuery, kw_only=True, frozen=True, rename={"start": "from
 class CheckpointQuery(LedgerQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
 
 
 class CheckpointsQuery(LedgerQuery, kw_only=True, frozen=True):
@@ -65,6 +76,7 @@ class ExportQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from",
     """Exclusive."""
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
 
 
 class InclusionQuery(LedgerQuery, kw_only=True, frozen=True):
@@ -88,6 +100,7 @@ class StateQuery(LedgerQuery, kw_only=True, frozen=True):
     key: schemas.Key
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
 
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
@@ -380,7 +393,7 @@ async def _checkpoint_at_end(
     try:
         return await proofs.cosigned(ledger, query, make)
     except NotSealed:
-        if query.cosignatures or query.cosigners:
+        if query.cosignatures or query.cosigners or query.witnesses:
             raise
         return None, None
 

@@ -72,6 +72,9 @@ class _Asks(Protocol):
     @property
     def cosigners(self) -> str: ...
 
+    @property
+    def witnesses(self) -> str: ...
+
 
 class Shared:
     """Parts that proofs of one ledger share, as of the seal of `size` blocks."""
@@ -179,7 +182,7 @@ class Proofs:
         cosignatures. Then `make` is called again. Raises Problem (not-cosigned), LedgerUnknown,
         LedgerReplaced, and what `make` raises.
         """
-        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
+        demand, ledger_id = _demand_of(query, self.witnessing), self.store.id_of(ledger)
         loop = asyncio.get_running_loop()
         until_s = loop.time() + self._timeout_s(demand)
         while True:
@@ -197,7 +200,7 @@ class Proofs:
 
         Raises Problem, NotSealed, LedgerUnknown, and LedgerReplaced.
         """
-        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
+        demand, ledger_id = _demand_of(query, self.witnessing), self.store.id_of(ledger)
         sealed = await self.sealing.covering(ledger, 0)
         if demand == NO_DEMAND:
             return await self.signing.checkpoint(ledger, sealed)
@@ -269,12 +272,18 @@ def _slice_s(until_s: float) -> float:
     return max(min(PROOF_COSIGNATURES_TIMEOUT_S, until_s - asyncio.get_running_loop().time()), 0.0)
 
 
-def _demand_of(query: _Asks) -> Demand:
+def _demand_of(query: _Asks, witnessing: Witnessing) -> Demand:
     """The cosignatures that a request asks for. Raises Problem."""
-    if not query.cosigners:
+    cosigners = query.cosigners
+    for name in set(query.witnesses.split(",")) - {""}:
+        ids = ",".join(each.hex() for each in witnessing.key_ids_named(name))
+        if not ids:
+            raise Problem("invalid-parameter", f"witnesses_file has no witness {name!r}", field="witnesses")
+        cosigners = f"2({cosigners},1({ids}))" if cosigners else f"1({ids})"
+    if not cosigners:
         return Demand(query.cosignatures)
     try:
-        return Demand(query.cosignatures, CosignerQuorum.parse(query.cosigners))
+        return Demand(query.cosignatures, CosignerQuorum.parse(cosigners))
     except QuorumInvalid as error:
         raise Problem("invalid-parameter", str(error), field="cosigners") from error
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -29,6 +28,7 @@ from node.query.worker import (
     decode_answer,
     framed,
 )
+from stele.child_process import module_command, module_environment
 
 ReadPage = Callable[[Wanted], Awaitable[Page]]
 TakeRows = Callable[[bytes], Awaitable[None]]
@@ -233,13 +233,10 @@ async def _received(answers: asyncio.StreamReader) -> FromProcess:
 
 async def _start() -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "node.query.worker",
-        str(limits.QUERY_MEMORY_SIZE_BYTES_MAX),
+        *module_command("node.query.worker", str(limits.QUERY_MEMORY_SIZE_BYTES_MAX)),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        env=module_environment(),
     )
 
 

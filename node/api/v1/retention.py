@@ -113,7 +113,7 @@ async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAns
     "The rules.",
     permission="define",
     body=RetentionBody,
-    problems=("rule-refused", "approval-required"),
+    problems=("erasure-not-allowed", "rule-refused", "approval-required"),
 )
 async def put_retention(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer

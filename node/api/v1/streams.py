@@ -278,7 +278,7 @@ async def stream_changes(call: Call, query: StreamQuery, streams: ChangeStreams)
             if problem is None:
                 raise
             drop_tracebacks(error)
-            await response.write(b"event: problem\ndata: %b\n\n" % problem.encoded())
+            await response.write(problem.event())
             # EventSource reconnects, but gives up if the next answer on this connection is an error.
             response.force_close()
         await response.write_eof()

@@ -16,6 +16,7 @@ function whyNot(error) {
   if (!globalThis.PublicKeyCredential) return "Passkeys need a page that comes over HTTPS, or from localhost.";
   if (error.name === "SecurityError") return `Passkeys need a site with a name, and this one is ${location.hostname}.`;
   if (error.name === "NotAllowedError") return "Nothing was signed: it was cancelled, or there is no passkey for this site.";
+  if (error.name === "NotSupportedError") return "This device lacks ES256: use a phone, a security key, or the command stele.";
   return error.message;
 }
 

@@ -49,6 +49,14 @@ function checkMembers(value, what, needed, allowed = []) {
   if (unknown !== undefined) throw new Wrong(`${what} has an unknown member, ${unknown}`);
 }
 
+// As checkMembers, for a record whose hash is proved: a member that is unknown then is a newer version's.
+function checkRecord(record, what, needed, allowed) {
+  if (Object.keys(record).some((name) => !KNOWN.includes(name)) || record.format > 1) {
+    throw new Error(`Upgrade this node: a newer version of Stele wrote ${what}, and nothing was verified`);
+  }
+  checkMembers(record, what, needed, allowed);
+}
+
 function checkCount(value, what) {
   if (!Number.isSafeInteger(value) || value < 0) throw new Wrong(`${what} is no whole number`);
 }
@@ -61,11 +69,10 @@ const HEADER = ["at", "format", "info", "kind", "ledger", "prev", "revision_coun
 const GENESIS = ["codec", "hash_profile", "name"];
 const SEAL = ["state_root", "corrections"];
 const LEAF = ["commitment", "key", "op", "prev_seq", "table", "version"];
+const KNOWN = [...HEADER, ...GENESIS, ...SEAL, ...LEAF, "signed"];
 
 function checkHeader(header, ledgerId, what) {
-  const others = { genesis: GENESIS, seal: SEAL }[header?.kind] ?? [];
-  checkMembers(header, `the header of the ${what}`, HEADER, others);
-  expect(`format of the ${what}`, 1, header.format);
+  checkMembers(header, `the header of the ${what}`, HEADER, Object.keys(header ?? {}));
   expect(`ledger of the ${what}`, ledgerId, header.ledger);
   checkCount(header.seq, `the number of the ${what}`);
   checkCount(header.revision_count, `the number of revisions of the ${what}`);
@@ -315,7 +322,7 @@ export class Verifier {
     let opened = 0;
     for (const revision of revisions) {
       checkMembers(revision, "a revision", ["leaf"], ["salt", "data", "erased"]);
-      checkMembers(revision.leaf, "a revision leaf", LEAF, ["signed"]);
+      checkMembers(revision.leaf, "a revision leaf", LEAF, Object.keys(revision.leaf ?? {}));
       await checkSignatures(this.ledgerId, revision.leaf, header.at, told);
       if (revision.salt !== undefined) {
         await checkCommitment(revision.leaf, revision.salt, revision.data);
@@ -324,6 +331,7 @@ export class Verifier {
       leaves.push(await leafHash(canonical(revision.leaf)));
     }
     expect("root over the revisions", header.revision_root, hexOf(await rootOf(leaves)));
+    for (const { leaf } of revisions) checkRecord(leaf, "a revision leaf", LEAF, ["signed"]);
     told(`Its revisions (${revisions.length}) hash to the root in the header.`);
     if (opened) told(`Salts and contents (${opened}) hash to the commitments in the revisions' leaves.`);
     return { seq: header.seq };
@@ -343,6 +351,8 @@ export class Verifier {
     const { size, root } = evidence.checkpoint;
     const leaf = await leafHash(canonical(header));
     await checkInclusion(leaf, header.seq, size, hashesOf(path, `the path of the ${what}`), root, what);
+    checkRecord(header, `the header of the ${what}`, HEADER, { genesis: GENESIS, seal: SEAL }[header.kind]);
+    expect(`format of the ${what}`, 1, header.format);
   }
 
   // A table is a document of the catalogue. Its id has its name and the block that created it. Without
@@ -385,7 +395,7 @@ export class Verifier {
   async #revision(evidence, revision, subject, row, told) {
     checkMembers(revision, "the revision", ["leaf"], ["salt", "data", "place", "erasure"]);
     const { leaf, place, salt, erasure } = revision;
-    checkMembers(leaf, "the revision leaf", LEAF, ["signed"]);
+    checkMembers(leaf, "the revision leaf", LEAF, Object.keys(leaf ?? {}));
     expect("table of the leaf", subject.table, leaf.table);
     expect("key of the leaf", subject.key, leaf.key);
     const hash = await leafHash(canonical(leaf));
@@ -398,6 +408,7 @@ export class Verifier {
     } else if (row === null) {
       throw new Wrong("the revision has no place in the journal");
     }
+    checkRecord(leaf, "the revision leaf", LEAF, ["signed"]);
     const signers = await checkSignatures(this.ledgerId, leaf, place?.header.at, told);
     checkApproved(subject.approvals, leaf, seq, signers);
     const data = subject.inProof ? revision.data : subject.data;

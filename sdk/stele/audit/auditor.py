@@ -13,11 +13,12 @@ from typing import Literal
 
 from stele.audit.journal_copy import Incoming, JournalCopy
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
+from stele.client.errors import NotFound
 from stele.client.models import KeptCheckpoint
 from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
-from stele.verify.errors import Incomplete, Mismatch, Unsigned, VerificationError
+from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
 from stele.verify.withheld import LateErasure, WithheldPlaces
@@ -213,6 +214,10 @@ class Auditor:
             except VerificationFailed as error:
                 raise Incomplete(str(error)) from error  # So that the blocks are kept as evidence.
         except VerificationError as error:
+            if isinstance(error, UnknownForm):
+                # Raises ClientOutdated if the true block is newer. Otherwise the first error stands.
+                with suppress(VerificationFailed, NotFound):
+                    await self._ledger.block_receipt(self._chain.next_seq)
             note = signed.note or newest.note
             where = self._copy.refuse(self._incoming, note)
             raise VerificationFailed(

@@ -19,7 +19,7 @@ from stele.client import (
 from stele.client.memory import state_path
 from stele.files import write_private
 from stele.hardware import HardwareKeyError, TokenUnavailable
-from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, VerificationError
+from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, VerificationError
 
 FAILURES = (SteleError, VerificationError, HardwareKeyError, InputError, UsageError)
 
@@ -39,8 +39,8 @@ def exit_of(error: Exception) -> Exit:
             return Exit.REFUSED
         case Unavailable():
             return Exit.UNAVAILABLE
-        # The trust settings are wrong: nothing was verified, so no verification failed.
-        case NotTrusted() | InvalidPolicy() | InvalidVerifierKey():
+        # The trust settings or the version are wrong: nothing was verified, so no verification failed.
+        case NotTrusted() | InvalidPolicy() | InvalidVerifierKey() | NewerFormat():
             return Exit.ERROR
         case VerificationFailed() | VerificationError():
             return Exit.VERIFICATION_FAILED

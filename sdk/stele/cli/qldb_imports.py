@@ -18,7 +18,7 @@ try:
     from stele.qldb.export.reading import Wanted
 except ModuleNotFoundError as error:
     raise SystemExit(
-        f"stele: the package {error.name} is missing: pip install 'stele-ledger[backup,qldb]'"
+        f"stele: the package {error.name} is missing: in a clone of Stele, run pip install './sdk[qldb]'"
     ) from error
 
 from stele.cli.connection import SESSION, Flag, Session

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,14 @@ from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.corrections import named_corrections
 from stele.verify.entry import Fact
-from stele.verify.errors import InvalidSignature, InvalidTimestamp, Malformed, Unsigned, VerificationError
+from stele.verify.errors import (
+    InvalidSignature,
+    InvalidTimestamp,
+    Malformed,
+    UnknownForm,
+    Unsigned,
+    VerificationError,
+)
 from stele.verify.limits import CLOCKS_DIFFER_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
@@ -161,6 +169,9 @@ def verify_receipt_file(
     try:
         receipt = parse_receipt(text)
     except Malformed as error:
+        if isinstance(error, UnknownForm):
+            with suppress(Malformed):  # Raises another error for a newer block, and for an altered one.
+                verify_receipt(text, policy)
         raise InputError(f"{path} is not a receipt: {error}") from error
     demanded = []
     if signers:

@@ -14,6 +14,7 @@ from stele.client.bulk_lines import Acknowledgement, BulkLine
 from stele.client.client import Client
 from stele.client.errors import (
     AlreadyCommitted,
+    ClientOutdated,
     ConditionFailed,
     Conflict,
     DeletionProtected,
@@ -167,6 +168,7 @@ __all__ = [
     "SplitView",
     "Rollback",
     "NotTrusted",
+    "ClientOutdated",
     "MemoryDamaged",
 ]
 

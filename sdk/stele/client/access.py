@@ -56,9 +56,15 @@ _logger = logging.getLogger("stele.client")
 
 
 _idempotency_key = re.compile("[!-~]{1,255}")
-_decoder = msgspec.json.Decoder(shape.Header)
 _ENTRY_LENGTH_SIZE_BYTES = 2
 """The length before an entry (C2SP tlog-tiles)."""
+
+
+class _Genesis(msgspec.Struct):
+    ledger: str
+
+
+_decoder = msgspec.json.Decoder(_Genesis)
 
 
 def idempotency_key_of(given: str | None, *, expires: bool = True) -> str:
@@ -404,6 +410,8 @@ class LedgerAccess:
         """
         if self._trust is not None:
             request = replace(request, unrepeated=(NOT_COSIGNED,))  # `with_quorum` repeats it.
+        if self._known_guard is not None and request.query and "cosigners" in request.query:
+            request = replace(request, instead_of_cosigners=self._known_guard.legacy_wait_query)
         try:
             answer = await self._transport.call(self._of_this_ledger(request))
         except SteleError as error:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from types import TracebackType
-from typing import TypeVar
+from typing import Any, TypeVar, overload
 
 from stele.client.bridge import (
     Bridged,
@@ -25,9 +25,10 @@ from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.memory import CheckpointMemory
-from stele.client.models import Committed
+from stele.client.models import Committed, Operation
 from stele.client.transaction import Reruns, Transaction
 from stele.client.trust import TrustPolicy
+from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 
 T = TypeVar("T")
@@ -156,11 +157,29 @@ class BlockingLedger(Bridged):
     import_qldb = blocking(Ledger.import_qldb)
     changes = blocking_iterator(Ledger.changes, live=True)
 
-    def transact(self, work: Callable[[BlockingTransaction], T]) -> T:
+    def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
+        """Deprecated: use `write_json`."""
+        warn_replaced("transact_json", "write_json")
+        return self.write_json(body, idempotency_key=idempotency_key)
+
+    @overload
+    def transact(self, work: Callable[[BlockingTransaction], T]) -> T: ...
+
+    @overload
+    def transact(self, work: Sequence[Operation] = (), **options: Any) -> Committed: ...
+
+    def transact(
+        self, work: Callable[[BlockingTransaction], T] | Sequence[Operation] = (), **options: Any
+    ) -> T | Committed:
         """As Ledger.transact. `work` runs in the calling thread, and may block.
 
         Raises Invalid for a coroutine function, which would never run.
         """
+        if not callable(work):
+            warn_replaced("transact with a list of operations", "write")
+            return self.write(options.pop("operations", work), **options)
+        if options:
+            raise TypeError(f"transact with a function takes no {', '.join(options)}")
         reruns = Reruns(self._loop.timeout_s)
         while True:
             transaction = self.begin()

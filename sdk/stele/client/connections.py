@@ -22,6 +22,7 @@ from aiohttp.connector import Connection
 
 from stele.client.errors import SteleError
 from stele.client.limits import CONNECT_TIMEOUT_S, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_S
+from stele.client.proxies import proxy_to_cluster
 
 
 class _Connector(aiohttp.TCPConnector):
@@ -116,6 +117,7 @@ class Connections:
                     ssl=True if self._tls is None else self._tls,
                 ),
                 headers=self._headers,
+                proxy=proxy_to_cluster(),
                 request_class=_Request,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),
                 # Acknowledgements and export lines arrive in large reads.

@@ -80,6 +80,11 @@ class Documents(SignedWrites, ProvedReads):
             if not error.may_have_happened:
                 raise
             return replace(found, state="dropped")
+        except Invalid as error:
+            if error.may_have_happened or error.problem is None or error.problem.slug != "unknown-parameter":
+                raise
+            # A node of the first release.
+            return (await self._call(Request("DELETE", request.path, once=True))).decode(TableInfo)
 
     async def put(
         self,

@@ -218,6 +218,12 @@ class Rollback(VerificationFailed):
     """The server answered from an older state than it has signed and shown before."""
 
 
+class ClientOutdated(SteleError):
+    """The journal has a record of a newer version. Nothing was verified: upgrade the client."""
+
+    code = "client-outdated"
+
+
 class NotTrusted(VerificationFailed):
     """The ledger has no trusted key, or the server shows another key than before."""
 
@@ -230,6 +236,7 @@ class MemoryDamaged(SteleError):
 
 
 _CLASS_OF_SLUG: dict[str, type[SteleError]] = {
+    "erasure-not-allowed": Conflict,
     "version-mismatch": VersionMismatch,
     "condition-failed": ConditionFailed,
     "read-too-old": ConditionFailed,

@@ -11,7 +11,13 @@ import msgspec
 from msgspec import UnsetType
 
 from stele.client.answer import following_page
-from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, VerificationFailed
+from stele.client.errors import (
+    NotFound,
+    NotTrusted,
+    Rollback,
+    ServerFailed,
+    VerificationFailed,
+)
 from stele.client.export import ExportHead, export_lines
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import (
@@ -32,7 +38,7 @@ from stele.text import restored
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.erasures import is_named
-from stele.verify.errors import VerificationError
+from stele.verify.errors import UnknownForm, VerificationError
 from stele.verify.merkle import leaf_hash
 from stele.verify.note import open_note, split_note
 from stele.verify.shape import Information
@@ -163,9 +169,17 @@ class Journal(Receipts):
         """
         before = chain.next_seq
         for block in blocks:
-            _append(chain, bytes(block))
+            await self._append(chain, bytes(block))
         if chain.next_seq > before:
             await self._prove_last(chain)
+
+    async def _append(self, chain: Chain, block: bytes) -> None:
+        try:
+            chain.append(block)
+        except VerificationError as error:
+            if isinstance(error, UnknownForm):
+                await self._named_block(chain.next_seq)  # Raises ClientOutdated if the true block is newer.
+            raise VerificationFailed(f"the journal does not hold: {error}") from error
 
     async def _prove_last(self, chain: Chain) -> None:
         last = await self._proved_block(chain.next_seq - 1)
@@ -344,7 +358,7 @@ class Journal(Receipts):
                     if to_seq is None:
                         await self._check_end(head)
                 else:
-                    _append(chain, line)
+                    await self._append(chain, line)
                 yield line
         if chain.next_seq > from_seq:
             await self._prove_last(chain)
@@ -374,13 +388,6 @@ def _may_read(who: Whoami, ledger: str, table: str) -> bool:
         each.role in roles and each.ledger in (None, ledger) and each.table in (None, table)
         for each in who.grants
     )
-
-
-def _append(chain: Chain, block: bytes) -> None:
-    try:
-        chain.append(block)
-    except VerificationError as error:
-        raise VerificationFailed(f"the journal does not hold: {error}") from error
 
 
 def _unverified(note: str) -> SignedCheckpoint:

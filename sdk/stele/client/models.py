@@ -255,7 +255,7 @@ class Revision(msgspec.Struct, frozen=True):
 
 class DocumentPage(msgspec.Struct, frozen=True):
     documents: list[Document]
-    read_seq: int
+    read_seq: int = msgspec.field(name="seq")  # Nodes of the first release lack the member read_seq.
     next: str | None = None
 
 
@@ -589,7 +589,7 @@ class LedgerList(msgspec.Struct, frozen=True):
 
 class TableList(msgspec.Struct, frozen=True):
     tables: list[TableInfo]
-    read_seq: int
+    read_seq: int = -1
     next: str | None = None
 
 

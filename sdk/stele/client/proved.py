@@ -13,6 +13,7 @@ import msgspec
 from stele.client.access import LedgerAccess
 from stele.client.answer import Answer
 from stele.client.errors import (
+    ClientOutdated,
     Gone,
     NotFound,
     Rollback,
@@ -28,7 +29,7 @@ from stele.client.trust import Guard, forget_hint
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.document import Found, found_in, verify_absence, verify_document
 from stele.verify.entry import Fact, Moment
-from stele.verify.errors import Incomplete, VerificationError
+from stele.verify.errors import Incomplete, NewerFormat, VerificationError
 from stele.verify.proof import Proven
 
 T = TypeVar("T")
@@ -301,9 +302,11 @@ def _proved_seq(proven: Proven, asked: Question) -> int:
 
 
 def checked(what: str, note: str, verify: Callable[[], T]) -> T:
-    """Call `verify`; convert its errors to VerificationFailed."""
+    """Call `verify`; convert its errors to VerificationFailed or ClientOutdated."""
     try:
         return verify()
+    except NewerFormat as error:
+        raise ClientOutdated(str(error)) from error
     except VerificationError as error:
         raise VerificationFailed(f"{what}: {error}", seen=note) from error
 

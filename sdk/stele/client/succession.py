@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import aclosing
 
 from stele.client.answer import following_page
-from stele.client.errors import ServerFailed, SteleError, VerificationFailed
+from stele.client.errors import ClientOutdated, ServerFailed, SteleError, VerificationFailed
 from stele.client.export import ExportHead, export_lines
 from stele.client.limits import KEY_CHECKPOINTS_MAX
 from stele.client.memory import CarriedPolicy, CheckpointMemory
 from stele.client.models import CheckpointPage
 from stele.client.transport import Request, Transport
-from stele.verify.errors import Unsigned, VerificationError
+from stele.verify.errors import NewerFormat, UnknownForm, Unsigned, VerificationError
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.succession import KEY_LEDGER, KeyReplay, Succession, carry_over
@@ -101,6 +101,8 @@ async def _history(transport: Transport, from_size: int) -> tuple[KeyReplay, lis
                 continue
             try:
                 replay.feed(line)
+            except UnknownForm as error:  # No trusted key is left to tell a newer record from a forged one.
+                raise ClientOutdated(str(NewerFormat(f"{KEY_LEDGER}: {error}"))) from error
             except VerificationError as error:
                 raise VerificationFailed(f"the ledger of keys does not hold: {error}") from error
     if replay is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 import msgspec
 
@@ -18,6 +18,7 @@ from stele.client.signed_load import SignedLoad
 from stele.client.signed_writes import SignedWrites
 from stele.client.transaction import Begun, Reruns, Transaction
 from stele.client.transport import Request
+from stele.format.deprecation import warn_replaced
 
 T = TypeVar("T")
 
@@ -38,7 +39,20 @@ class _DeleteText(msgspec.Struct, tag_field="op", tag="delete", forbid_unknown_f
 class Transactions(SignedWrites):
     """Writing several documents at once."""
 
-    async def transact(self, work: Callable[[Transaction], Awaitable[T]]) -> T:
+    async def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
+        """Deprecated: use `write_json`."""
+        warn_replaced("transact_json", "write_json")
+        return await self.write_json(body, idempotency_key=idempotency_key)
+
+    @overload
+    async def transact(self, work: Callable[[Transaction], Awaitable[T]]) -> T: ...
+
+    @overload
+    async def transact(self, work: Sequence[Operation] = (), **options: Any) -> Committed: ...
+
+    async def transact(
+        self, work: Callable[[Transaction], Awaitable[T]] | Sequence[Operation] = (), **options: Any
+    ) -> T | Committed:
         """Run `work` in a transaction, commit its writes, and return its result.
 
         Transactions are serializable: `work` reads one state of the ledger, and the commit fails if anything
@@ -57,6 +71,11 @@ class Transactions(SignedWrites):
         conflict, and Unavailable if no leader has served a whole run; neither has written anything. Only
         OutcomeUnknown, a subclass of Unavailable, leaves open whether the transaction was committed.
         """
+        if not callable(work):
+            warn_replaced("transact with a list of operations", "write")
+            return await self.write(options.pop("operations", work), **options)
+        if options:
+            raise TypeError(f"transact with a function takes no {', '.join(options)}")
         reruns = Reruns(self._transport.timeout_s)
         while True:
             async with self._transport.transaction_turn():

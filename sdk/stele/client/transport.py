@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import TracebackType
 from urllib.parse import quote
 
@@ -22,9 +22,18 @@ from yarl import URL
 from stele.client import retry
 from stele.client.answer import Answer, read_body
 from stele.client.connections import Connections, sent_once
-from stele.client.errors import OutcomeUnknown, ServerFailed, SteleError, Unavailable, error_of, parse_problem
+from stele.client.errors import (
+    Invalid,
+    OutcomeUnknown,
+    ServerFailed,
+    SteleError,
+    Unavailable,
+    error_of,
+    parse_problem,
+)
 from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S, TRANSACTIONS_OPEN_MAX
 from stele.client.models import ClusterStatus
+from stele.client.proxies import reason_of
 from stele.client.route import Route
 from stele.client.silence import SilenceWatch
 from stele.client.window import Window
@@ -82,6 +91,8 @@ class Request:
     """For a request that writes nothing although its method is not GET."""
     unrepeated: tuple[str, ...] = ()
     """Problems that are raised at once although they are temporary, because the caller handles them."""
+    instead_of_cosigners: Callable[[], Mapping[str, str]] = dict
+    """The parameters for a node of the first release, which lacks the parameter `cosigners`."""
 
     @property
     def writes(self) -> bool:
@@ -94,6 +105,13 @@ class Request:
         if self.body is not None:
             headers.setdefault("Content-Type", "application/json")
         return headers
+
+    def for_older_node(self, error: SteleError) -> Request | None:
+        """The request without `cosigners`, if that was refused. It only says what the node waits for."""
+        query, problem = dict(self.query or {}), error.problem
+        if problem is None or problem.slug != "unknown-parameter" or query.pop("cosigners", None) is None:
+            return None
+        return replace(self, query={**self.instead_of_cosigners(), **query})
 
     def url(self, endpoint: str) -> URL:
         return URL(endpoint + self.path, encoded=True).with_query(self.query)
@@ -279,6 +297,10 @@ class Transport:
             except retry.CONNECTION_ERRORS:
                 self.route.failed(url, time.monotonic())
                 raise
+            except aiohttp.ClientHttpProxyError as error:  # Also its answer for a node that is down.
+                self.route.failed(url, time.monotonic())
+                refusal = (Unavailable if error.status >= 500 else ServerFailed)(f"{url}: {reason_of(error)}")
+                continue
             except aiohttp.ClientError as error:
                 raise ServerFailed(f"{url} does not answer as an HTTP server: {error}") from error
             except asyncio.CancelledError:
@@ -287,6 +309,12 @@ class Transport:
                 raise
             try:
                 await self._check(url, response)
+            except Invalid as error:
+                if (older := request.for_older_node(error)) is None:
+                    raise
+                async with self.open(older) as second:
+                    yield second
+            else:
                 yield response
             finally:
                 # Closes the connection unless the body was read completely.

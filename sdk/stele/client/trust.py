@@ -242,6 +242,12 @@ class Guard:
         """Query parameters that make the server wait for the policy's cosignatures."""
         return {"cosigners": self._cosigners} if self._cosigners else {}
 
+    def legacy_wait_query(self) -> dict[str, str]:
+        """As `wait_query`, for nodes of the first release: a number of replicas, and names of witnesses."""
+        signers = self.policy.nearest_signers()
+        outside = [each.key.name for each in signers if each.url is not None]
+        return {"cosignatures": str(len(signers) - len(outside)), "witnesses": ",".join(outside)}
+
     def size_of(self, remembered: Remembered) -> int:
         """The size of a remembered checkpoint."""
         return self._open(remembered).size

@@ -8,6 +8,7 @@ import aiohttp
 
 from stele.client.errors import Conflict, ServerFailed, Unavailable, WitnessAhead
 from stele.client.limits import ATTEMPT_TIMEOUT_S, WITNESS_ANSWER_SIZE_BYTES_MAX, WITNESS_ATTEMPTS_MAX
+from stele.client.proxies import proxy_to_service, reason_of
 from stele.client.route import without_password
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import VerificationError
@@ -65,7 +66,9 @@ async def _post(session: aiohttp.ClientSession, witness: Witness, body: bytes) -
     timeout = aiohttp.ClientTimeout(total=ATTEMPT_TIMEOUT_S)
     url = witness.url.rstrip("/") + "/add-checkpoint"
     try:
-        async with session.post(url, data=body, timeout=timeout, allow_redirects=False) as response:
+        async with session.post(
+            url, data=body, timeout=timeout, allow_redirects=False, proxy=proxy_to_service(url)
+        ) as response:
             answer = b""
             async for piece in response.content.iter_any():  # It may arrive in several packets.
                 answer += piece
@@ -73,7 +76,7 @@ async def _post(session: aiohttp.ClientSession, witness: Witness, body: bytes) -
                     break
             return response.status, response.content_type, answer.decode("utf-8", "replace")
     except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:  # The last: no host has such a name.
-        reason = str(error) or type(error).__name__
+        reason = reason_of(error)
         raise Unavailable(f"witness {witness.key.name} at {without_password(url)}: {reason}") from error
 
 

@@ -188,7 +188,6 @@ def _with_pkcs11(work: Callable[[], T]) -> T:
         import pkcs11  # noqa: F401
     except ImportError as error:
         raise KeyRefused(
-            "keys in hardware need python-pkcs11: pip install 'stele-ledger[pkcs11]', and for a node "
-            "'stele-server[pkcs11]'"
+            "keys in hardware need python-pkcs11: in a clone of Stele, run pip install './sdk[pkcs11]'"
         ) from error
     return work()

@@ -16,7 +16,7 @@ from stele.report.timestamps import Coverage, Timestamps
 from stele.spilled_puts import SpilledPuts
 from stele.verify import shape
 from stele.verify.corrections import Corrections
-from stele.verify.errors import Malformed, VerificationError
+from stele.verify.errors import Malformed, NewerFormat, VerificationError
 from stele.verify.export import ExportVerifier
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
@@ -267,7 +267,7 @@ def examine(
     try:
         for number, line in enumerate(lines):
             verifier.feed(line)
-            if number == 0:
+            if number == 0 or verifier.unknown is not None:
                 continue
             found.checked = verifier.blocks_done
             block = _block_decoder.decode(line)
@@ -316,8 +316,10 @@ def examine(
             for revision in block.revisions:
                 tables[revision.leaf.table, revision.leaf.op] += 1
         result = verifier.finish()
+    except NewerFormat:
+        raise
     except (VerificationError, msgspec.DecodeError) as error:
-        found.fault, found.suspect = str(error), _shown(line)
+        found.fault, found.suspect = str(error), "" if verifier.unknown else _shown(line)
     else:
         found.verdict = "verified"
         found.ledger_id = result.ledger

@@ -7,7 +7,7 @@ note parsing. Every failure raises a `VerificationError`.
 from stele.format.structures import work_out_structures
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
 from stele.verify.document import verify_absence, verify_document
-from stele.verify.errors import VerificationError
+from stele.verify.errors import NewerFormat, VerificationError
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy
@@ -25,6 +25,7 @@ __all__ = [
     "StateRow",
     "TrustPolicy",
     "VerificationError",
+    "NewerFormat",
     "VerifierKey",
     "open_note",
     "parse_checkpoint",

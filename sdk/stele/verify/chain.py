@@ -125,6 +125,14 @@ class Chain:
         self.next_seq = seq + 1
         self.revisions += len(block.revisions)
 
+    def append_hash(self, hashed: bytes, prev: object) -> None:
+        """Pass over an unknown block. Only such blocks may follow. Raises BrokenChain."""
+        if self._previous not in (None, prev):
+            raise BrokenChain("prev", expected=self._previous, found=prev)
+        self.tree.append(hashed)
+        self._previous = hashed.hex()
+        self.next_seq += 1
+
     def _check_erasure(self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str]) -> None:
         """Check an erasure against the holds, the retention and the approval rules of its table."""
         self.approvals.check_erasable(erasure, header.seq)

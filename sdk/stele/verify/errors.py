@@ -26,6 +26,21 @@ class Malformed(VerificationError):
     """Input that violates its format."""
 
 
+class UnknownForm(Malformed):
+    """An unknown member or kind, which is not shown to be in the journal."""
+
+
+class NewerFormat(VerificationError):
+    """A record or file of a newer version. Nothing was verified, and nothing points to tampering."""
+
+    code = "client-outdated"
+
+    def __str__(self) -> str:
+        return (
+            f"upgrade the client: a newer version of Stele wrote this, and nothing was verified ({self.what})"
+        )
+
+
 class MalformedNote(Malformed):
     """Text that is not a signed note (C2SP signed-note)."""
 

@@ -15,9 +15,17 @@ from stele.verify import shape
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.corrections import Corrections
-from stele.verify.errors import Incomplete, Malformed, Mismatch
+from stele.verify.errors import (
+    Incomplete,
+    Malformed,
+    Mismatch,
+    NewerFormat,
+    UnknownForm,
+    VerificationError,
+)
 from stele.verify.limits import EXPORT_START_SIZE_BYTES_MAX, PROGRESS_EVERY_BLOCKS
 from stele.verify.merkle import TreeBuilder
+from stele.verify.newer import OpaqueBlock
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
@@ -27,6 +35,7 @@ from stele.verify.withheld import LateErasure, WithheldPlaces
 _LEDGER_ID_SIZE_BYTES = 16
 _start_decoder = msgspec.json.Decoder(shape.ExportStart)
 _block_decoder = msgspec.json.Decoder(shape.Block)
+_opaque_decoder = msgspec.json.Decoder(OpaqueBlock)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +128,8 @@ class ExportVerifier:
         self._keeps_history = history
         self._replaced = replaced
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
+        self.unknown: UnknownForm | None = None
+        """The first unknown record. Only hashes are checked from there on, and `finish` raises an error."""
 
     @property
     def blocks(self) -> int:
@@ -157,7 +168,17 @@ class ExportVerifier:
         start, chain, _ = self._begun
         if chain.next_seq == start.to:
             raise Malformed(f"the export goes on after its last block, {start.to - 1}")
-        chain.append(line)
+        if self.unknown is None:
+            try:
+                chain.append(line)
+                return
+            except UnknownForm as error:
+                self.unknown = error
+        try:
+            block = shape.decode(_opaque_decoder, line, "block")
+            chain.append_hash(block.hash(), block.header.get("prev"))
+        except VerificationError as error:
+            raise Malformed(f"{self.unknown}; block {chain.next_seq}: {error}") from None
 
     def finish(self) -> ExportReport:
         """Check that nothing is missing, and return the result. Raises VerificationError."""
@@ -166,7 +187,7 @@ class ExportVerifier:
         start, chain, signed = self._begun
         if self.blocks_done < self.blocks:
             raise Incomplete("blocks of the export", expected=self.blocks, found=self.blocks_done)
-        if start.to == start.size and chain.erasures.awaited:
+        if start.to == start.size and chain.erasures.awaited and self.unknown is None:
             seq, table, key, versions = chain.erasures.awaited_claims()[0]
             raise Incomplete(
                 f"the export lacks erasures that its revisions name: version {versions[0]} of {key!r} in "
@@ -177,6 +198,8 @@ class ExportVerifier:
         root = chain.tree.root() if start.from_ == 0 else None
         if signed is not None and root != signed.root:
             raise Mismatch("root of the journal", expected=signed.root, found=root)
+        if self.unknown is not None:
+            raise NewerFormat(self.unknown.what)
         signed_by = () if self._trust is None else _signers(start.checkpoint or "", self._trust)
         return _report(start, chain, root, signed, signed_by)
 

@@ -168,6 +168,22 @@ class TrustPolicy:
             texts[name] = f"{required}({','.join(left)})" if required > 0 else ""
         return texts.get(self.quorum, "")
 
+    def least_signers(self) -> int:
+        """The fewest cosigners that can meet the quorum."""
+        return len(self.nearest_signers())
+
+    def nearest_signers(self) -> tuple[Witness, ...]:
+        """As few cosigners as can meet the quorum; replicas are preferred to outside witnesses."""
+
+        def cost(names: tuple[str, ...]) -> tuple[int, int]:
+            return len(names), sum(self.witnesses[name].url is not None for name in names)
+
+        nearest: dict[str, tuple[str, ...]] = {NO_QUORUM: (), **{name: (name,) for name in self.witnesses}}
+        for name, group in self.groups.items():
+            members = sorted((nearest[member] for member in group.members), key=cost)
+            nearest[name] = tuple(dict.fromkeys(each for one in members[: group.required] for each in one))
+        return tuple(self.witnesses[name] for name in nearest[self.quorum])
+
     def demand(self) -> str:
         """The quorum in words."""
         group = self.groups.get(self.quorum)

@@ -33,11 +33,12 @@ from stele.verify.entry import (
     older_facts,
     revision_fact,
 )
-from stele.verify.errors import Malformed, Mismatch
+from stele.verify.errors import Malformed, Mismatch, UnknownForm
 from stele.verify.evidence import Evidence
 from stele.verify.history import CATALOGUE
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, TABLES_CACHED_MAX
 from stele.verify.merkle import leaf_hash, verify_inclusion
+from stele.verify.newer import OpaqueProof, refuse_newer_proof
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof_shape import BlockProof, DocumentProof, Entry, Seal
@@ -247,7 +248,12 @@ class ProofVerifier:
             wanted.check(leaf.table.partition("@")[0], leaf.key, leaf.version, header.seq, signers)
 
     def _open(self, proof: object) -> tuple[Evidence, DocumentProof]:
-        parsed = shape.convert(proof, DocumentProof, "proof")
+        try:
+            parsed = shape.convert(proof, DocumentProof, "proof")
+        except UnknownForm:
+            opaque = shape.convert(proof, OpaqueProof, "proof")
+            refuse_newer_proof(opaque, self.checkpoint(opaque.checkpoint), self.ledger_id)
+            raise
         known = self._under(parsed.checkpoint)
         if known.evidence is None or known.seal != parsed.seal:
             known.evidence = Evidence(known.checkpoint, self.ledger_id, parsed.seal)

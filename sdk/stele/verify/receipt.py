@@ -23,9 +23,10 @@ from stele.verify.approvals import RequiredSigners, signers_of_erasure
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.document import found_in
 from stele.verify.entry import Moment
-from stele.verify.errors import Incomplete, Malformed, Mismatch, VerificationError
+from stele.verify.errors import Incomplete, Malformed, Mismatch, UnknownForm, VerificationError
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, RECEIPT_SIZE_BYTES_MAX
 from stele.verify.merkle import leaf_hash, root_of, verify_consistency
+from stele.verify.newer import OpaqueBlock, OpaqueProof, refuse_newer_block
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof import ProofVerifier, Proven
@@ -146,6 +147,16 @@ def _stamped_checkpoint(checkpoint: Checkpoint, timestamp: ReceiptTimestamp) -> 
     return Checkpoint(checkpoint.origin, timestamp.size, root)
 
 
+class _OpaqueReceipt(msgspec.Struct):
+    ledger: str
+    ledger_id: str
+    proof: OpaqueProof
+    block: OpaqueBlock | None = None
+
+
+_opaque_decoder = msgspec.json.Decoder(_OpaqueReceipt)
+
+
 class ReceiptVerifier:
     """Verifies many receipts under one policy.
 
@@ -159,7 +170,14 @@ class ReceiptVerifier:
 
     def verify(self, text: bytes) -> ReceiptReport:
         """Verify a receipt. Raises VerificationError."""
-        receipt = parse_receipt(text)
+        try:
+            receipt = parse_receipt(text)
+        except UnknownForm:
+            opaque = shape.decode(_opaque_decoder, text, "receipt")
+            if opaque.block is not None:
+                checkpoint = self._verifier(opaque).checkpoint(opaque.proof.checkpoint)
+                refuse_newer_block(opaque.block, opaque.proof.path, checkpoint)
+            raise
         verifier = self._verifier(receipt)
         if receipt.kind == "block":
             return _verify_block(receipt, verifier)
@@ -168,7 +186,7 @@ class ReceiptVerifier:
         until = _proved_until(receipt)
         return ReceiptReport(receipt, proven.checkpoint, _note_of(receipt), proven, None, proved_until=until)
 
-    def _verifier(self, receipt: Receipt) -> ProofVerifier:
+    def _verifier(self, receipt: Receipt | _OpaqueReceipt) -> ProofVerifier:
         journal = receipt.ledger, receipt.ledger_id
         known = self._verifiers.get(journal)
         if known is None:

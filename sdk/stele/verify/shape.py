@@ -7,6 +7,7 @@ range and its strings valid, for which msgspec and RFC 8785 agree.
 from __future__ import annotations
 
 import json
+import re
 from binascii import Error as Base64Error
 from binascii import a2b_base64, b2a_base64
 from collections import Counter
@@ -17,7 +18,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from stele.format.signed_write import Signed
-from stele.verify.errors import Malformed
+from stele.verify.errors import Malformed, NewerFormat, UnknownForm, VerificationError
 from stele.verify.limits import (
     PATH_TEXT_LENGTH_MAX,
     SEQ_MAX,
@@ -167,12 +168,14 @@ class StateProof(msgspec.Struct, forbid_unknown_fields=True):
     empty: Annotated[str, msgspec.Meta(max_length=STATE_EMPTY_TEXT_LENGTH_MAX)] | UnsetType = UNSET
 
 
-_Shape = TypeVar("_Shape", bound=msgspec.Struct)
+Shape = TypeVar("Shape", bound=msgspec.Struct)
 
 _encode = msgspec.json.Encoder(order="sorted").encode
+_is_unknown = re.compile("Object contains unknown field|Invalid enum value").match
+_is_newer_file = re.compile(r"Invalid enum value [1-9][0-9]* - at `\$\.(export|receipt)`").fullmatch
 
 
-def decode(decoder: msgspec.json.Decoder[_Shape], text: bytes, where: str) -> _Shape:
+def decode(decoder: msgspec.json.Decoder[Shape], text: bytes, where: str) -> Shape:
     """Decode JSON text as a struct. Raises Malformed."""
     try:
         return decoder.decode(text)
@@ -194,7 +197,7 @@ def refuse_repeated_members(text: bytes, where: str) -> None:
         raise Malformed(f"{where}: {error}") from None
 
 
-def convert(value: object, shape: type[_Shape], where: str) -> _Shape:
+def convert(value: object, shape: type[Shape], where: str) -> Shape:
     """Convert parsed JSON to a struct. Raises Malformed."""
     try:
         return msgspec.convert(value, shape)
@@ -203,10 +206,12 @@ def convert(value: object, shape: type[_Shape], where: str) -> _Shape:
         raise _malformed(where, error) from None
 
 
-def _malformed(where: str, error: Exception) -> Malformed:
-    """The error for a value of another shape, which may come from a newer version."""
-    hint = "; if the cluster has a newer version, upgrade this client, and verify again"
-    return Malformed(f"{where}: {error}{hint if 'unknown field' in str(error) else ''}")
+def _malformed(where: str, error: Exception) -> VerificationError:
+    """The error for a value of another shape. newer.py decides what an UnknownForm means."""
+    kind = (
+        NewerFormat if _is_newer_file(str(error)) else UnknownForm if _is_unknown(str(error)) else Malformed
+    )
+    return kind(f"{where}: {error}")
 
 
 def canonical(value: Header | Information | Leaf) -> bytes:

@@ -5,7 +5,11 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from stele import private_keys
 from stele.files import write_private
+from stele.format.deprecation import warn_replaced
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint_text
 from stele.verify.errors import VerificationError
 from stele.verify.limits import ADD_CHECKPOINT_SIZE_BYTES_MAX
@@ -77,3 +81,12 @@ def _lock(descriptor: int) -> None:
     import fcntl
 
     fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def load_or_create_key(path: Path) -> Ed25519PrivateKey:
+    """Deprecated: use `stele.private_keys.load_or_create_key`. Raises WitnessDamaged."""
+    warn_replaced("stele.witness.records.load_or_create_key", "stele.private_keys.load_or_create_key")
+    try:
+        return private_keys.load_or_create_key(path)
+    except private_keys.PrivateKeyInvalid as error:
+        raise WitnessDamaged(str(error)) from error

@@ -11,8 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
 from node import limits
+from node.api.edge.starting import Opening
 from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
@@ -317,3 +319,18 @@ def test_a_node_that_needs_a_snapshot_is_not_ready_and_ends_its_streams(tmp_path
             assert stream.next().problem == "not-caught-up"
     finally:
         node.stop()
+
+
+async def test_a_browser_is_told_to_reconnect_after_a_passing_problem(
+    node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, browser = f"/v1/ledgers/{ledger}/stream", {"Accept": "text/event-stream"}
+    assert node.ask("GET", "/v1/ledgers/none/stream", headers=browser).slug == "ledger-unknown"
+    monkeypatch.setattr(limits, "REQUESTS_IN_FLIGHT_MAX", 0)
+    assert node.ask("GET", path).slug == "overloaded"
+    starting = await Opening().answer(make_mocked_request("GET", path, browser))
+    for slug, response in (("overloaded", node.ask("GET", path, headers=browser)), ("starting", starting)):
+        assert (response.status, response.headers["Content-Type"]) == (200, "text/event-stream")
+        fields = dict(line.split(": ", 1) for line in response.body.decode().splitlines() if line)
+        assert (fields["event"], fields["retry"]) == ("problem", "1000")
+        assert json.loads(fields["data"])["type"].endswith(slug)

@@ -17,6 +17,7 @@ from typing import BinaryIO, NamedTuple, cast
 
 import msgspec
 
+from stele.child_process import module_command, module_environment
 from stele.qldb.export.block import Block
 from stele.qldb.export.cutting import Piece
 from stele.qldb.export.errors import ExportUnreadable
@@ -102,10 +103,10 @@ def checked(pieces: Iterable[FilePiece], wanted: Wanted) -> Iterator[tuple[DataF
 
 def _start() -> subprocess.Popen[bytes]:
     return subprocess.Popen(  # noqa: S603
-        [sys.executable, "-m", __name__],
+        module_command(__name__),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+        env=module_environment(),
     )
 
 

@@ -1,0 +1,24 @@
+"""The setting `allow_erasure = false`: the leader proposes nothing that erases contents."""
+
+from __future__ import annotations
+
+from node.ledger.committer import CommitError
+from storage.commands import Command, Erase, RequestApproval, SetRetention, SignApproval
+from storage.store import Store
+
+
+class ErasureNotAllowed(CommitError):
+    """The setting forbids it. Nothing was written."""
+
+
+def refuse_erasure(store: Store, command: Command) -> None:
+    """Raise ErasureNotAllowed for an erasure, for its request or approval, and for a new expiry."""
+    if isinstance(command, RequestApproval):
+        command = command.wanted
+    elif isinstance(command, SignApproval):
+        request = store.approval_request(command.ledger, command.request)
+        command = command if request is None else request.wanted
+    if isinstance(command, Erase) or (
+        isinstance(command, SetRetention) and command.erase_after_days is not None
+    ):
+        raise ErasureNotAllowed("the leader has the setting allow_erasure = false; nothing was written")

@@ -1,0 +1,16 @@
+"""Start a module of Stele in another Python process."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+
+def module_command(module: str, *arguments: str) -> list[str]:
+    """The command. Without -P, a package in the current folder would hide ours of the same name."""
+    return [sys.executable, "-P", "-m", module, *arguments]
+
+
+def module_environment() -> dict[str, str]:
+    """The environment in which the child imports from the same places as this process."""
+    return {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}

@@ -1,0 +1,54 @@
+"""HTTP proxies from the environment. aiohttp's `trust_env` would also send passwords from ~/.netrc."""
+
+from __future__ import annotations
+
+import os
+from ipaddress import ip_address
+from urllib.request import getproxies, proxy_bypass
+
+from aiohttp import ClientHttpProxyError
+from yarl import URL
+
+from stele.client.errors import Invalid
+
+
+def proxy_to_cluster() -> URL | None:
+    """The proxy in STELE_PROXY. Raises Invalid.
+
+    HTTPS_PROXY does not count: it usually leads out of the network in which the nodes are.
+    """
+    return _parsed(os.environ.get("STELE_PROXY"), "STELE_PROXY")
+
+
+def proxy_to_service(url: str) -> URL | None:
+    """The proxy for a witness or a timestamp authority: HTTP_PROXY, HTTPS_PROXY, NO_PROXY. Raises Invalid."""
+    target = URL(url)
+    if _is_loopback(target.host or "") or proxy_bypass(f"{target.host}:{target.port}"):
+        return None
+    return _parsed(getproxies().get(target.scheme), f"{target.scheme.upper()}_PROXY")
+
+
+def reason_of(error: Exception) -> str:
+    """The text of a request's error. For a proxy's refusal, aiohttp's own has the proxy's password."""
+    if isinstance(error, ClientHttpProxyError):
+        return f"the proxy refuses the connection with status {error.status}"
+    return str(error) or type(error).__name__
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def _parsed(text: str | None, variable: str) -> URL | None:
+    if not text:
+        return None
+    try:
+        proxy = URL(text if "://" in text else f"http://{text}")
+    except ValueError:
+        proxy = URL()
+    if proxy.scheme not in ("http", "https") or not proxy.host:
+        raise Invalid(f"{variable} must be a URL such as http://proxy.example:3128")
+    return proxy

@@ -1,0 +1,26 @@
+"""Write and verify until standard input ends, and print each acknowledged write.
+
+Arguments: a policy file, and the nodes' URLs.
+"""
+
+import json
+import random
+import select
+import sys
+from pathlib import Path
+
+from stele.client import BlockingClient, TrustPolicy
+
+WRITES_MAX = 100_000
+
+rng = random.Random(1)
+with BlockingClient(sys.argv[2:], trust=TrustPolicy.parse(Path(sys.argv[1]).read_text())) as client:
+    ledger = client.ledger("books")
+    for number in range(WRITES_MAX):
+        if select.select([sys.stdin], [], [], 0)[0]:
+            break
+        key = f"k{rng.randrange(16)}"
+        ledger.put("cars", key, {"n": number})
+        print(json.dumps([key, number]), flush=True)
+        if number % 4 == 0:
+            assert ledger.get("cars", key).data == {"n": number}
