@@ -223,7 +223,7 @@ class Node:
         self._start_background()
         self._serve_http()
         for alarm in self.health.alarms():
-            _log.warning("alarm", reason=alarm)
+            _log.warning("alarm", code=alarm.code, reason=alarm.text)
         if not replica.membership.members:
             _log.warning(
                 "this node has no data, and waits for its cluster; if it was a member, mount its disk",

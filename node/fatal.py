@@ -46,6 +46,8 @@ class Ending(NamedTuple):
     def details(self) -> dict[str, str]:
         """Log fields: the kind of failure, and the errno and file if known."""
         found = {"failure": type(self.error).__name__, "reason": str(self.error)}
+        if isinstance(self.error, RulesViolated):
+            found["code"] = self.error.code
         if isinstance(self.error, StorageFailed):
             if self.error.errno is not None:
                 found["errno"] = errno.errorcode[self.error.errno]

@@ -7,7 +7,7 @@ import json
 import logging
 import sys
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -333,7 +333,7 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
     ]
 
 
-def health_readings(alarms: Sequence[str], expiry: CertificateExpiry) -> list[Measurement]:
+def health_readings(alarms: Sized, expiry: CertificateExpiry) -> list[Measurement]:
     """Gauges of alarms, dropped log lines and certificate expiry."""
     return [
         _single("stele_alarms", "Alarms that /readyz lists.", len(alarms)),

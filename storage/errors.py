@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 
 class StorageError(Exception):
     """Base of the errors below."""
@@ -55,8 +57,33 @@ class JournalOutvoted(InvariantBroken):
     """This replica's journal differs from the others', and no majority has it."""
 
 
+SnapshotFault = Literal[
+    "approvals",
+    "block",
+    "contents",
+    "copy-id",
+    "deletion",
+    "hold",
+    "identity",
+    "import",
+    "journal",
+    "nonce",
+    "origin",
+    "protocol",
+    "retention",
+    "rows",
+    "signatures",
+    "table-change",
+    "unwritable",
+]
+
+
 class RulesViolated(InvariantBroken):
-    """The leader's snapshot lacks data or signatures that this node's rules demand."""
+    """The leader's snapshot lacks data or signatures that this node's rules demand. `code` says which."""
+
+    def __init__(self, code: SnapshotFault, message: str) -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class ClockBehind(StorageError):

@@ -166,9 +166,7 @@ def _ending(code: int) -> str:
 
 def _environment() -> dict[str, str]:
     """The environment of nodes: this process's import paths, and no STELED_ settings."""
-    environment = {
-        name: value for name, value in module_environment().items() if not name.startswith("STELED_")
-    }
+    return {name: value for name, value in module_environment().items() if not name.startswith("STELED_")}
 
 
 def _die_with(parent_pid: int) -> Callable[[], None] | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -97,23 +97,22 @@ class Signing:
         """The public keys in this node's log_key_file."""
         return self._log_keys.public_keys()
 
-    def alarms(self) -> list[str]:
-        """Alarms about keys, disputes and contradictions."""
+    def alarms(self) -> dict[str, Iterable[str | None]]:
+        """Alarms about keys, disputes and contradictions, by code."""
         about_keys = self.publishing.alarm()
         cosigning, config = self.cosigning, self._config
         own_key = self._own.keys.plain.private_key
-        return [
-            *failures(self._held_keys()),
-            *outdated_setting("log_key_file", config.log_key_file, self.log_key()),
-            *cosigning.disputes.alarms(),
-            *cosigning.contradictions.alarms(),
+        return {
+            "hsm-failed": failures(self._held_keys()),
+            "log-key-setting": outdated_setting("log_key_file", config.log_key_file, self.log_key()),
+            "root-disputed": cosigning.disputes.alarms(),
+            "root-contradicted": cosigning.contradictions.alarms(),
+            "cosigner-key-unrecorded": [about_keys],
             # The setting must not be changed to a key that the journal does not name.
-            *(
-                [about_keys]
-                if about_keys
-                else outdated_setting("cosigner_key_file", config.cosigner_key_file, own_key)
+            "cosigner-key-setting": (
+                [] if about_keys else outdated_setting("cosigner_key_file", config.cosigner_key_file, own_key)
             ),
-        ]
+        }
 
     def split_view(self) -> str | None:
         """Why this node is not ready: no majority is known to share its journal."""

@@ -49,7 +49,7 @@ def write_changes(own: Engine, sent: Engine, copy: Engine, data_dir: Path, progr
     copy.write(batch)
     for key in (keys.FORMAT, keys.APPLIED_INDEX):  # `check_received` has read them from `sent`.
         if copy.get(key) != sent.get(key):
-            raise RulesViolated(f"the leader's snapshot has two values of the row {key.decode()}")
+            raise RulesViolated("rows", f"the leader's snapshot has two values of the row {key.decode()}")
 
 
 def _check_room(data_dir: Path, size_bytes: int) -> None:

@@ -77,7 +77,7 @@ def carry_own_rows(store: Store, received: Engine, progress: Progress = no_progr
         if state is None or state.row.id != own.row.id:
             continue  # Dropped, or created anew, in what this node has not seen.
         if state.number != own.number:  # Its signed checkpoints would be lost.
-            raise RulesViolated(f"the leader's snapshot lacks the number of ledger {name!r}")
+            raise RulesViolated("identity", f"the leader's snapshot lacks the number of ledger {name!r}")
         _check_newest_note(store.engine, own, state)
         for kind in _OWN_KINDS:
             copy_rows(store.engine, received, keys.of_ledger(kind, own.number))
@@ -129,11 +129,11 @@ def _carry_deleted_ids(store: Store, received: Engine, ledgers: Mapping[str, Led
         if name not in ledgers or ledgers[name].row.id != own.row.id:
             deleted.setdefault(name, []).append(own.row.id)
         elif name not in deleted and received.get(keys.dropped_ledger(name)) is not None:
-            raise RulesViolated(f"the leader's snapshot lacks the origin of ledger {name!r}")
+            raise RulesViolated("origin", f"the leader's snapshot lacks the origin of ledger {name!r}")
     batch = received.batch()
     for name, ids in deleted.items():
         if name in ledgers and ledgers[name].row.id in ids:
-            raise RulesViolated(f"the leader's snapshot lacks the deletion of ledger {name!r}")
+            raise RulesViolated("deletion", f"the leader's snapshot lacks the deletion of ledger {name!r}")
         sent = _ids(received.get(keys.dropped_ledger(name)) or b"")
         batch.put(keys.dropped_ledger(name), b"".join(dict.fromkeys(ids + sent)))
     received.write(batch)

@@ -74,7 +74,9 @@ class _Refusal(FsckReport):
     """Ends the check at its first finding."""
 
     def add(self, where: str, what: str) -> None:
-        raise RulesViolated(f"the leader's snapshot does not follow from the journal: {where}: {what}")
+        raise RulesViolated(
+            "rows", f"the leader's snapshot does not follow from the journal: {where}: {what}"
+        )
 
 
 def _compare_blocks(

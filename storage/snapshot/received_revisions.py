@@ -35,7 +35,7 @@ def check_missed_revisions(
                 _check_block(received, state, parse_header(block.header), block, required_version)
         except INVALID as error:
             raise RulesViolated(
-                f"the leader's snapshot lacks a valid block {seq}, of ledger {found.name!r}: {error}"
+                "block", f"the leader's snapshot lacks a valid block {seq}, of ledger {found.name!r}: {error}"
             ) from error
         if seq % PROGRESS_EVERY_BLOCKS == 0:
             progress(f"{found.name}: rules", seq, found.size)

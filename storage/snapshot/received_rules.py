@@ -31,7 +31,7 @@ from storage.check.findings import Progress
 from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION, STRICT_VERSION
 from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
-from storage.errors import BlockBackdated, RulesViolated
+from storage.errors import BlockBackdated, RulesViolated, SnapshotFault
 from storage.journal.blocks import decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
@@ -71,8 +71,9 @@ def check_rules_kept(
     required = _required_version(received)
     if required < store.required_version:
         raise RulesViolated(
+            "protocol",
             f"the leader's snapshot requires version {required} of the protocol, and the log has required "
-            f"version {store.required_version}, with which commands are checked more strictly"
+            f"version {store.required_version}, with which commands are checked more strictly",
         )
     check_shared_rows(received, ledgers)
     if store.required_version >= STRICT_VERSION:
@@ -90,7 +91,7 @@ def check_rules_kept(
         # Before that version, an import could have the id of another ledger.
         is_used = ids[found.row.id] > 1 or store.machine.refusal_of_id(name, found.row.id.hex(), {})
         if is_new and is_used and store.required_version >= STRICT_VERSION:
-            raise _lacking("an id of its own", found)
+            raise _lacking("identity", "an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
 
 
@@ -99,7 +100,9 @@ def _check_next_ledger(store: Store, received: Engine, living: int) -> None:
     own, found = (int.from_bytes(each.get(keys.NEXT_LEDGER) or b"\1") for each in (store.engine, received))
     deleted = received.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS))
     if found - own > living + sum(len(ids) for _, ids in deleted) // rows.LEDGER_ID_SIZE_BYTES:
-        raise RulesViolated(f"the leader's snapshot lacks the ledgers with the numbers {own} to {found - 1}")
+        raise RulesViolated(
+            "identity", f"the leader's snapshot lacks the ledgers with the numbers {own} to {found - 1}"
+        )
 
 
 def _required_version(received: Engine) -> int:
@@ -113,19 +116,19 @@ def _check_well_formed(received: Engine, found: LedgerState) -> None:
         for name in found.tables.keys() - {CATALOGUE_TABLE}:
             check_table_name(name)
     except InvalidName as error:
-        raise _lacking(f"a valid name ({error})", found) from error
+        raise _lacking("identity", f"a valid name ({error})", found) from error
     if parse_header(stored_block(received, found.number, 0).header).name != found.name:
-        raise _lacking("a first block with its name", found)
+        raise _lacking("identity", "a first block with its name", found)
     if max(found.last_at, found.closed_at) > limits.KEPT_UNTIL_US_MAX:
-        raise _lacking("a time at which another block can follow", found)
+        raise _lacking("unwritable", "a time at which another block can follow", found)
     if found.name in OWN_LEDGERS and not _is_plain(found):
-        raise _lacking("tables that the cluster can write to", found)
+        raise _lacking("unwritable", "tables that the cluster can write to", found)
     prefix = keys.of_ledger(b"A", found.number)
     for key, row in received.scan(prefix, keys.end_of(prefix)):
         request = decode_request(row)
         refused = malformed(RequestApprovalOnce(found.name, request.wanted, request.expires_at))
         if refused is not None or key != keys.approval_request(found.number, request.id):
-            raise _lacking(f"a valid request {request.id.hex()}", found)
+            raise _lacking("unwritable", f"a valid request {request.id.hex()}", found)
 
 
 def _is_plain(state: LedgerState) -> bool:
@@ -147,7 +150,7 @@ def _check_ledger(
     check_table_numbers(received, found)
     # This node could not confirm the keys in an erased statement, which the leader still shows to clients.
     if found.name in OWN_LEDGERS and next(_new_erasures(received, own, found), None) is not None:
-        raise _lacking("contents that no command can erase", found)
+        raise _lacking("contents", "contents that no command can erase", found)
     has_rules = _ever_had_rules(received, found) or (own is not None and own.has_rules)
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
@@ -163,7 +166,7 @@ def _check_ledger(
         _count_missing(store, received, found, missing)
         # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
         if found.row.importing and not found.is_copy and (missing or found.row.awaited or has_rules):
-            raise _lacking("the origin of the import", found)
+            raise _lacking("import", "the origin of the import", found)
         check_missed_revisions(received, own, found, _required_version(received), progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and not (own is not None and own.row.importing):
@@ -183,7 +186,7 @@ def _count_missing(store: Store, received: Engine, found: LedgerState, missing: 
     if missing <= found.row.awaited:
         return
     if store.required_version >= STRICT_VERSION:
-        raise _lacking(f"the contents of {missing} revisions", found)
+        raise _lacking("contents", f"the contents of {missing} revisions", found)
     found.row = msgspec.structs.replace(found.row, awaited=missing)
     batch = received.batch()
     batch.put(keys.ledger_row(found.name), rows.encode(found.row))
@@ -205,19 +208,19 @@ def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:
         or found.size < own.size
         or found.tree.root(own.size) != own.tree.root(own.size)
     ):
-        raise _lacking("the blocks that this node has", own)
+        raise _lacking("journal", "the blocks that this node has", own)
     if found.row.importing and not own.row.importing:
-        raise _lacking("the end of the import", own)
+        raise _lacking("import", "the end of the import", own)
     if found.is_copy:
-        raise _lacking("the origin of the import", own)
+        raise _lacking("import", "the origin of the import", own)
     # Only the end of an import and a recovery change it, and new nodes begin after a recovery (node/app.py).
     # With the id of a test copy, signatures that were given there would count here.
     if found.row.copy_id != own.row.copy_id and not own.row.importing:
-        raise _lacking("the copy_id that this node has", own)
+        raise _lacking("copy-id", "the copy_id that this node has", own)
 
 
-def _lacking(what: str, ledger: LedgerState) -> RulesViolated:
-    return RulesViolated(f"the leader's snapshot lacks {what}, of ledger {ledger.name!r}")
+def _lacking(code: SnapshotFault, what: str, ledger: LedgerState) -> RulesViolated:
+    return RulesViolated(code, f"the leader's snapshot lacks {what}, of ledger {ledger.name!r}")
 
 
 def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[CatalogueEntry]:
@@ -264,9 +267,9 @@ def _check_ledger_retention(
         ledger_kept_until_us(found.row, found.last_at) < kept_us
     )
     if found.row.keep_days < keep_days or is_shortened:
-        raise _lacking(f"the retention of {keep_days} days", found)
+        raise _lacking("retention", f"the retention of {keep_days} days", found)
     if found.row.corrected_from < corrected_from:
-        raise _lacking("the time before a correction, from which a retention counts", found)
+        raise _lacking("retention", "the time before a correction, from which a retention counts", found)
 
 
 def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
@@ -274,7 +277,7 @@ def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.R
     stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     row = received.get(stem + keys.revision_suffix(seq, 0))
     if row is None:
-        raise _lacking(f"a change of table {name!r}", found)
+        raise _lacking("table-change", f"a change of table {name!r}", found)
     return rows.decode_revision(row)
 
 
@@ -284,14 +287,15 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
     Holds that need no signatures may have been released before.
     """
     if own.name in OWN_LEDGERS:
-        raise _lacking("the blocks that this node has", own)
+        raise _lacking("journal", "the blocks that this node has", own)
     if any(
         approval_rules(table) or any(hold.release_quorum for hold in table.holds)
         for table in own.tables.values()
     ):
         raise RulesViolated(
+            "approvals",
             "the leader's snapshot lacks tables with approval rules, or with holds that need signatures, of "
-            f"ledger {own.name!r}"
+            f"ledger {own.name!r}",
         )
     if own.row.keep_days:
         store.machine.check_time(ledger_kept_until_us(own.row, own.last_at))
@@ -323,8 +327,9 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     kept = kept_until_us(entry.retention if newest_put_at else None, holds, erasure.key, newest_put_at)
     if isinstance(kept, Hold):
         raise RulesViolated(
+            "hold",
             f"the leader's snapshot lacks document {erasure.key!r} in {erasure.table!r}, which is on hold "
-            f"{kept.id}, of ledger {found.name!r}"
+            f"{kept.id}, of ledger {found.name!r}",
         )
     if kept:
         store.machine.check_time(kept)
@@ -333,8 +338,9 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     if rule is not None and not _is_approved(received, found, rule, erasure.table, erasure.key, version, seq):
         if expires_days is None:
             raise RulesViolated(
+                "approvals",
                 f"the leader's snapshot lacks approvals to erase document {erasure.key!r} in "
-                f"{erasure.table!r}, of ledger {found.name!r}"
+                f"{erasure.table!r}, of ledger {found.name!r}",
             )
         store.machine.check_time(newest_at + expires_days * DAY_US)
 
@@ -353,7 +359,9 @@ def _rules_before(
             holds = holds_on(entry.holds, None if is_own else table)
         if is_own:
             return entry, holds
-    raise RulesViolated(f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}")
+    raise RulesViolated(
+        "table-change", f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}"
+    )
 
 
 class _ErasureRule(NamedTuple):
@@ -392,8 +400,8 @@ class _Comparison:
             if (retention is not None and retention.keep_days) or left or any(each.rule for each in rules):
                 self._check_contents(table_id(name, number), number, retention, left, rules)
 
-    def _refused(self, what: str) -> RulesViolated:
-        return _lacking(what, self._own)
+    def _refused(self, code: SnapshotFault, what: str) -> RulesViolated:
+        return _lacking(code, what, self._own)
 
     def _changes(self, name: str) -> Iterator[TableChange]:
         return changes_of(self._received, self._own.number, name, self._own.size)
@@ -437,11 +445,11 @@ class _Comparison:
             what = f"version {revision.version} of document {document!r} in {table!r}"
             erased_by = None if other is None else rows.decode_revision(other).erased_by
             if erased_by is None or erased_by < self._own.size:
-                raise self._refused(what)
+                raise self._refused("contents", what)
             is_deletion = revision.op == rows.OP_NUMBERS["delete"]  # A retention does not keep it.
             kept = kept_until_us(None if is_deletion else retention, holds, document, revision.at)
             if isinstance(kept, Hold):
-                raise self._refused(f"{what}, which is on hold {kept.id}")
+                raise self._refused("hold", f"{what}, which is on hold {kept.id}")
             if kept:
                 self._machine.check_time(kept)
             then = next((each for each in rules if each.since < erased_by), None)
@@ -453,7 +461,7 @@ class _Comparison:
                 )
             ):
                 if then.expires_days is None:
-                    raise self._refused(f"approvals to erase {what}")
+                    raise self._refused("approvals", f"approvals to erase {what}")
                 self._machine.check_time(revision.at + then.expires_days * DAY_US)
 
 

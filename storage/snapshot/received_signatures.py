@@ -44,7 +44,9 @@ def check_signatures(
     signatures = _Signatures(own, found, required_version)
     # The log accepts the nonce of a waiting request.
     if not all(signatures.is_of_request(each.nonce) for each in found.approval_requests.values()):
-        raise RulesViolated(f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}")
+        raise RulesViolated(
+            "nonce", f"the leader's snapshot lacks the nonce of a request, of ledger {found.name!r}"
+        )
     seq = first_seq = 0 if own is None else own.size
     # Lazily, because a table may have had many changes.
     ordered = [
@@ -60,7 +62,8 @@ def check_signatures(
                 change = next(changes, None)
     except (FormatError, msgspec.MsgspecError) as error:
         raise RulesViolated(
-            f"the leader's snapshot lacks valid signatures in block {seq}, of ledger {found.name!r}: {error}"
+            "signatures",
+            f"the leader's snapshot lacks valid signatures in block {seq}, of ledger {found.name!r}: {error}",
         ) from error
 
 

@@ -61,8 +61,9 @@ def check_table_numbers(received: Engine, found: LedgerState) -> None:
         for change in changes_of(received, found.number, name, 0):
             if name == CATALOGUE_TABLE or change.leaf_index or change.number not in (number, change.seq):
                 raise RulesViolated(
+                    "table-change",
                     f"the leader's snapshot lacks a valid change of table {name!r} in block {change.seq}, of "
-                    f"ledger {found.name!r}: it has the number of another table"
+                    f"ledger {found.name!r}: it has the number of another table",
                 )
             number = change.number
 
@@ -92,14 +93,16 @@ def check_tables(
                     _check_change(found.row.id.hex(), name, present, change, records_releases, is_strict)
             except (FormatError, RuleInvalid) as error:
                 raise RulesViolated(
+                    "table-change",
                     f"the leader's snapshot lacks a valid change of table {name!r} in block {change.seq}, of "
-                    f"ledger {found.name!r}: {error}"
+                    f"ledger {found.name!r}: {error}",
                 ) from error
             present = change
         table = found.tables.get(name)
         if table is None or present is None or _rules(_present(table)) != _rules(present):
             raise RulesViolated(
-                f"the leader's snapshot lacks the rules of table {name!r}, of ledger {found.name!r}"
+                "table-change",
+                f"the leader's snapshot lacks the rules of table {name!r}, of ledger {found.name!r}",
             )
 
 

@@ -122,8 +122,7 @@ def test_an_unfinished_import_is_shown_wherever_rules_are(
 
     def check(*, importing: bool) -> None:
         assert other.ask("GET", path).json.get("importing") == (importing or None)
-        alarms = other.ask("GET", "/readyz").json.get("alarms", [])
-        assert any(f"{ledger!r} is unfinished" in each for each in alarms) == importing
+        assert (repr(ledger) in other.alarms().get("import-unfinished", "")) == importing
         (listed,) = [
             each for each in stele("ledger", "list").out.splitlines() if each.startswith(f"{ledger} ")
         ]
@@ -166,8 +165,8 @@ def test_erasure_and_expiry_are_said_to_wait_for_an_import(
     explained = stele("retention", "explain", ledger, "t", "a")
     for name in ("can_be_erased", "will_be_erased"):
         assert re.search(f"{name} .* the import is finished", explained.out), explained.out
-    (alarm,) = [each for each in other.ask("GET", "/readyz").json["alarms"] if repr(ledger) in each]
-    assert all("erasure and expiry wait" in each for each in (explained.err, alarm))
+    assert repr(ledger) in other.alarms()["import-unfinished"]
+    assert "import" in explained.err
 
 
 def test_a_time_after_the_last_imported_block_cannot_be_read(

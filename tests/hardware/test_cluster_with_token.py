@@ -100,21 +100,18 @@ def test_the_corrected_setting_replaces_a_former_cosigner_key_after_the_loss_of_
     configure(node, cosigner_key_file=former)
     start(cluster)
 
-    def alarms() -> str:
-        return "\n".join(node.send(node.admin, "GET", "/readyz").json.get("alarms", []))
-
     rotate_replica(node.config, ml_dsa=False, uri=current)
     node.stop()
     shutil.rmtree(node.config.data_dir)
     configure(node)
     node.begin()
-    until(lambda: "set cosigner_key_file to its URI" in alarms(), "an alarm")
+    until(lambda: "cosigner-key-unrecorded" in node.alarms(), "an alarm")
 
     node.stop()
     configure(node, cosigner_key_file=current)
     node.begin()
     node.until_ready()
-    until(lambda: "cosigner_key_file" not in alarms(), "no alarm")
+    until(lambda: "cosigner" not in "".join(node.alarms()), "no alarm")
     with BlockingClient(node.url, tls=node.tls, token=node.admin) as client:
         client.create_ledger("cars")
         client.ledger("cars").create_table("cars")

@@ -80,10 +80,6 @@ def restart(node: ServedNode, **settings: Path) -> None:
     node.begin()
 
 
-def alarms(node: ServedNode) -> str:
-    return "\n".join(node.ask("GET", "/readyz").json.get("alarms", []))
-
-
 def log_keys(node: ServedNode) -> list[str | None]:
     """The labels of the keys in the node's log-key.pem."""
     return [key.uri.label for key in load_log_keys(node.config.log_key_path) if isinstance(key, HardwareKey)]
@@ -106,7 +102,7 @@ def rotate(softhsm: SoftHsm, node: ServedNode) -> dict[str, Path]:
     rotate_replica(node.config, ml_dsa=False, uri=own)
     add_log_key(node.config, log)
     rotate_log(node.config)
-    within(lambda: "cosigner_key_file does not name" in alarms(node))
+    within(lambda: "cosigner-key-setting" in node.alarms())
     return {"log_key_file": Path(log), "cosigner_key_file": Path(own)}
 
 
@@ -183,10 +179,10 @@ def test_a_former_log_key_does_not_return_from_the_settings(
         node.until_ready()
         assert put(node, "b") == 201
         check_proved(node, "b")
-        assert "log_key_file does not name the key in use, key 'log2'" in alarms(node)
+        assert "'log2'" in node.alarms()["log-key-setting"]
         restart(node, **settings)
         node.until_ready()
-        assert alarms(node) == ""
+        assert node.alarms() == {}
 
 
 def test_the_setting_replaces_a_lost_file_of_log_keys(softhsm: SoftHsm, node: ServedNode) -> None:
@@ -217,11 +213,11 @@ def test_former_keys_are_skipped_while_their_token_is_away(
     node.ledger("cars")
     rotate(softhsm, node)
     with softhsm.taken_out(label):
-        within(lambda: "cannot sign: key 'log' " in alarms(node))
+        within(lambda: "'log'" in node.alarms().get("hsm-failed", ""))
         assert put(node, "a") == 201
         within(lambda: signatures(node) == (1, 1))
         check_proved(node, "a")
-        assert "cannot sign: key 'n0' " in alarms(node)
+        assert "'n0'" in node.alarms().get("hsm-failed", "")
     within(lambda: signatures(node) == (2, 2))
 
 
@@ -297,7 +293,7 @@ def test_a_log_key_whose_token_is_lost_is_reset(softhsm: SoftHsm, tmp_path: Path
             check_proved(node, "a")
             remove_former(node.config)
             restart(node)
-            within(lambda: is_ready(node) and not alarms(node))
+            within(lambda: is_ready(node) and not node.alarms())
         finally:
             node.stop()
 
@@ -308,9 +304,9 @@ def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
     node, uri = ServedNode(tmp_path).start(), softhsm.uri(label, "n0")
     try:
         restart(node, cosigner_key_file=Path(uri))
-        within(lambda: "the key in use is in a file" in alarms(node))
+        within(lambda: any(code.endswith("-key-setting") for code in node.alarms()))
         rotate_replica(node.config, ml_dsa=False, uri=uri)
-        within(lambda: is_ready(node) and not alarms(node))
+        within(lambda: is_ready(node) and not node.alarms())
     finally:
         node.stop()
 
@@ -329,10 +325,10 @@ def test_the_settings_move_the_same_keys_to_another_token(softhsm: SoftHsm, tmp_
         node.ledger("cars")
         with softhsm.taken_out(new):
             restart(node, **after)
-            within(lambda: is_ready(node) and "the token of the copy" in alarms(node))
+            within(lambda: is_ready(node) and any(code.endswith("-key-setting") for code in node.alarms()))
         with softhsm.taken_out(old):
             restart(node)
-            within(lambda: is_ready(node) and not alarms(node))
+            within(lambda: is_ready(node) and not node.alarms())
             assert put(node, "a") == 201
             check_proved(node, "a")
     finally:
@@ -345,11 +341,11 @@ def test_a_uri_does_not_overwrite_a_private_key(softhsm: SoftHsm, tmp_path: Path
         path = node.config.cosigner_key_path
         content = path.read_bytes()
         restart(node, cosigner_key_file=Path(softhsm.import_key(softhsm.token(), "n0", path)))
-        within(lambda: "move that file away" in alarms(node))
+        within(lambda: "cosigner-key-unrecorded" in node.alarms())
         assert path.read_bytes() == content
         path.unlink()
         restart(node)
-        within(lambda: is_ready(node) and not alarms(node))
+        within(lambda: is_ready(node) and not node.alarms())
     finally:
         node.stop()
 

@@ -70,7 +70,7 @@ def alarm(hosts: Hosts, words: str) -> None:
 
 def set_one_clock_wrong(hosts: Hosts) -> None:
     hosts.clocks["n1"].set(3_600)
-    alarm(hosts, "the clock of n1")
+    alarm(hosts, "clock-off")
 
 
 def set_all_clocks_wrong(hosts: Hosts) -> None:

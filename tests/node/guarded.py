@@ -45,6 +45,9 @@ class Guarded(ServedNode):
             assert self.send(self.admin, "PUT", path.rstrip("?")).status in (200, 201)
         return made
 
+    def _readiness(self) -> Any:
+        return self.send(self.admin, "GET", "/readyz").json
+
     def journals(self) -> dict[str, int]:
         """The size of each ledger."""
         store = self.node.services.store

@@ -244,6 +244,16 @@ class ServedNode:
             eventually(lambda: self.ask("PUT", path).status in (200, 201), f"{path} is not made")  # noqa: B023
         return name
 
+    def alarms(self) -> dict[str, str]:
+        """By code, the texts of the alarms that /readyz lists."""
+        ready, found = self._readiness(), {}
+        for code, text in zip(ready.get("alarm_codes", ()), ready.get("alarms", ()), strict=True):
+            found[code] = f"{found.get(code, '')}{text}\n"
+        return found
+
+    def _readiness(self) -> Any:
+        return self.ask("GET", "/readyz").json
+
     def size(self, ledger: str) -> int:
         return int(self.ask("GET", f"/v1/ledgers/{ledger}").json["size"])
 

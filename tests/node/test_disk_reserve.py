@@ -50,7 +50,7 @@ def test_a_refused_write_names_the_disk_and_the_way_out(node: ServedNode, disk: 
     assert (refused.status, refused.slug, refused.json["retryable"]) == (503, "disk-space-short", True)
     for words in ("disk of n0 has 300 MiB free", "512 MiB", "Nothing was written", "enlarge the disk"):
         assert words in refused.json["detail"]
-    assert "300 MiB are free" in node.ask("GET", "/readyz").json["alarms"][0]
+    assert "300 MiB" in node.alarms()["disk-low"]
     assert node.ask("GET", "/v1/cluster").json["warnings"][-1]["kind"] == "disk-low"
 
     loaded = node.ask("POST", f"{LEDGER}/bulk?table=cars", b'{"key":"b","data":{}}\n')

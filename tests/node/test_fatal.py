@@ -66,7 +66,7 @@ def test_damage_is_to_be_repaired_first(error: Exception) -> None:
 
 
 def test_data_that_only_this_node_has_is_kept() -> None:
-    ending = ending_of(caused_by(RulesViolated("the leader's snapshot lacks block 7")), DATA)
+    ending = ending_of(caused_by(RulesViolated("journal", "the leader's snapshot lacks block 7")), DATA)
     assert ending.exit_code == limits.FATAL_EXIT_CODE
     assert str(ending.cure).startswith(f"keep the data in {DATA}")
     assert "have the data, too" not in str(ending.cure)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from importlib.resources import files
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from aiohttp import web
-from msgspec import UNSET, Meta
+from msgspec import Meta
 
 import node
 from consensus.replica import Replica
@@ -27,8 +27,9 @@ from node.telemetry import Metrics
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping
 from node.upkeep.clocks import Clocks
+from node.upkeep.disk_space import DiskSpace
 from node.upkeep.expiry import CertificateExpiry
-from node.upkeep.resources import ResourceWatch
+from node.upkeep.resources import few_open_files
 from node.upkeep.snapshots import Sink
 from node.upkeep.upgrading import Upgrading
 from storage.directory import unused_databases
@@ -63,6 +64,11 @@ class ReadinessQuery(Query, kw_only=True, frozen=True, rename={"purpose": "for"}
     ] = "requests"
 
 
+class Alarm(NamedTuple):
+    code: str
+    text: str
+
+
 @dataclass
 class Health:
     """Whether this node can serve."""
@@ -73,7 +79,7 @@ class Health:
     timestamping: Timestamping
     clocks: Clocks
     past: Past
-    resources: ResourceWatch
+    disk_space: DiskSpace
     expiry: CertificateExpiry
     leaders_view: LeadersView
     sink: Sink
@@ -120,21 +126,22 @@ class Health:
         if why is not None:
             raise Problem("no-margin", why)
 
-    def alarms(self) -> list[str]:
-        """Conditions that need an operator's attention while the node can serve."""
-        about_clock = self.clocks.alarm()
-        found = [
-            *self.signing.alarms(),
-            *self.timestamping.alarms(),
-            *self.past.alarms(),
-            *self.resources.alarms(),
-            *self.expiry.alarms(),
-            *self.approvers.alarms(),
-            *self.upgrading.alarms(),
-            *_unused_databases(self.config),
-            *_unfinished_imports(self.store),
-        ]
-        return [*found, about_clock] if about_clock else found
+    def alarms(self) -> list[Alarm]:
+        """Conditions that need an operator's attention while the node can serve (docs/alarms.md)."""
+        by_code: dict[str, Iterable[str | None]] = {
+            **self.signing.alarms(),
+            "timestamps-failing": self.timestamping.alarms(),
+            "ledger-time-ahead": self.past.alarms(),
+            "disk-low": [self.disk_space.alarm()],
+            "open-files-low": [few_open_files()],
+            "certificate": self.expiry.alarms(),
+            "approvers-file-invalid": self.approvers.alarms(),
+            "upgrade-overdue": self.upgrading.alarms(),
+            "former-database": _unused_databases(self.config),
+            "import-unfinished": _unfinished_imports(self.store),
+            "clock-off": [self.clocks.alarm()],
+        }
+        return [Alarm(code, text) for code, texts in by_code.items() for text in texts if text]
 
 
 def _unfinished_imports(store: Store) -> list[str]:
@@ -181,8 +188,10 @@ async def get_readiness(
     elif query.purpose == "restart":
         await health.check_restart()
     alarms = health.alarms()
-    is_shown = alarms and await gate.may_name_ledgers(call)
-    return answer_struct(schemas.Readiness(alarms=alarms if is_shown else UNSET))
+    if not alarms or not await gate.may_name_ledgers(call):
+        return answer_struct(schemas.Readiness())
+    texts, codes = [each.text for each in alarms], [each.code for each in alarms]
+    return answer_struct(schemas.Readiness(alarms=texts, alarm_codes=codes))
 
 
 @ROUTES("GET", "/version", "The versions.", permission="public")

@@ -666,6 +666,7 @@ class Liveness(msgspec.Struct, kw_only=True, frozen=True):
 class Readiness(msgspec.Struct, kw_only=True, frozen=True):
     status: Literal["ok"] = "ok"
     alarms: list[str] | UnsetType = UNSET
+    alarm_codes: Annotated[list[str], Meta(description="The code of each alarm.")] | UnsetType = UNSET
 
 
 class VersionAnswer(msgspec.Struct, kw_only=True, frozen=True):

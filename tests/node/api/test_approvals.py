@@ -204,14 +204,11 @@ def test_no_administrator_locks_a_table_alone(tmp_path: Path) -> None:
         assert hold(2, ada, ben, eve).status == 201
         assert change(2, ada, ben, eve).status == 200
 
-        def alarms() -> str:
-            return str(served.send(served.admin, "GET", "/readyz").json.get("alarms"))
-
-        assert "approvers_file" not in alarms()
+        assert "approvers-file-invalid" not in served.alarms()
         known.write_text("no key\n")
-        assert "approvers_file" in alarms()
+        assert "approvers-file-invalid" in served.alarms()
         known.unlink()
-        assert "approvers_file" in alarms()
+        assert "approvers-file-invalid" in served.alarms()
         assert change(2, ada, ben, eve).status == 200, "nothing changes"
         assert "approvers_file" in change(1, ada, ben).json["detail"]
     finally:

@@ -114,8 +114,7 @@ def test_a_former_database_keeps_an_erasure_incomplete(node: ServedNode, ledger:
     )
     assert not shown["complete"]
     assert files_with(former, SECRET.encode())
-    (alarm,) = node.ask("GET", "/readyz").json["alarms"]
-    assert str(former) in alarm
+    assert str(former) in node.alarms()["former-database"]
     shutil.rmtree(former)
     assert until_complete(node, ledger, seq)["replicas"][0]["complete"]
     assert "alarms" not in node.ask("GET", "/readyz").json

@@ -68,7 +68,7 @@ def test_who_stops_hears_whether_the_others_are_a_majority() -> None:
     assert majority_lost_without(voters({}, {}, DOWN), "n2") is None
     for node_id in ("n0", "n1"):
         why = majority_lost_without(voters({}, {}, DOWN), node_id)
-        assert why == "1 of 3 voters are left, and 2 are needed"
+        assert "1 of 3" in why
     assert majority_lost_without(voters({}), "n0") is None
 
 

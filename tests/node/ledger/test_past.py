@@ -114,7 +114,7 @@ def test_a_ledger_hit_by_a_wrong_clock_says_so_and_can_be_corrected(
     assert written["at"] > now(days=3000)
     refused = as_of(node, ledger, "after", now())
     assert (refused.status, refused.slug) == (409, "ledger-time-ahead")
-    assert any(ledger in alarm for alarm in node.ask("GET", "/readyz").json["alarms"])
+    assert ledger in node.alarms()["ledger-time-ahead"]
     assert as_of(node, ledger, "before", before).status == 200
 
     assert correct(node, ledger, now(days=1)).slug == "invalid-field"

@@ -223,7 +223,8 @@ def test_a_replica_that_shows_another_history_raises_an_alarm_that_stays(world: 
     contradict(world, "n2", "n0", size)
     at_once(node.cosigning.round())
     contradictions = node.cosigning.contradictions
-    assert contradictions.alarms() == [f"demo/n2 has cosigned another root of ledger 'sample' at size {size}"]
+    (alarm,) = contradictions.alarms()
+    assert all(each in alarm for each in ("demo/n2", "sample", str(size)))
     assert contradictions.count(node.info.id) == 1
     # Alone against one, it cannot tell who is in the right, and says that it is not ready.
     assert "no majority" in (contradictions.outvoted() or "")

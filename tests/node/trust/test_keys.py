@@ -587,7 +587,7 @@ def test_a_retired_key_is_an_alarm_until_it_is_rotated(node: ServedNode) -> None
     retire_replica(node.config, "n0")
     assert keys_of(node) == {}
     ready = node.ask("GET", "/readyz").json
-    assert (ready["status"], len(ready["alarms"])) == ("ok", 1)
+    assert (ready["status"], ready["alarm_codes"]) == ("ok", ["cosigner-key-unrecorded"])
     assert "retired" in ready["alarms"][0]
     with pytest.raises(KeyRotationFailed, match="no key"):
         retire_replica(node.config, "n0")
@@ -597,18 +597,14 @@ def test_a_retired_key_is_an_alarm_until_it_is_rotated(node: ServedNode) -> None
     assert "alarms" not in node.ask("GET", "/readyz").json
 
 
-def alarms(node: ServedNode) -> str:
-    return "\n".join(node.ask("GET", "/readyz").json.get("alarms", []))
-
-
 def test_the_log_key_as_a_cosigner_key_is_an_alarm_until_it_is_rotated(tmp_path: Path) -> None:
     served = ServedNode(tmp_path, {"cosigner_key_file": tmp_path / "cosigner.pem"})
     CosignerKeys(NAME, [*load_log_keys(served.config.log_key_path)]).write(tmp_path / "cosigner.pem")
     served.begin()
     try:
-        until(lambda: "recorded again; run steled keys rotate-replica" in alarms(served), "an alarm")
+        until(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
         assert rotate_replica(served.config, ml_dsa=False) == keys_of(served)["n0"]
-        until(lambda: not alarms(served), "no alarm")
+        until(lambda: not served.alarms(), "no alarm")
     finally:
         served.stop()
 
@@ -622,8 +618,8 @@ def test_a_voter_whose_key_is_not_recorded_has_an_alarm(
         with monkeypatch.context() as refusing:
             refusing.setattr(key_publishing, "set_replica_text", lambda *_: "no statement\n")
             served.begin()
-            until(lambda: "no key of stele/n0 was recorded" in alarms(served), "an alarm")
-        until(lambda: not alarms(served), "no alarm")
+            until(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
+        until(lambda: not served.alarms(), "no alarm")
         assert "n0" in keys_of(served)
     finally:
         served.stop()

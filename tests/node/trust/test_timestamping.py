@@ -354,7 +354,7 @@ def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -
 def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Authority) -> None:
     authority.redirect = "http://a%3Ab:c@127.0.0.1:1/"
     assert node.ask("GET", f"/v1/ledgers/{node.ledger('redirected')}/checkpoint").status == 200
-    wait_until(lambda: "307" in str(node.ask("GET", "/readyz").json.get("alarms")), WITHIN_S, "an alarm")
+    wait_until(lambda: "307" in node.alarms().get("timestamps-failing", ""), WITHIN_S, "an alarm")
     assert node.fatal == []
 
 
@@ -372,7 +372,7 @@ def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
         node = ServedNode(tmp_path, settings).start()
         try:
             assert node.ask("GET", f"/v1/ledgers/{node.ledger('slow')}/checkpoint").status == 200
-            wait_until(lambda: b"no complete answer" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
+            wait_until(lambda: "timestamps-failing" in node.alarms(), WITHIN_S, "an alarm")
         finally:
             node.stop()
 
@@ -381,7 +381,7 @@ def test_a_timestamp_far_from_the_clock_is_an_alarm(node: ServedNode, authority:
     (authority.folder / "openssl.cnf").write_text(f"{SETTINGS}accuracy = secs:3600\n")
     ledger = node.ledger("late")
     assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint").status == 200
-    wait_until(lambda: b"from this node's clock" in node.ask("GET", "/readyz").body, WITHIN_S, "an alarm")
+    wait_until(lambda: "clock" in node.alarms().get("timestamps-failing", ""), WITHIN_S, "an alarm")
     assert node.ask("GET", f"/v1/ledgers/{ledger}/timestamps").json == {"timestamps": [], "signed": []}
 
 

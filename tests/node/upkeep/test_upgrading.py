@@ -201,6 +201,7 @@ def test_a_leader_that_writes_without_requiring_the_version_is_an_alarm(
             node.ledger("books")
             ready = node.ask("GET", "/readyz")
             assert (ready.status, b"without requiring it" in ready.body) == (200, True)
+            assert "upgrade-overdue" in node.alarms()
             assert b"stele_alarms 0" not in node.ask("GET", "/metrics").body
         node.ledger("more")
         assert b"without requiring it" not in node.ask("GET", "/readyz").body

@@ -43,6 +43,7 @@ from tests.storage.apply.signing import signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
+from tests.storage.snapshot import refused_for
 from tests.storage.snapshot.test_protected import (
     ADA,
     hold_simply,
@@ -339,7 +340,7 @@ def test_a_new_ledger_has_only_revisions_that_commands_write(
     forge(leader)
     row = msgspec.structs.replace(state_of(leader).row, importing=is_import)
     set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
-    with pytest.raises(RulesViolated, match="lacks a valid block"):
+    with refused_for("block"):
         install(leader, follower)
 
 
@@ -397,7 +398,7 @@ def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.Monk
 
     monkeypatch.setattr("storage.apply.machine.extend_journal", extend)
     leader.create()
-    with pytest.raises(RulesViolated, match="genesis has no revisions"):
+    with refused_for("rows", "genesis"):
         install(leader, follower)
 
 

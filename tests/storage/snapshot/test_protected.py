@@ -43,7 +43,7 @@ from storage.commands import (
     UndropTable,
 )
 from storage.engine import Engine
-from storage.errors import InvariantBroken, RulesViolated
+from storage.errors import InvariantBroken
 from storage.journal.checkpoints import Contradiction, Cosignature
 from storage.outcomes import Committed, LedgerChanged
 from storage.retention import DAY_US
@@ -53,6 +53,7 @@ from tests.storage.apply.signing import rule, set_rules, signed_operation, signe
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
+from tests.storage.snapshot import refused_for
 
 ADA, BEN = signers("ada", "ben")
 Protect = Callable[[Driver], object]
@@ -156,7 +157,7 @@ def test_an_import_that_names_a_wrong_erasure_stops_no_follower(tmp_path: Path) 
 def test_commands_are_not_checked_less_strictly_after_a_snapshot(follower: Driver, tmp_path: Path) -> None:
     leader = leader_of(follower, tmp_path)
     follower.one(RequireVersion(STRICT_VERSION))
-    with pytest.raises(RulesViolated, match="requires version 0 of the protocol"):
+    with refused_for("protocol"):
         install(leader, follower)
 
 
@@ -289,7 +290,7 @@ def test_an_erasure_since_needs_approvals(follower: Driver, tmp_path: Path, is_a
         return
     leader.store.machine.ledgers[LEDGER].tables["cars"].approvals = None
     committed(leader.one(wanted))
-    with pytest.raises(RulesViolated, match="approvals to erase version 0 of document 'a'"):
+    with refused_for("approvals", "version 0"):
         install(leader, follower)
 
 
@@ -317,7 +318,7 @@ def test_a_hold_keeps_contents_that_the_follower_never_had(follower: Driver, tmp
     committed(leader.one(leader.transact(leader.put("cars", "new", {"n": 1}))))
     without_rules(leader)
     committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
-    with pytest.raises(RulesViolated, match="on hold"):
+    with refused_for("hold"):
         install(leader, follower)
 
 
@@ -334,7 +335,7 @@ def test_an_erasure_of_contents_that_the_follower_never_had_needs_approvals_or_i
     asked: list[int] = []
     follower.store.machine.check_time = asked.append
     if expires_days is None:
-        with pytest.raises(RulesViolated, match="approvals to erase"):
+        with refused_for("approvals"):
             install(leader, follower)
     else:
         install(leader, follower)
@@ -382,7 +383,7 @@ def test_changes_of_a_table_are_checked_however_far_the_follower_is_behind(
         step(leader)
     without_rules(leader)
     assert isinstance(act(leader), Committed)
-    with pytest.raises(RulesViolated, match="a valid change of table 'cars'"):
+    with refused_for("table-change"):
         install(leader, follower)
 
 
@@ -394,7 +395,7 @@ def test_rules_that_have_ended_since_are_checked_for_their_time(follower: Driver
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
     table.approvals = approvals
     committed(set_rules(leader, keys=[ADA], since=since))
-    with pytest.raises(RulesViolated, match="it lacks approvals"):
+    with refused_for("table-change", "approvals"):
         install(leader, follower)
 
 
@@ -424,7 +425,7 @@ def test_a_snapshot_does_not_make_signatures_for_another_copy_valid(follower: Dr
     batch = leader.store.engine.batch()
     batch.put(keys.ledger_row(LEDGER), rows.encode(row))
     leader.store.engine.write(batch)
-    with pytest.raises(RulesViolated, match="copy_id"):
+    with refused_for("copy-id"):
         install(leader, follower)
 
 
@@ -450,7 +451,7 @@ def test_a_snapshot_does_not_make_a_follower_forget_a_deleted_ledger(
 def test_a_snapshot_does_not_bring_a_deleted_ledger_back(follower: Driver, tmp_path: Path) -> None:
     leader = leader_of(follower, tmp_path)
     drop_ledger(follower)
-    with pytest.raises(RulesViolated, match="lacks the deletion"):
+    with refused_for("deletion"):
         install(leader, follower)
 
 
@@ -463,7 +464,7 @@ def test_a_snapshot_does_not_restart_the_versions_of_a_document_without_rules(
     leader.store.engine.write(batch)
     leader.reopen()
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
-    with pytest.raises(RulesViolated, match="version 0"):
+    with refused_for("contents"):
         install(leader, follower)
 
 
@@ -477,7 +478,7 @@ def test_a_snapshot_has_no_ledger_that_imitates_another(
     monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
     monkeypatch.setattr("storage.apply.machine._has_id", lambda ids, wanted: False)
     leader.one(CreateLedger(name, ledger_id, b"t" * 16, leader.tick(), "tester", True))
-    with pytest.raises(RulesViolated, match=r"an id of its own|a valid name"):
+    with refused_for("identity"):
         install(leader, follower)
 
 
@@ -494,7 +495,7 @@ def test_a_snapshot_gives_nothing_the_number_of_another_block(
     monkeypatch.setattr("storage.apply.catalogue.Hold", lambda _, *rest: Hold(1, *rest))
     monkeypatch.setattr("storage.apply.approved.Approvals", lambda _, *rest: Approvals(1, *rest))
     (hold if forged == "hold" else require)(leader)
-    with pytest.raises(RulesViolated, match=r"the number of (its|their) block"):
+    with refused_for("table-change", "number"):
         install(leader, follower)
 
 
@@ -505,7 +506,7 @@ def test_a_snapshot_adds_no_rule_without_the_approvers(follower: Driver, tmp_pat
     rules = rule("put", 1, [ADA]), rule("delete", 1, [BEN])
     committed(leader.one(SetApprovals(LEDGER, "cars", rules, None, *stamps(leader))))
     leader.one(RequireVersion(STRICT_VERSION))
-    with pytest.raises(RulesViolated, match="lacks approvals of a change"):
+    with refused_for("table-change", "approvals"):
         install(leader, follower)
 
 
@@ -524,7 +525,7 @@ def test_a_correction_in_a_snapshot_does_not_let_the_ledger_go_sooner(
         leader.one(RequireVersion(upgraded))
         leader.now -= 50 * DAY_US
         committed(leader.one(CorrectTime(LEDGER, leader.random_bytes(16), "mallory", "it is earlier")))
-    with nullcontext() if is_honest else pytest.raises(RulesViolated, match="retention"):
+    with nullcontext() if is_honest else refused_for("retention"):
         install(leader, follower)
 
 
@@ -533,7 +534,7 @@ def test_a_snapshot_does_not_renumber_a_ledger(tmp_path: Path) -> None:
     leader.one(CreateLedger("other", b"o" * 16, b"t" * 16, leader.now, "tester", True))
     for each in (follower, leader):
         each.one(CreateLedger(LEDGER, b"l" * 16, b"t" * 16, each.now, "tester", True))
-    with pytest.raises(RulesViolated, match="lacks the blocks that this node has"):
+    with refused_for("journal"):
         install(leader, follower)
 
 
@@ -555,7 +556,7 @@ def test_a_snapshot_has_no_results_of_malformed_commands(
         ),
     }
     assert isinstance(leader.one(commands[forged]), Committed | LedgerChanged)
-    with pytest.raises(RulesViolated, match=r"can write to|block can follow|a valid request"):
+    with refused_for("unwritable"):
         install(leader, follower)
 
 
@@ -563,7 +564,7 @@ def test_a_snapshot_does_not_delete_the_records_of_access(follower: Driver, tmp_
     leader = leader_of(follower, tmp_path)
     for each, ledger_id in ((follower, b"a" * 16), (leader, b"b" * 16)):
         each.one(CreateLedger("$access", ledger_id, b"t" * 16, each.tick(), "stele", True))
-    with pytest.raises(RulesViolated, match=r"blocks that this node has, of ledger '\$access'"):
+    with refused_for("journal", "access"):
         install(leader, follower)
 
 
@@ -573,7 +574,7 @@ def test_a_snapshot_does_not_change_the_origin_of_a_ledger(follower: Driver, tmp
     batch = leader.store.engine.batch()
     batch.put(keys.dropped_ledger(LEDGER), bytes(16))
     leader.store.engine.write(batch)
-    with pytest.raises(RulesViolated, match="lacks the origin"):
+    with refused_for("origin"):
         install(leader, follower)
 
 
@@ -614,7 +615,7 @@ def test_a_snapshot_hides_no_statement_about_keys(
         leader.one(msgspec.structs.replace(leader.transact(leader.put("keys", "x0", {})), ledger="$system"))
     )
     committed(leader.one(Erase("$system", "keys", "x0", None, "hide", *stamps(leader)[:3])))
-    with pytest.raises(RulesViolated, match="that no command can erase"):
+    with refused_for("contents"):
         install(leader, follower)
 
 
@@ -626,7 +627,7 @@ def test_a_snapshot_has_no_content_that_nodes_and_clients_read_differently(
     monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
     operation = msgspec.structs.replace(leader.put("cars", "a", {}), op=op, payload=payload)
     committed(leader.one(leader.transact(operation)))
-    with pytest.raises(RulesViolated, match="a delete has none"):
+    with refused_for("rows", "delete"):
         install(leader, follower)
 
 
@@ -641,5 +642,5 @@ def test_a_snapshot_gives_no_ledger_the_id_of_a_deleted_one(
     with monkeypatch.context() as patch:
         patch.setattr("storage.apply.machine._has_id", lambda ids, wanted: False)
         leader.one(CreateLedger("other", ledger_id, b"t" * 16, leader.tick(), "tester", True))
-    with pytest.raises(RulesViolated, match="an id of its own"):
+    with refused_for("identity"):
         install(leader, follower)

@@ -39,6 +39,7 @@ from storage.ledger_state import LedgerState
 from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, set_rules
 from tests.storage.driver import LEDGER, Driver, committed, refused
+from tests.storage.snapshot import refused_for
 from tests.storage.snapshot.test_protected import ADA, hold, install, leader_of, stamps
 
 OTHER_COPY = "c" * 32
@@ -153,7 +154,7 @@ def test_a_release_for_another_copy_is_not_installed(follower: Driver, tmp_path:
     leader = leader_of(follower, tmp_path)
     state_of(leader).row = replace(state_of(leader).row, copy_id=OTHER_COPY)
     committed(leader.one(release(leader, OTHER_COPY)))
-    with pytest.raises(RulesViolated, match="another copy"):
+    with refused_for("signatures", "copy"):
         install(leader, follower)
 
 
@@ -167,7 +168,7 @@ def test_a_request_with_the_nonce_of_a_transaction_is_not_installed(
     assert half is not None
     monkeypatch.setattr("storage.apply.requested._nonce", lambda *_: half.signed.nonce)
     ask(leader, "any")
-    with pytest.raises(RulesViolated, match="the nonce of a request"):
+    with refused_for("nonce"):
         install(leader, follower)
 
 
