@@ -59,4 +59,4 @@ def pytest_asyncio_loop_factories(item):
 
 def pytest_runtest_setup(item):
     """Seed `random` for each test, whichever tests ran before it."""
-    random.seed(item.nodeid)
+    random.seed(item.nodeid + os.environ.get("TEST_SEED", ""))

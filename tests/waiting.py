@@ -1,4 +1,4 @@
-"""Wait for conditions. Tests have no other polling loop."""
+"""Wait for conditions."""
 
 import asyncio
 import inspect
@@ -10,7 +10,7 @@ HANG_S = 60.0
 _POLL_S = 0.01
 
 
-def eventually(condition, what, *, within_s=HANG_S):
+def eventually(condition, what="the condition holds", *, within_s=HANG_S):
     """Call `condition` until its result is true, and return that result."""
     deadline_s = time.monotonic() + within_s
     while not (result := condition()):
@@ -19,7 +19,7 @@ def eventually(condition, what, *, within_s=HANG_S):
     return result
 
 
-async def eventually_async(condition, what, *, within_s=HANG_S):
+async def eventually_async(condition, what="the condition holds", *, within_s=HANG_S):
     """`eventually` on the event loop. `condition` may return an awaitable."""
     clock = asyncio.get_running_loop().time
     deadline_s = clock() + within_s

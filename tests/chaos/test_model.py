@@ -25,7 +25,7 @@ def endpoints() -> Iterator[list[str]]:
 
 
 def test_every_answer_is_what_the_model_says(endpoints: list[str]) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
+    seed = random.randrange(1 << 32)
     searched = search(endpoints, seed, STEPS)
     assert searched.failure is None, f"seed {seed}\n{searched.failure}"
     assert searched.unsettled == 0

@@ -4,7 +4,6 @@ import itertools
 import json
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
@@ -66,10 +65,7 @@ def replica_keys(cluster: Cluster) -> list[dict[str, Any]]:
 @pytest.fixture
 def policy(stele: Stele, ledger: str, single: Cluster, tmp_path: Path) -> Path:
     """A policy file: the log's key and the one replica there is."""
-    deadline = time.monotonic() + 60
-    while not replica_keys(single):  # journaled soon after the first start
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    single.settled()
     path = tmp_path / "trust.policy"
     made = stele("policy", "make", ledger, "-o", path)
     assert made.code == 0, made.err

@@ -13,7 +13,8 @@ from stele.cli.shell.script import is_complete, steps_of
 from tests.cli.conftest import Stele, start
 from tests.cli.terminal import Terminal
 from tests.client.conftest import url_of
-from tests.cluster.cluster import Cluster, wait_until
+from tests.cluster.cluster import Cluster
+from tests.waiting import eventually
 
 TIMEOUT_S = 60
 
@@ -74,10 +75,10 @@ def test_ctrl_c_ends_the_query_and_not_the_shell(single: Cluster, cars: str, tmp
     tables = ", ".join(f"t AS t{number}" for number in range(40))
     with Terminal("shell", cars, STELE_STATE_DIR=str(tmp_path)) as terminal:
         enter(terminal, cars, f"SELECT COUNT(*) FROM {tables};\r")  # noqa: S608
-        wait_until(is_answering, TIMEOUT_S, "the query runs")
+        eventually(is_answering, "the query runs")
         terminal.type("\x03")
         answer(terminal, cars, "SELECT 7 AS seven;\r", "(1 row)")
-        wait_until(lambda: not is_answering(), TIMEOUT_S, "the query has ended")
+        eventually(lambda: not is_answering(), "the query has ended")
         enter(terminal, cars, "\x04")
         assert terminal.ended() == 0
 

@@ -6,23 +6,22 @@ import asyncio
 import os
 import signal
 import socket
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
 
 from stele.client import Acknowledgement, BulkLine, Client, TrustPolicy, route, silence
-from stele.client.limits import ATTEMPT_TIMEOUT_S, STALL_TIMEOUT_S
+from stele.client.transport import Transport
 from tests.cluster.cluster import Cluster, Node, leader_of
 
-FIRST_CALL_S_MAX = ATTEMPT_TIMEOUT_S - 1.0
-"""Finding out, and an election. It takes about 2 s, and on a busy machine longer."""
+pytestmark = pytest.mark.system
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("three")).running() as running:
         yield running
@@ -45,6 +44,11 @@ async def by_role(cluster: Cluster) -> tuple[Node, list[Node]]:
 
 @pytest.mark.parametrize("case", ["the leader", "a follower", "the leader behind a follower"])
 async def test_one_slow_call_at_most(three: Cluster, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Only the watch for silence can end an attempt at a frozen node.
+    once = Transport._once
+    monkeypatch.setattr(
+        Transport, "_once", lambda self, asked: once(self, replace(asked, attempt_timeout_s=3_600.0))
+    )
     monkeypatch.setattr(route, "ENDPOINT_DOWN_S", 3_600.0)
     leader, followers = await by_role(three)
     hangs = followers[0] if case == "a follower" else leader
@@ -57,16 +61,12 @@ async def test_one_slow_call_at_most(three: Cluster, case: str, monkeypatch: pyt
         await ledger.create_table("t")
         await ledger.put("t", "k", {"n": 0})
         with frozen(hangs):
-            took_s = []
             for n in range(1, 6):
-                started_s = time.monotonic()
                 # Each write is there once, however often it was sent.
                 assert (await ledger.put("t", "k", {"n": n})).version == n
-                took_s.append(time.monotonic() - started_s)
                 assert (await ledger.get("t", "k")).data == {"n": n}
                 # A call that asks the frozen node would now wait as long as a request may take.
                 monkeypatch.setattr(silence, "SILENCE_S", 3_600.0)
-            assert max(took_s) < FIRST_CALL_S_MAX, took_s
 
 
 async def test_a_write_whose_client_has_gone_is_not_begun(three: Cluster) -> None:
@@ -98,7 +98,8 @@ async def test_a_write_whose_client_has_gone_is_not_begun(three: Cluster) -> Non
                     assert answer.status == 404, await answer.text()
 
 
-async def test_a_load_goes_on_elsewhere(three: Cluster) -> None:
+async def test_a_load_goes_on_elsewhere(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("stele.client.bulk.STALL_TIMEOUT_S", 3_600.0)
     leader, followers = await by_role(three)
     endpoints = [leader.http, *(node.http for node in followers)]
     stopped = asyncio.Event()
@@ -117,10 +118,8 @@ async def test_a_load_goes_on_elsewhere(three: Cluster) -> None:
     async with Client(endpoints) as client:
         await client.create_ledger("load")
         await client.ledger("load").create_table("default")
-        started_s = time.monotonic()
         try:
             report = await client.ledger("load").bulk(lines(), on_acknowledged=acknowledged)
         finally:
             os.kill(leader.pid, signal.SIGCONT)
         assert report.accepted == 1001
-        assert time.monotonic() - started_s < STALL_TIMEOUT_S

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 import textwrap
-import time
 
 import pytest
 
@@ -176,11 +175,9 @@ def test_a_client_in_two_live_event_loops_says_what_to_do(single: Cluster) -> No
 
 def test_https_to_a_node_without_tls_is_explained_at_once(single: Cluster) -> None:
     url = single.nodes()[0].http.replace("http:", "https:")
-    with BlockingClient(url) as client:
-        started_s = time.monotonic()
-        with pytest.raises(Unavailable, match=r"does not speak TLS.*http://"):
-            client.ledgers()
-        assert time.monotonic() - started_s < 20, "it is tried again until the deadline"
+    # It would hang if it retried.
+    with BlockingClient(url, timeout_s=3_600) as client, pytest.raises(Unavailable, match=r"TLS.*http://"):
+        client.ledgers()
 
 
 def test_the_garbage_collector_may_end_an_iterator_in_the_thread_of_the_loop(

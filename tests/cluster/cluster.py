@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import signal
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,11 +14,12 @@ from pathlib import Path
 import aiohttp
 
 from tests.cluster.forks import Forked, start_steled
+from tests.cluster.settled import settled
 from tests.ports import free_demo_port
+from tests.waiting import eventually, eventually_async
 
 START_TIMEOUT_S = 90.0
 STOP_TIMEOUT_S = 60.0
-POLL_S = 0.05
 
 
 @dataclass(frozen=True)
@@ -29,15 +28,6 @@ class Node:
     zone: str
     http: str
     pid: int
-
-
-def wait_until(condition: Callable[[], bool], timeout_s: float, what: str) -> None:
-    """Polls a condition that other processes make true."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{what}: not after {timeout_s} s")
-        time.sleep(POLL_S)
 
 
 class Cluster:
@@ -72,7 +62,7 @@ class Cluster:
         arguments = ["demo", "--nodes", str(self.count), "--data", str(self.data), "--port", str(self.port)]
         arguments += ["--ready-file", str(self.ready_file), *self._options]
         self._process = start_steled(arguments, self._log, self.prefix)
-        wait_until(self._serves, START_TIMEOUT_S, f"the cluster serves (see {self._log})")
+        eventually(self._serves, f"the cluster serves (see {self._log})", within_s=START_TIMEOUT_S)
 
     def _serves(self) -> bool:
         if self._process is not None and self._process.poll() is not None:
@@ -115,6 +105,9 @@ class Cluster:
         assert isinstance(listed, list)
         return [Node(**entry) for entry in listed]
 
+    def settled(self) -> str:
+        return settled(node.http for node in self.nodes())
+
     def kill(self, node: Node) -> None:
         """kill -9; the node's process may be gone already."""
         try:
@@ -131,8 +124,8 @@ class Cluster:
 
 async def leader_of(session: aiohttp.ClientSession, cluster: Cluster, timeout_s: float = 60.0) -> Node:
     """The node that a majority of the nodes that answer calls leader."""
-    deadline = time.monotonic() + timeout_s
-    while time.monotonic() < deadline:
+
+    async def leader():
         named: list[str] = []
         for node in cluster.nodes():
             try:
@@ -145,8 +138,8 @@ async def leader_of(session: aiohttp.ClientSession, cluster: Cluster, timeout_s:
         for node in cluster.nodes():
             if named.count(node.id) * 2 > cluster.count:
                 return node
-        await asyncio.sleep(POLL_S)
-    raise TimeoutError(f"no leader within {timeout_s} s")
+
+    return await eventually_async(leader, "there is a leader", within_s=timeout_s)
 
 
 async def sizes(session: aiohttp.ClientSession, cluster: Cluster, ledger: str) -> list[int]:
@@ -165,14 +158,12 @@ async def converged(
     session: aiohttp.ClientSession, cluster: Cluster, ledger: str, timeout_s: float = 60.0
 ) -> int:
     """Waits until all nodes show a journal of the same size, and returns that size."""
-    deadline = time.monotonic() + timeout_s
-    while True:
+
+    async def size():
         found = await sizes(session, cluster, ledger)
-        if len(set(found)) == 1 and found[0] > 0:
-            return found[0]
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"the nodes do not converge: {found}")
-        await asyncio.sleep(POLL_S)
+        return len(set(found)) == 1 and found[0] > 0 and found[0]
+
+    return await eventually_async(size, "the nodes converge", within_s=timeout_s)
 
 
 async def export_of(session: aiohttp.ClientSession, node: Node, ledger: str) -> list[bytes]:

@@ -8,40 +8,33 @@ import pytest
 
 from chaos.lab import shim
 from storage.check import fsck
-from tests.cluster.cluster import Cluster, wait_until
+from tests.cluster.cluster import Cluster
 from tests.cluster.members import Members
 from tests.cluster.timed import Timed
-
-WHOLE_WITHIN_S = 60.0
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """A running demo cluster of three; a test may have stopped it already."""
     with Cluster(tmp_path).running() as made:
+        made.settled()
         yield made
-
-
-@pytest.fixture(scope="package")
-def lasting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Its stores must be sound at the end."""
-    with Cluster(tmp_path_factory.mktemp("shared")).running() as made:
-        yield made
-    for store in made.stores():
-        assert fsck.check(store).findings == []
 
 
 @pytest.fixture
-def shared(lasting: Cluster) -> Cluster:
-    """A demo cluster of three that is whole. Its tests may kill nodes, and use names of their own."""
-    wait_until(lambda: whole(lasting), WHOLE_WITHIN_S, "every node is back")
-    return lasting
+def sound(cluster: Cluster) -> Iterator[Cluster]:
+    """As `cluster`, and its stores must pass fsck at the end."""
+    yield cluster
+    cluster.stop()
+    for store in cluster.stores():
+        assert fsck.check(store).findings == []
 
 
 @pytest.fixture
 def members(tmp_path: Path) -> Iterator[Members]:
     """Three running nodes without a supervisor that restarts them."""
     with Members(tmp_path).running() as made:
+        made.settled()
         yield made
 
 

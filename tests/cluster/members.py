@@ -8,20 +8,20 @@ import re
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
 from node.trust.keys.signing_keys import create_log_key
-from tests.cluster.cluster import START_TIMEOUT_S, wait_until
+from tests.cluster.cluster import START_TIMEOUT_S
 from tests.cluster.forks import Forked, start_steled
 from tests.cluster.settled import settled
 from tests.commands import Finished, stele
 from tests.ports import free_port
 from tests.releases import environment_of
+from tests.waiting import eventually
 
 LEDGER = "books"
 STOP_TIMEOUT_S = 60.0
@@ -191,16 +191,13 @@ class Members:
             found[:] = [leader for leader in leaders if leader is not None]
             return len(leaders) == 1 and bool(found)
 
-        wait_until(agreed, START_TIMEOUT_S, "there is a leader")
+        eventually(agreed, "there is a leader", within_s=START_TIMEOUT_S)
         return found[0]
-
-    def until(self, condition: Callable[[], bool], what: str, timeout_s: float = 60.0) -> None:
-        wait_until(condition, timeout_s, what)
 
     def create(self, leader: str) -> None:
         for path in (f"/v1/ledgers/{LEDGER}", f"/v1/ledgers/{LEDGER}/tables/cars"):
             # Another node may lead by now.
-            self.until(lambda: self.ask(leader, "PUT", path)[0] in (200, 201), f"{path} is there")  # noqa: B023
+            eventually(lambda: self.ask(leader, "PUT", path)[0] in (200, 201), f"{path} is there")  # noqa: B023
 
     def load(self, leader: str, name: str, mebibytes: float) -> int:
         """Writes documents of 4 KiB that compression does not shrink; returns how many."""
@@ -247,13 +244,3 @@ class Members:
         connection.close()
         (line,) = [each for each in text.splitlines() if each.startswith("stele_raft_first_index ")]
         return int(float(line.split()[1]))
-
-
-def wait_for(condition: Callable[[], bool], timeout_s: float) -> bool:
-    """Whether a condition came true in time; looked at every millisecond."""
-    deadline = time.monotonic() + timeout_s
-    while time.monotonic() < deadline:
-        if condition():
-            return True
-        time.sleep(0.001)
-    return False

@@ -18,8 +18,6 @@ from stele.client import BlockingClient, Conflict, Forbidden, Unauthenticated
 from tests.cluster.members import Members
 from tests.waiting import eventually
 
-HEARD_WITHIN_S = 60.0
-
 
 @pytest.fixture
 def members(tmp_path: Path) -> Iterator[Members]:
@@ -52,11 +50,11 @@ def answer_all(members: Members, path: str) -> bool:
 
 def admin_and_leader(members: Members, tmp_path: Path) -> tuple[str, str]:
     """The first API token of a new cluster, and its leader."""
-    members.until(lambda: answer_all(members, "/readyz"), "all are ready")
+    eventually(lambda: answer_all(members, "/readyz"), "all are ready")
     file = tmp_path / "admin.token"
     assert steled(["token", f"--config={tmp_path / 'n1.toml'}", f"--output={file}"]) == 0
     admin = file.read_text().strip()
-    members.until(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
+    eventually(lambda: ask(members, "n0", admin, "/v1/cluster")[1].get("leader"), "a leader is known")
     return admin, ask(members, "n0", admin, "/v1/cluster")[1]["leader"]
 
 
@@ -71,7 +69,7 @@ def test_one_node_with_the_setting_turns_access_control_on_for_all(tmp_path: Pat
 
     with members.running():
         members.create(members.leader())
-        members.until(lambda: strangers() == {200}, "all answer everybody")
+        eventually(lambda: strangers() == {200}, "all answer everybody")
         file = tmp_path / "admin.token"
         assert steled(["token", f"--config={tmp_path / 'n0.toml'}", f"--output={file}"]) == 0
         admin = file.read_text().strip()
@@ -81,9 +79,9 @@ def test_one_node_with_the_setting_turns_access_control_on_for_all(tmp_path: Pat
         settings.write_text(f"{without}access_control = true\n")
         members.stop("n2")
         members.start("n2")
-        members.until(lambda: strangers() == {401}, "no node answers strangers")
+        eventually(lambda: strangers() == {401}, "no node answers strangers")
         record = "/v1/ledgers/$access/tables/settings/documents/access_control"
-        members.until(lambda: ask(members, "n0", admin, record)[0] == 200, "it is recorded")
+        eventually(lambda: ask(members, "n0", admin, record)[0] == 200, "it is recorded")
 
         # It outlives the setting, and a new node without it answers no stranger before it has the record.
         settings.write_text(without)
@@ -100,11 +98,11 @@ def test_one_node_with_the_setting_turns_access_control_on_for_all(tmp_path: Pat
             except OSError:
                 return False
 
-        members.until(lambda: answers("n0"), "n0 answers the administrator")
+        eventually(lambda: answers("n0"), "n0 answers the administrator")
         with BlockingClient(f"127.0.0.1:{members.http['n0']}", token=admin) as client:
             client.add_member("n3", zone=new["zone"], raft=new["raft"], http=new["http"])
-        members.until(lambda: answers("n3"), "the new node answers the administrator")
-        members.until(lambda: strangers() == {401}, "no node answers strangers")
+        eventually(lambda: answers("n3"), "the new node answers the administrator")
+        eventually(lambda: strangers() == {401}, "no node answers strangers")
         assert statuses <= {0, 401, 503}
 
 
@@ -113,7 +111,7 @@ def test_a_node_that_was_down_when_access_control_was_turned_on_answers_no_stran
     documents = "/v1/ledgers/books/tables/cars/documents?consistency=snapshot"
     with members.running():
         members.create(members.leader())
-        members.until(lambda: members.ask("n1", "GET", documents)[0] == 200, "n1 answers strangers")
+        eventually(lambda: members.ask("n1", "GET", documents)[0] == 200, "n1 answers strangers")
         assert b"books" in metrics(members, "n1")
         file = tmp_path / "admin.token"
         assert steled(["token", f"--config={tmp_path / 'n0.toml'}", f"--output={file}"]) == 0
@@ -124,17 +122,17 @@ def test_a_node_that_was_down_when_access_control_was_turned_on_answers_no_stran
         members.stop("n2")
         members.start("n2")
         record = "/v1/ledgers/$access/tables/settings/documents/access_control?consistency=snapshot"
-        members.until(lambda: ask(members, "n0", admin, record)[0] == 200, "n0 has the record")
+        eventually(lambda: ask(members, "n0", admin, record)[0] == 200, "n0 has the record")
         members.kill("n0")
         members.kill("n2")
         members.start("n1")
-        members.until(lambda: members.ask("n1", "GET", "/v1/cluster")[0] == 200, "n1 serves")
+        eventually(lambda: members.ask("n1", "GET", "/v1/cluster")[0] == 200, "n1 serves")
         assert {members.ask("n1", "GET", documents)[0] for _ in range(50)} == {503}
         assert members.ask("n1", "GET", "/v1/ledgers?consistency=snapshot")[0] == 503
         assert b"stele_raft_term" in metrics(members, "n1")
         assert b"books" not in metrics(members, "n1")
         members.start("n0")
-        members.until(lambda: members.ask("n1", "GET", documents)[0] == 401, "n1 has heard of it")
+        eventually(lambda: members.ask("n1", "GET", documents)[0] == 401, "n1 has heard of it")
 
 
 def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
@@ -168,22 +166,21 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
         # The leader refuses a revoked token at once, the others when they hear of it.
         client.revoke_token(made)
         assert ask(members, leader, made, document)[0] == 401
-        members.until(
+        eventually(
             lambda: [ask(members, each, made, document)[0] for each in (follower, other)] == [401, 401],
             "all refuse the token",
-            HEARD_WITHIN_S,
         )
 
         # Nodes answer each other: how far an erasure is, and whether the next node may be restarted.
         erasure = cars.erase("t", "a", "all", reason="a test")
-        members.until(lambda: cars.erasure(erasure.seq).complete, "every replica has erased")
-        members.until(lambda: answer_all(members, "/readyz?for=restart"), "one may be restarted")
+        eventually(lambda: cars.erasure(erasure.seq).complete, "every replica has erased")
+        eventually(lambda: answer_all(members, "/readyz?for=restart"), "one may be restarted")
 
         # A node that has just come, and gets the journal slowly, takes them as well.
         for number in range(4):
             cars.put("t", f"large{number}", {"text": os.urandom(500_000).hex()})
         new = members.join("n3", "n0")
-        members.until(lambda: members.ask("n3", "GET", "/livez")[0] == 200, "the new node listens")
+        eventually(lambda: members.ask("n3", "GET", "/livez")[0] == 200, "the new node listens")
         client.add_member("n3", zone=new["zone"], raft=new["raft"], http=new["http"])
         answers: list[tuple[int, int]] = []
 
@@ -197,7 +194,7 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
             (member,) = [each for each in cluster["members"] if each["id"] == "n3"]
             return answers[-1] == (200, 401) and member.get("match_index") == cluster["commit_index"]
 
-        members.until(has_caught_up, "the new node has caught up")
+        eventually(has_caught_up, "the new node has caught up")
         assert {admins for admins, _ in answers} <= {200, 503}
         assert {revoked for _, revoked in answers} <= {401, 503}
 

@@ -95,7 +95,7 @@ class Commits:
             await self._forward.wait()
 
 
-async def test_no_anomaly_of_weak_isolation(shared: Cluster) -> None:
+async def test_no_anomaly_of_weak_isolation(sound: Cluster) -> None:
     work = Work()
     kinds = [
         work.lost_update,
@@ -106,7 +106,7 @@ async def test_no_anomaly_of_weak_isolation(shared: Cluster) -> None:
         work.long_fork,
     ]
     commits = Commits(kind.__name__ for kind in kinds)
-    urls = [node.http for node in shared.nodes()]
+    urls = [node.http for node in sound.nodes()]
     async with (
         aiohttp.ClientSession() as session,
         Client(urls, timeout_s=TIMEOUT_S) as client,
@@ -118,7 +118,7 @@ async def test_no_anomaly_of_weak_isolation(shared: Cluster) -> None:
             for kind in kinds * WORKERS_EACH:
                 tasks.create_task(commits.repeat(ledger, kind))
             await commits.reach(COMMITS_EACH)
-            shared.kill(await leader_of(session, shared))
+            sound.kill(await leader_of(session, sound))
             await commits.reach(COMMITS_EACH)
             commits.stopped = True
 

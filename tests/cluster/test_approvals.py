@@ -15,10 +15,10 @@ LEDGER = "approvals"
 BACK_WITHIN_S = 90.0
 
 
-async def test_approvals_outlive_the_leader(shared: Cluster) -> None:
+async def test_approvals_outlive_the_leader(sound: Cluster) -> None:
     ada, ben = (SigningKey(name, Ed25519PrivateKey.generate()) for name in ("ada", "ben"))
     keys = ada.verifier_key(), ben.verifier_key()
-    endpoints, trust = [node.http for node in shared.nodes()], TrustPolicy(shared.verifier_key)
+    endpoints, trust = [node.http for node in sound.nodes()], TrustPolicy(sound.verifier_key)
     async with Client(endpoints, trust=trust) as client, aiohttp.ClientSession() as session:
         await client.create_ledger(LEDGER)
         payments = client.ledger(LEDGER)
@@ -28,12 +28,12 @@ async def test_approvals_outlive_the_leader(shared: Cluster) -> None:
         request = await payments.request_put("orders", "1", {"amount": 120})
         assert (await payments.approve(request, ada)).missing == 1
 
-        shared.kill(await leader_of(session, shared))
+        sound.kill(await leader_of(session, sound))
         assert (await payments.approve(await payments.approval(request.id), ben)).state == "committed"
         document = await payments.get("orders", "1")
         assert (document.data, document.signers) == ({"amount": 120}, keys)
-        await converged(session, shared, LEDGER, BACK_WITHIN_S)
-        for node in shared.nodes():
+        await converged(session, sound, LEDGER, BACK_WITHIN_S)
+        for node in sound.nodes():
             async with Client(node.http) as one:
                 with pytest.raises(Conflict, match="approval"):
                     await one.ledger(LEDGER).put("orders", "1", {"amount": 1_000_000})
@@ -45,12 +45,12 @@ async def test_approvals_outlive_the_leader(shared: Cluster) -> None:
             await payments.approve(erasure, key)
         with pytest.raises(Gone):
             await payments.get("orders", "1")
-        await converged(session, shared, LEDGER)
+        await converged(session, sound, LEDGER)
 
 
-async def test_a_request_ends_when_its_time_has_passed(shared: Cluster) -> None:
+async def test_a_request_ends_when_its_time_has_passed(sound: Cluster) -> None:
     ada = SigningKey("ada", Ed25519PrivateKey.generate())
-    async with Client([node.http for node in shared.nodes()]) as client:
+    async with Client([node.http for node in sound.nodes()]) as client:
         await client.create_ledger("expiring")
         payments = client.ledger("expiring")
         await payments.create_table("orders")

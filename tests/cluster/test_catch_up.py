@@ -14,6 +14,7 @@ import pytest
 
 from storage.check import fsck
 from tests.cluster.members import LEDGER, Members
+from tests.waiting import eventually
 
 STEPS = (
     "take",
@@ -41,7 +42,7 @@ def outgrow(members: Members, absent: str, leader: str) -> None:
     members.load(leader, f"without-{absent}", 6)
     status, cluster = members.ask(leader, "GET", "/v1/cluster")
     assert status == 200
-    members.until(lambda: members.first_index(leader) > cluster["commit_index"] - 8, "the log is cut")
+    eventually(lambda: members.first_index(leader) > cluster["commit_index"] - 8, "the log is cut")
 
 
 def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) -> None:
@@ -49,11 +50,11 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
     members.create(leader)
     members.load(leader, "before", 0.1)
     down, witness = others(leader)
-    members.until(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
     members.kill(down)
     outgrow(members, down, leader)
     members.start(down)
-    members.until(lambda: members.ask(down, "GET", "/livez")[0] == 200, "the node answers")
+    eventually(lambda: members.ask(down, "GET", "/livez")[0] == 200, "the node answers")
     kept = HTTPConnection("127.0.0.1", members.http[down], timeout=60)
 
     def answers_and_has_caught_up() -> bool:
@@ -63,11 +64,11 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
         answer.read()
         return members.caught_up(down, leader)
 
-    members.until(answers_and_has_caught_up, "the node has caught up")
+    eventually(answers_and_has_caught_up, "the node has caught up")
     kept.close()
     assert "installing a snapshot" in members.log(down)
     members.load(leader, "after", 0.1)
-    members.until(lambda: members.caught_up(down, leader), "the node follows the log")
+    eventually(lambda: members.caught_up(down, leader), "the node follows the log")
     assert members.export(down) == members.export(leader)
     # It counts again: with it and one other there is a majority.
     members.kill(witness)
@@ -78,7 +79,6 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
     assert not (members.root / leader / "checkpoint").exists()
 
 
-@pytest.mark.slow
 def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     """It compares what its own rules protect with the snapshot."""
     leader = members.leader()
@@ -96,7 +96,7 @@ def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     hold = ask("POST", f"{table}/holds", {"reason": "case 17", "key": "a"})["id"]
     ask("POST", f"{table}/holds", {"reason": "case 18", "key": "b"})
     down, _ = others(leader)
-    members.until(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
     members.kill(down)
     ask("POST", f"{table}/holds/{hold}/release")
     ask(
@@ -107,7 +107,7 @@ def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     ask("PUT", f"{table}/retention", {"keep_days": 30})
     outgrow(members, down, leader)
     members.start(down)
-    members.until(lambda: members.caught_up(down, leader), "the node has caught up")
+    eventually(lambda: members.caught_up(down, leader), "the node has caught up")
     assert "installing a snapshot" in members.log(down)
     assert members.export(down) == members.export(leader)
 
@@ -132,41 +132,39 @@ def begin_to_receive(members: Members) -> tuple[str, str, str]:
     leader = members.leader()
     members.create(leader)
     down, witness = others(leader)
-    members.until(lambda: members.caught_up(down, leader), "everybody has the beginning")
+    eventually(lambda: members.caught_up(down, leader), "everybody has the beginning")
     members.kill(down)
     outgrow(members, down, leader)
     members.load(leader, "more", 8)
     members.start(down)
-    members.until(lambda: received_size_bytes(members, down) > 1 << 20, "a part of the snapshot has come")
+    eventually(lambda: received_size_bytes(members, down) > 1 << 20, "a part of the snapshot has come")
     return leader, down, witness
 
 
-@pytest.mark.slow
 def test_kill_9_while_a_snapshot_comes(slow_members: Members) -> None:
     members = slow_members
     leader, down, _ = begin_to_receive(members)
     members.kill(down)
     came = received_size_bytes(members, down)
     members.start(down)
-    members.until(lambda: received_size_bytes(members, down) > came, "more of the snapshot comes")
-    members.until(lambda: members.caught_up(down, leader), "the node has caught up")
+    eventually(lambda: received_size_bytes(members, down) > came, "more of the snapshot comes")
+    eventually(lambda: members.caught_up(down, leader), "the node has caught up")
     assert members.export(down) == members.export(leader)
     # One snapshot was taken, and the second life of the node went on where the first had ended.
     assert members.log(leader).count("snapshot of entry") == 1
     assert members.log(down).count("snapshot received") == 1
 
 
-@pytest.mark.slow
 def test_kill_9_of_the_leader_while_it_sends_a_snapshot(slow_members: Members) -> None:
     """Another leader's snapshot is another one; with the third node gone, both that are left are needed."""
     members = slow_members
     leader, down, witness = begin_to_receive(members)
     members.kill(leader)
-    members.until(lambda: members.leader(down, witness) == witness, "the third node leads")
-    members.until(lambda: members.size(down) == members.size(witness) > 0, "the node has caught up")
+    eventually(lambda: members.leader(down, witness) == witness, "the third node leads")
+    eventually(lambda: members.size(down) == members.size(witness) > 0, "the node has caught up")
     members.load(witness, "after", 0.1)
     members.start(leader)
-    members.until(lambda: members.caught_up(leader, witness), "the former leader follows")
+    eventually(lambda: members.caught_up(leader, witness), "the former leader follows")
     assert members.export(down) == members.export(leader) == members.export(witness)
 
 
@@ -179,7 +177,7 @@ def test_a_node_whose_data_directory_was_wiped(members: Members) -> None:
     outgrow(members, wiped, leader)
     shutil.rmtree(members.root / wiped)
     members.start(wiped)
-    members.until(lambda: members.caught_up(wiped, leader), "the node has caught up")
+    eventually(lambda: members.caught_up(wiped, leader), "the node has caught up")
     assert members.export(wiped) == members.export(leader)
     # It votes again, by itself: with it and one other there is a majority.
     members.kill(witness)
@@ -192,13 +190,12 @@ def install_and_die(members: Members, leader: str, step: str) -> None:
     members.kill(down)
     outgrow(members, f"{down}-{step.replace(' ', '-')}", leader)
     members.start(down, module="tests.cluster.dying_node")
-    members.until(lambda: members.ended(down) is not None, f"the node dies before: {step}")
+    eventually(lambda: members.ended(down) is not None, f"the node dies before: {step}")
     assert members.ended(down) == -signal.SIGKILL, members.log(down)[-2000:]
     members.start(down)
-    members.until(lambda: members.caught_up(down, leader), f"it is back after: {step}")
+    eventually(lambda: members.caught_up(down, leader), f"it is back after: {step}")
 
 
-@pytest.mark.slow
 def test_kill_9_at_every_step_of_an_installation(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     leader = members.leader()
     members.create(leader)

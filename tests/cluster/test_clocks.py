@@ -17,8 +17,8 @@ import pytest
 from chaos.lab.access import TOKEN
 from node.limits import RETRY_EXIT_CODE
 from stele.client import BlockingClient, Invalid, NotFound, Unavailable
-from tests.cluster.cluster import wait_until
 from tests.cluster.timed import Timed
+from tests.waiting import eventually
 
 LEDGER, TABLE = "deeds", "parcels"
 LARGE = "x" * 200_000
@@ -56,17 +56,17 @@ def test_a_leader_ten_years_ahead_dates_nothing(timed: Timed, client: BlockingCl
         written = ledger.put(TABLE, f"k{n}", {"n": n})
         assert abs(written.at - datetime.now(UTC)) < timedelta(seconds=10)
         assert ledger.get(TABLE, f"k{n}", as_of=datetime.now(UTC)).data == {"n": n}
-    wait_until(lambda: leader_of(client) != wrong, 60, "another node leads")
+    eventually(lambda: leader_of(client) != wrong, "another node leads")
 
     def is_reported() -> bool:
         warnings = {warning.kind: warning.detail for warning in client.cluster().warnings}
         return wrong in warnings.get("clock-off", "")
 
-    wait_until(is_reported, 60, "the new leader warns of the clock")
+    eventually(is_reported, "the new leader warns of the clock")
     # It may lead again once its clock is right.
     timed.clocks[wrong].set(0)
-    wait_until(lambda: not any(w.kind == "clock-off" for w in client.cluster().warnings), 60, "it is right")
-    wait_until(lambda: takes_over(client, wrong), 60, "it leads again")
+    eventually(lambda: not any(w.kind == "clock-off" for w in client.cluster().warnings), "it is right")
+    eventually(lambda: takes_over(client, wrong), "it leads again")
     assert ledger.put(TABLE, "after", {}).at < datetime.now(UTC) + timedelta(seconds=10)
 
 
@@ -122,27 +122,27 @@ def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures
     for clock in timed.clocks.values():
         clock.set(3 * 86_400)
     late = datetime.now(UTC) + timedelta(days=2)
-    wait_until(lambda: ledger.put(TABLE, "late", {}).at > late, 60, "the wrong time is believed")
+    eventually(lambda: ledger.put(TABLE, "late", {}).at > late, "the wrong time is believed")
     erasure = ledger.erase(TABLE, "a", "all", reason="asked for")
 
     def is_applied() -> bool:
         replicas = ledger.erasure(erasure.seq).replicas
         return all(each.waiting_for in (None, "log", "files") for each in replicas if each.id != "n2")
 
-    wait_until(is_applied, 60, "both other nodes have applied it")
+    eventually(is_applied, "both other nodes have applied it")
     for clock in timed.clocks.values():
         clock.set(0)
-    wait_until(lambda: is_corrected(client), 60, "the ledger's time is corrected")
+    eventually(lambda: is_corrected(client), "the ledger's time is corrected")
 
     timed.start("n2")
     assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE
     assert "set accept_erasures_until to the latest time that they showed" in timed.log("n2")
     erased_by = datetime.now(UTC) + timedelta(days=3, seconds=1)  # The format drops fractions.
     timed.start("n2", "--accept-erasures-until", f"{erased_by:%FT%TZ}")
-    wait_until(lambda: ledger.erasure(erasure.seq).complete, 60, "n2 has erased it, too")
+    eventually(lambda: ledger.erasure(erasure.seq).complete, "n2 has erased it, too")
     timed.stop("n2")
     timed.start("n2")  # It needs the setting only once.
-    wait_until(lambda: ledger.erasure(erasure.seq).complete, 60, "n2 is back")
+    eventually(lambda: ledger.erasure(erasure.seq).complete, "n2 is back")
 
 
 def is_corrected(client: BlockingClient) -> bool:
@@ -160,7 +160,7 @@ def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_t
     ledger = client.ledger(LEDGER)
     ledger.set_retention(TABLE, keep_days=30)
     seq = ledger.put(TABLE, "a", {"n": 1}).seq
-    wait_until(lambda: applied_size(timed.urls["n2"]) > seq, 60, "n2 has the write")
+    eventually(lambda: applied_size(timed.urls["n2"]) > seq, "n2 has the write")
     for node_id in ("n0", "n1"):
         timed.clocks[node_id].set(-40 * 86_400)
     names = (f"l{number}" for number in itertools.count())
@@ -170,7 +170,7 @@ def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_t
             client.create_ledger(next(names))
         return timed.processes["n2"].poll() is not None
 
-    wait_until(has_stopped, 60, "a ledger is created with the wrong time")
+    eventually(has_stopped, "a ledger is created with the wrong time")
     assert timed.processes["n2"].returncode == RETRY_EXIT_CODE
     assert "set accept_blocks_from" in timed.log("n2")
     for clock in timed.clocks.values():
@@ -179,7 +179,7 @@ def test_a_node_stops_at_blocks_that_are_dated_back_until_the_operator_accepts_t
     timed.start("n2")
     assert timed.processes["n2"].wait(60) == RETRY_EXIT_CODE, "a restart does not make it forget"
     timed.start("n2", "--accept-blocks-from", f"{datetime.now(UTC) - timedelta(days=41):%FT%TZ}")
-    wait_until(lambda: applied_size(timed.urls["n2"]) > seq, 60, "n2 has caught up")
+    eventually(lambda: applied_size(timed.urls["n2"]) > seq, "n2 has caught up")
 
 
 def applied_size(url: str) -> int:

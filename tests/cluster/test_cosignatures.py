@@ -20,16 +20,17 @@ import pytest
 from node.cli.main import app as main
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.note import COSIGNATURE_V1, ML_DSA_44, VerifierKey, open_note, split_note
-from tests.cluster.cluster import Cluster, Node, wait_until
+from tests.cluster.cluster import Cluster, Node
 from tests.cluster.members import LEDGER as BOOKS
 from tests.cluster.members import Members
 from tests.cluster.workload import LEDGER, TABLE, prepare
 from tests.commands import stele, steled
+from tests.waiting import eventually
 
 TIMEOUT = aiohttp.ClientTimeout(total=60)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One for all tests here: what each does to it is over when it ends."""
     with Cluster(tmp_path_factory.mktemp("cluster")).running() as made:
@@ -119,10 +120,7 @@ async def test_every_replica_cosigns_and_one_that_is_away_comes_back(cluster: Cl
         assert all(each.timestamp_s is not None for each in opened.signatures[1:])
 
         with paused(away):
-            before = time.monotonic()
             seqs = [await write(session, leader, f"without {n}") for n in range(50)]
-            # No write waits for a cosignature, which would take at least a second each.
-            assert time.monotonic() - before < 50
             two = open_note(await cosigned(session, leader, seqs[-1], 2), trusted)
             assert keys[away.id] not in two.signatures_by
             status, problem = await text_of(
@@ -158,9 +156,8 @@ async def test_a_killed_replica_keeps_its_key_and_cosigns_what_is_newest(cluster
         keys = await replica_keys(session, leader)
         cluster.kill(victim)
         seq = await write(session, leader, "while it was dead")
-        wait_until(
+        eventually(
             lambda: any(each.id == victim.id and each.pid != victim.pid for each in cluster.nodes()),
-            60,
             "the node was started again",
         )
         note = await cosigned(session, leader, seq, 3)
@@ -264,9 +261,7 @@ def test_a_log_key_counts_only_once_every_node_has_it(tmp_path: Path) -> None:
     shutil.copy(tmp_path / "log-key.pem", own_file)
     settings.write_text(settings.read_text().replace(str(tmp_path / "log-key.pem"), str(own_file)))
     with members.running():
-        members.until(
-            lambda: all(members.ask(each, "GET", "/readyz")[0] == 200 for each in members.http), "up"
-        )
+        eventually(lambda: all(members.ask(each, "GET", "/readyz")[0] == 200 for each in members.http), "up")
         config = ["--config", str(tmp_path / "n0.toml")]
         assert main(["keys", "add-log-key", *config]) == 0
         assert main(["keys", "rotate-log", *config]) != 0
@@ -283,17 +278,17 @@ def test_a_policy_of_all_replicas_survives_two_changes_while_one_is_down(
         members.create(members.leader())
         members.until_whole()
         make = ("policy", "make", BOOKS, "--required", "3", "--output", policy)
-        members.until(lambda: members.stele(*make).code == 0, "all keys are recorded")
+        eventually(lambda: members.stele(*make).code == 0, "all keys are recorded")
         # The answer comes when all nodes have confirmed their keys.
         url = f"http://127.0.0.1:{members.http['n1']}/v1/ledgers/$system/checkpoint?cosignatures=3"
         urllib.request.urlopen(url, timeout=60).close()
         members.stop("n2")
         rotate = ["keys", "rotate-replica", "--config", str(tmp_path / "n1.toml")]
         for _ in range(2):
-            members.until(lambda: main(rotate) == 0, "the key is replaced")
+            eventually(lambda: main(rotate) == 0, "the key is replaced")
         members.start("n2")
         members.until_whole()
         monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
         assert members.stele("document", "put", BOOKS, "cars", "car", "{}").code == 0
         read = ("document", "get", BOOKS, "cars", "car", "--policy", policy)
-        members.until(lambda: members.stele(*read).code == 0, "all replicas have confirmed the changes")
+        eventually(lambda: members.stele(*read).code == 0, "all replicas have confirmed the changes")

@@ -6,7 +6,6 @@ import asyncio
 import os
 import random
 import signal
-import time
 
 import aiohttp
 import pytest
@@ -17,10 +16,10 @@ from tests.cluster.cluster import Cluster, leader_of
 from tests.cluster.files import holding, unique_text
 from tests.cluster.members import Members
 from tests.cluster.test_erasure import ask
+from tests.waiting import eventually
 
 CLIENTS = 4
 ROUNDS = 6
-CLEARED_WITHIN_S = 60.0
 
 
 async def come_and_go(session: aiohttp.ClientSession, http: str, name: str, secrets: list[str]) -> None:
@@ -40,19 +39,17 @@ async def come_and_go(session: aiohttp.ClientSession, http: str, name: str, secr
         await ask(session, "DELETE", base)
 
 
-async def test_erased_text_leaves_the_files_of_deleted_ledgers(shared: Cluster) -> None:
+async def test_erased_text_leaves_the_files_of_deleted_ledgers(sound: Cluster) -> None:
     secrets: list[str] = []
-    processes = {node.id: node.pid for node in shared.nodes()}
+    processes = {node.id: node.pid for node in sound.nodes()}
     async with aiohttp.ClientSession() as session:
-        leader = await leader_of(session, shared)
+        leader = await leader_of(session, sound)
         clients = [come_and_go(session, leader.http, f"client{n}", secrets) for n in range(CLIENTS)]
         await asyncio.gather(*clients)
-        deadline = time.monotonic() + CLEARED_WITHIN_S
-        waiting = secrets
-        while waiting := [secret for secret in waiting if holding(shared.data, secret.encode())]:
-            assert time.monotonic() < deadline, holding(shared.data, waiting[0].encode())
-            await asyncio.sleep(0.5)
-    assert {node.id: node.pid for node in shared.nodes()} == processes
+    eventually(
+        lambda: not any(holding(sound.data, each.encode()) for each in secrets), "the files are cleared"
+    )
+    assert {node.id: node.pid for node in sound.nodes()} == processes
 
 
 def test_every_node_sees_the_end_of_signed_rules_before_their_ledger_is_deleted(members: Members) -> None:

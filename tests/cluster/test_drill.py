@@ -17,7 +17,8 @@ from stele.cli.drill_looks import serves
 from stele.cli.main import run
 from stele.client import BlockingClient
 from storage.check import fsck
-from tests.cluster.cluster import Cluster, wait_until
+from tests.cluster.cluster import Cluster
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -139,20 +140,19 @@ def test_whoever_hangs_up_has_the_node_healed(cluster: Cluster) -> None:
         desk.sendall(json.dumps({**asked, "key": "1CASTELL000000001"}).encode() + b"\n")
         assert b'"where"' in desk.recv(1 << 16)
     assert (cluster.data / "n1" / "altered").exists()
-    wait_until(lambda: not (cluster.data / "n1" / "altered").exists(), 60, "the node is healed")
+    eventually(lambda: not (cluster.data / "n1" / "altered").exists(), "the node is healed")
     n1 = DemoNode("n1", cluster.nodes()[1].http)
-    wait_until(lambda: asyncio.run(serves(n1)), 60, "the node serves")
+    eventually(lambda: asyncio.run(serves(n1)), "the node serves")
 
 
 @pytest.mark.slow
 def test_what_a_demo_that_died_left_altered_begins_anew(cluster: Cluster) -> None:
     with BlockingClient([each.http for each in cluster.nodes()]) as client:
         # With a second node that lacks its data, the cluster would rightly wait for an operator.
-        wait_until(
+        eventually(
             lambda: all(
                 each.voter and each.caught_up for each in client.cluster(consistency="strong").members
             ),
-            60,
             "all vote",
         )
     cluster.stop()

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
-import time
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +17,7 @@ from tests.cluster.files import holding, unique_text
 from tests.cluster.members import LEDGER as BOOKS
 from tests.cluster.members import Members
 from tests.storage.files import files_with
+from tests.waiting import eventually, eventually_async
 
 LEDGER = "erasing"
 BASE = f"/v1/ledgers/{LEDGER}"
@@ -54,22 +53,20 @@ async def write_secrets(session: aiohttp.ClientSession, http: str, secret: str, 
 
 
 async def until_complete(session: aiohttp.ClientSession, url: str) -> Any:
-    deadline = time.monotonic() + COMPLETE_WITHIN_S
-    while True:
+    async def complete():
         state = await ask(session, "GET", url)
-        if state["complete"]:
-            return state
-        assert time.monotonic() < deadline, state
-        await asyncio.sleep(0.1)
+        return state["complete"] and state
+
+    return await eventually_async(complete, "the erasure is complete", within_s=COMPLETE_WITHIN_S)
 
 
-async def test_no_file_of_any_node_holds_what_was_erased(shared: Cluster) -> None:
+async def test_no_file_of_any_node_holds_what_was_erased(sound: Cluster) -> None:
     secret = unique_text()
     async with aiohttp.ClientSession() as session:
-        leader = await leader_of(session, shared)
+        leader = await leader_of(session, sound)
         kept = unique_text()
         await write_secrets(session, leader.http, secret, kept)
-        await converged(session, shared, LEDGER)
+        await converged(session, sound, LEDGER)
         blocks = (await ask(session, "GET", f"{leader.http}{BASE}/blocks?limit=20"))["blocks"]
         revisions = [
             each for block in blocks for each in block["revisions"] if each["leaf"]["key"] == "erika"
@@ -78,24 +75,24 @@ async def test_no_file_of_any_node_holds_what_was_erased(shared: Cluster) -> Non
         assert len(salts) == 6
         proof = await ask(session, "GET", f"{leader.http}{DOCUMENTS}/erika?proof=true")
         for what in (secret.encode(), *salts):
-            assert set(holding(shared.data, what)) == {"n0", "n1", "n2"}
+            assert set(holding(sound.data, what)) == {"n0", "n1", "n2"}
 
         body = {"table": "people", "key": "erika", "versions": "all", "reason": "asked for"}
-        follower = next(node for node in shared.nodes() if node.id != leader.id)
+        follower = next(node for node in sound.nodes() if node.id != leader.id)
         made = await ask(session, "POST", f"{follower.http}{BASE}/erasures", body)
         assert made["versions"] == [[0, 5]]
         seq = made["seq"]
-        for node in shared.nodes():
+        for node in sound.nodes():
             state = await until_complete(session, f"{node.http}{BASE}/erasures/{seq}")
             assert [(each["id"], each["complete"]) for each in state["replicas"]] == [
                 (f"n{number}", True) for number in range(3)
             ]
         for what in (secret.encode(), *salts):
-            assert holding(shared.data, what) == {}
-        assert set(holding(shared.data, kept.encode())) == {"n0", "n1", "n2"}
+            assert holding(sound.data, what) == {}
+        assert set(holding(sound.data, kept.encode())) == {"n0", "n1", "n2"}
 
         key = VerifierKey.parse((await ask(session, "GET", leader.http + BASE))["verifier_key"])
-        for node in shared.nodes():
+        for node in sound.nodes():
             report = verify_export(await export_of(session, node, LEDGER), key)
             assert report.erased == 6
             assert report.blocks > seq
@@ -137,16 +134,16 @@ def test_a_node_that_comes_back_by_snapshot_after_an_erasure(tmp_path: Path) -> 
         document = f"/v1/ledgers/{BOOKS}/tables/cars/documents/erika"
         assert members.ask(leader, "PUT", document, json.dumps({"address": secret}).encode())[0] == 201
         down = next(each for each in ("n0", "n1", "n2") if each != leader)
-        members.until(lambda: members.caught_up(down, leader), "everybody has it")
+        eventually(lambda: members.caught_up(down, leader), "everybody has it")
         members.kill(down)
         body = {"table": "cars", "key": "erika", "versions": "all", "reason": "asked for"}
         path = f"/v1/ledgers/{BOOKS}/erasures"
         status, made = members.ask(leader, "POST", path, json.dumps(body).encode())
         assert (status, made["complete"]) == (202, False)
         members.load(leader, "meanwhile", 6)
-        members.until(lambda: members.first_index(leader) > made["seq"] + 8, "the log is cut")
+        eventually(lambda: members.first_index(leader) > made["seq"] + 8, "the log is cut")
         members.start(down)
         erasure = f"{path}/{made['seq']}"
-        members.until(lambda: members.ask(leader, "GET", erasure)[1]["complete"], "all are done", 120)
+        eventually(lambda: members.ask(leader, "GET", erasure)[1]["complete"], "all are done", within_s=120)
         assert "installing a snapshot" in members.log(down)
         assert [name for each in members.http for name in files_with(tmp_path / each, secret.encode())] == []

@@ -14,10 +14,11 @@ import pytest
 
 from node import limits
 from storage.check import fsck
-from tests.cluster.cluster import Cluster, Node, converged, export_of, wait_until
+from tests.cluster.cluster import Cluster, Node, converged, export_of
 from tests.cluster.members import LEDGER as MEMBERS_LEDGER
 from tests.cluster.members import Members
 from tests.cluster.workload import LEDGER, TABLE, prepare
+from tests.waiting import eventually
 
 TIMEOUT = aiohttp.ClientTimeout(total=30)
 DISK_SIZE_MIB = 128
@@ -105,7 +106,7 @@ async def test_a_full_disk_takes_one_node_away_until_there_is_room(cluster: Clus
         assert "see that the disk of" in said
         demo_log = cluster.root / "demo.log"
         again = "a node starts with"
-        wait_until(lambda: log.read_text().count(again) >= 3, 60.0, "it is started again and again")
+        eventually(lambda: log.read_text().count(again) >= 3, "it is started again and again")
         assert f"exit code {limits.DISK_EXIT_CODE}" in demo_log.read_text()
         assert "given up" not in demo_log.read_text()
         await load(session, healthy, "without")
@@ -157,20 +158,20 @@ def test_when_all_disks_are_nearly_full_only_writes_end(members: Members) -> Non
         for node_id in members.http
     }
     fill(ballasts[first])
-    members.until(lambda: members.leader() != first, "a node with room leads")
-    members.until(lambda: put() == "", "it accepts writes")
+    eventually(lambda: members.leader() != first, "a node with room leads")
+    eventually(lambda: put() == "", "it accepts writes")
     for node_id in members.http.keys() - {first}:
         fill(ballasts[node_id])
-    members.until(lambda: put() == "urn:stele:problem:disk-space-short", "writes are refused")
+    eventually(lambda: put() == "urn:stele:problem:disk-space-short", "writes are refused")
 
     def is_warned() -> bool:
         warnings = (members.ask("n0", "GET", "/v1/cluster")[1] or {}).get("warnings", ())
         return "disk-low" in {each["kind"] for each in warnings}
 
     # The leader may still hand over to a node that has not measured its disk again.
-    members.until(lambda: members.ask("n0", "GET", f"{document}?consistency=strong")[0] == 200, "reads work")
-    members.until(is_warned, "the cluster warns")
+    eventually(lambda: members.ask("n0", "GET", f"{document}?consistency=strong")[0] == 200, "reads work")
+    eventually(is_warned, "the cluster warns")
     for ballast in ballasts.values():
         ballast.unlink()
-    members.until(lambda: put() == "", "there is room again")
+    eventually(lambda: put() == "", "there is room again")
     assert [members.ended(node_id) for node_id in members.http] == [None] * 3

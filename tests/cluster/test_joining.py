@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.members import Members
+from tests.waiting import eventually
 
 NEW = "n3"
 
@@ -25,7 +26,7 @@ def test_a_node_that_joins_late_is_shown_getting_a_snapshot_and_then_votes(membe
     leader = members.leader()
     members.create(leader)
     members.load(leader, "early", 8)
-    members.until(lambda: members.first_index(leader) > 8, "the log is cut")
+    eventually(lambda: members.first_index(leader) > 8, "the log is cut")
     new = members.join(NEW, leader)
     status, added = members.ask(leader, "POST", "/v1/cluster/members", json.dumps(new).encode())
     assert status == 201, added
@@ -36,7 +37,7 @@ def test_a_node_that_joins_late_is_shown_getting_a_snapshot_and_then_votes(membe
         seen.append(next(member for member in shown if member["id"] == NEW))
         return seen[-1]
 
-    members.until(lambda: bool(look()["caught_up"]), "the new node catches up")
+    eventually(lambda: bool(look()["caught_up"]), "the new node catches up")
     assert any(member["snapshotting"] for member in seen)
     assert not seen[-1]["snapshotting"]
     assert "installing a snapshot" in members.log(NEW)

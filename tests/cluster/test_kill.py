@@ -73,7 +73,7 @@ async def check_history(session: aiohttp.ClientSession, cluster: Cluster, told: 
 
 @pytest.mark.timeout(420)
 async def test_no_kill_loses_an_acknowledged_write(cluster: Cluster) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
+    seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     timeout = aiohttp.ClientTimeout(total=5)
     async with aiohttp.ClientSession(timeout=timeout) as session:

@@ -40,12 +40,12 @@ class History(list[Operation]):
 
 @pytest.mark.slow
 @pytest.mark.timeout(1_200)
-async def test_a_long_history_of_appends_is_serializable(shared: Cluster) -> None:
+async def test_a_long_history_of_appends_is_serializable(sound: Cluster) -> None:
     history = History()
     stopped = asyncio.Event()
-    random_numbers = random.Random()
+    random_numbers = random.Random(random.random())
     mix = Mix(random_numbers, CLIENTS)
-    endpoints = [node.http for node in shared.nodes()]
+    endpoints = [node.http for node in sound.nodes()]
     async with new_session() as session, asyncio.timeout(TIMEOUT_S):
         for path in (f"/v1/ledgers/{LEDGER}", f"/v1/ledgers/{LEDGER}/tables/{TABLE}"):
             async with session.put(endpoints[0] + path) as answer:
@@ -56,7 +56,7 @@ async def test_a_long_history_of_appends_is_serializable(shared: Cluster) -> Non
                 tasks.create_task(mix.work_on_lists(client, stopped))
             for kill in range(1, KILLS + 1):
                 await history.reach(OPERATIONS * kill // (KILLS + 1))
-                shared.kill(await leader_of(session, shared))
+                sound.kill(await leader_of(session, sound))
             await history.reach(OPERATIONS)
             stopped.set()
     appended = sum(each.kind == "append" and each.outcome == "ok" for each in history)

@@ -9,6 +9,7 @@ import pytest
 
 from tests.cluster.members import LEDGER, Members
 from tests.commands import steled
+from tests.waiting import eventually
 
 LATE = "n2"
 
@@ -33,9 +34,9 @@ def test_a_node_without_the_log_key_does_not_lead(members: Members) -> None:
     steled("keys", "rotate-log", *config)
     members.start(LATE)
     members.until_whole()
-    members.until(lambda: "declines" in members.stele("cluster", "transfer", LATE).err, "it declines")
+    eventually(lambda: "declines" in members.stele("cluster", "transfer", LATE).err, "it declines")
     leader = members.leader()
     members.kill(leader)
     (other,) = members.http.keys() - {leader, LATE}
-    members.until(lambda: members.leader(LATE, other) == other, "the other node leads")
+    eventually(lambda: members.leader(LATE, other) == other, "the other node leads")
     assert members.stele("checkpoint", "show", LEDGER).code == 0

@@ -15,10 +15,11 @@ import aiohttp
 import pytest
 
 from tests.cli.conftest import Stele, alone
-from tests.cluster.cluster import Cluster, Node, export_of, wait_until
+from tests.cluster.cluster import Cluster, Node, export_of
 from tests.cluster.joining import JoiningNode
 from tests.cluster.workload import LEDGER, TABLE, prepare
 from tests.commands import Finished, steled
+from tests.waiting import eventually
 
 __all__ = ["alone"]
 
@@ -111,9 +112,7 @@ async def test_nodes_are_added_removed_and_replaced(
         monkeypatch.setenv("STELE_ENDPOINTS", sixth.http)
         check_old_policy(alone, first)
         voters = "group replicas 2 n3 n4 n5\n"
-        wait_until(
-            lambda: voters in alone("policy", "update", first).out, WITHIN_S, "it leads to the present keys"
-        )
+        eventually(lambda: voters in alone("policy", "update", first).out, "it leads to the present keys")
         for lost, act in ((fourth, shutil.rmtree), (fifth, repair)):
             bring_back(stele, lost, act)
             check_old_policy(alone, first)
@@ -150,7 +149,7 @@ async def remove_the_leader(
     assert stele("transfer", "n1").json == {"leader": "n1"}
     removed = stele("remove", "n1")
     assert removed.code == 0, removed.err
-    wait_until(lambda: stele("status").code == 0, WITHIN_S, "another node leads")
+    eventually(lambda: stele("status").code == 0, "another node leads")
     assert ids(stele("status")) == ["n0", "n2", "n3"]
     assert stele("remove", "n1").code == 3
     again = stele("add", "n1", "--zone", "z", "--raft", "127.0.0.1:1", "--http", "127.0.0.1:2")
@@ -203,7 +202,7 @@ async def replace_a_dead_one(
             status = stele("status", "--lose", "zone-a")
             return status.code == 4 and "n2" in status.json.get("why", "")
 
-        wait_until(is_missed, WITHIN_S, "n2 is missed")
+        eventually(is_missed, "n2 is missed")
         assert stele("status", "--lose", "zone-c").code == 0
         refused = stele("remove", fourth.id)
         assert (refused.code, "are not available" in refused.err) == (4, True), refused.err
@@ -256,9 +255,7 @@ def check_old_policy(run: Stele, path: Path) -> None:
 
 def check_policy_of_voters(run: Stele, path: Path) -> None:
     """A policy names those who vote now, and can be met."""
-    wait_until(
-        lambda: run("policy", "make", LEDGER, "-o", path).code == 0, WITHIN_S, "a voter has no key recorded"
-    )
+    eventually(lambda: run("policy", "make", LEDGER, "-o", path).code == 0, "a voter has no key recorded")
     assert "group replicas 2 n0 n3 n4\n" in path.read_text()
     read = run("document", "get", LEDGER, TABLE, "k1", "--policy", path)
     assert read.code == 0, read.err

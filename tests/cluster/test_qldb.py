@@ -11,8 +11,9 @@ import aiohttp
 import pytest
 from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
 
-from tests.cluster.cluster import Cluster, leader_of, wait_until
+from tests.cluster.cluster import Cluster, leader_of
 from tests.node.qldb.driver import Driver, Transaction, client
+from tests.waiting import eventually
 
 ACCOUNTS = 20
 """Enough that tellers seldom take an account from each other."""
@@ -87,7 +88,7 @@ def busy(tellers: list[Teller]) -> None:
                 raise teller.unexpected[0]
         return all(len(each.done) > count for each, count in zip(tellers, before, strict=True))
 
-    wait_until(all_did, WITHIN_S, "transfers by all")
+    eventually(all_did, "transfers by all")
 
 
 async def kill_leader(cluster: Cluster) -> None:
@@ -95,16 +96,16 @@ async def kill_leader(cluster: Cluster) -> None:
         cluster.kill(await leader_of(session, cluster))
 
 
-def test_every_node_gives_a_ledger_the_same_arn(shared: Cluster) -> None:
-    clients = [client("qldb", node.http) for node in shared.nodes()]
+def test_every_node_gives_a_ledger_the_same_arn(sound: Cluster) -> None:
+    clients = [client("qldb", node.http) for node in sound.nodes()]
     made = clients[0].create_ledger(Name="named", PermissionsMode="STANDARD")
     found = {each.describe_ledger(Name="named")["Arn"] for each in clients}
     assert found == {made["Arn"]} == {"arn:aws:qldb:eu-central-2:000000000000:ledger/named"}
 
 
 @pytest.mark.timeout((KILLS + 1) * WITHIN_S + 120)
-def test_no_transfer_is_lost_or_doubled(shared: Cluster) -> None:
-    urls = [node.http for node in shared.nodes()]
+def test_no_transfer_is_lost_or_doubled(sound: Cluster) -> None:
+    urls = [node.http for node in sound.nodes()]
     client("qldb", urls[0]).create_ledger(Name="bank", PermissionsMode="STANDARD")
     driver = Driver(urls[0], "bank")
     for statement in ("CREATE TABLE Accounts", "CREATE TABLE Transfers", "CREATE INDEX ON Accounts (no)"):
@@ -118,14 +119,14 @@ def test_no_transfer_is_lost_or_doubled(shared: Cluster) -> None:
     try:
         for _ in range(KILLS):
             busy(tellers)
-            asyncio.run(kill_leader(shared))
+            asyncio.run(kill_leader(sound))
         busy(tellers)
     finally:
         stopping.set()
     for teller in tellers:
         teller.join(60)
         assert teller.unexpected == []
-    transfers = Driver(shared.nodes()[0].http, "bank").run("SELECT * FROM Transfers")
+    transfers = Driver(sound.nodes()[0].http, "bank").run("SELECT * FROM Transfers")
     names = [each["id"] for each in transfers]
     assert len(set(names)) == len(names)
     assert {each for teller in tellers for each in teller.done} <= set(names)
@@ -133,5 +134,5 @@ def test_no_transfer_is_lost_or_doubled(shared: Cluster) -> None:
     for each in transfers:
         expected[each["source"]] -= 1
         expected[each["target"]] += 1
-    found = Driver(shared.nodes()[0].http, "bank").run("SELECT * FROM Accounts")
+    found = Driver(sound.nodes()[0].http, "bank").run("SELECT * FROM Accounts")
     assert {each["no"]: each["balance"] for each in found} == expected

@@ -14,7 +14,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.cluster.cluster import Cluster, Node, leader_of, wait_until
+from tests.cluster.cluster import Cluster, Node, leader_of
+from tests.waiting import eventually
 
 # Drivers need an older amazon.ion than Stele, and newer SDKs do not know QLDB.
 PYTHON_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
@@ -27,7 +28,7 @@ WITHIN_S = 120.0
 TRANSFERS = 10
 """That each application commits before the leader is killed, and again afterwards."""
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(INSTALLED_WITHIN_S + 6 * WITHIN_S)]
+pytestmark = [pytest.mark.timeout(INSTALLED_WITHIN_S + 6 * WITHIN_S)]
 
 
 @pytest.fixture(scope="module")
@@ -117,9 +118,9 @@ async def kill_as_leader(cluster: Cluster, node_id: str) -> None:
     cluster.kill(leader)
 
 
-async def test_no_transfer_is_lost_or_doubled(drivers: Path, shared: Cluster) -> None:
+async def test_no_transfer_is_lost_or_doubled(drivers: Path, sound: Cluster) -> None:
     # A driver repeats a transaction if its own node dies during the commit, so neither uses the third one.
-    first, second, third = shared.nodes()
+    first, second, third = sound.nodes()
     python = Bank(drivers, first, drivers / "python/bin/python", PYTHON_BANK)
     banks = [python, Bank(drivers, second, "node", NODE_BANK)]
     python.run("open")
@@ -128,15 +129,15 @@ async def test_no_transfer_is_lost_or_doubled(drivers: Path, shared: Cluster) ->
     try:
         for is_killed in (False, True):
             if is_killed:
-                await kill_as_leader(shared, third.id)
+                await kill_as_leader(sound, third.id)
             before = [len(bank.transfers()) for bank in banks]
-            wait_until(
+            eventually(
                 lambda: all(
                     len(bank.transfers()) >= count + TRANSFERS
                     for bank, count in zip(banks, before, strict=True)  # noqa: B023
                 ),
-                WITHIN_S,
                 "transfers by both",
+                within_s=WITHIN_S,
             )
     finally:
         for bank in banks:

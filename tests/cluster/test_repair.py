@@ -14,6 +14,7 @@ from node import limits
 from storage import directory
 from storage.check import fsck
 from tests.cluster.members import Members
+from tests.waiting import eventually
 
 NODES = ("n0", "n1", "n2")
 
@@ -95,7 +96,7 @@ def rot_and_repair(members: Members, victim: str, rot: Callable[[Path], str], na
     file = rot(database(members, victim))
     said_before = len(members.log(victim))
     members.start(victim)
-    members.until(lambda: members.ended(victim) is not None, f"{rot.__name__} is found")
+    eventually(lambda: members.ended(victim) is not None, f"{rot.__name__} is found")
     assert members.ended(victim) == limits.FATAL_EXIT_CODE
     said = members.log(victim)[said_before:]
     assert file in said, said[-2000:]
@@ -107,8 +108,8 @@ def rot_and_repair(members: Members, victim: str, rot: Callable[[Path], str], na
     members.start(victim)
     leader = members.leader()
     members.load(leader, name, 0.1)
-    members.until(lambda: is_voter(members, victim), "it is a voter again")
-    members.until(lambda: members.caught_up(victim, leader), "it has everything again")
+    eventually(lambda: is_voter(members, victim), "it is a voter again")
+    eventually(lambda: members.caught_up(victim, leader), "it has everything again")
     assert (members.root / victim / "cosigner-key.pem").read_bytes() == cosigner_key
 
 
@@ -124,7 +125,7 @@ def test_rot_in_the_write_ahead_log_is_named_and_repaired(members: Members) -> N
     leader = members.leader()
     members.create(leader)
     members.load(leader, "before", 0.2)
-    members.until(lambda: all(members.caught_up(each, leader) for each in NODES), "all have everything")
+    eventually(lambda: all(members.caught_up(each, leader) for each in NODES), "all have everything")
     rot_and_repair(members, leader, rot_in_the_write_ahead_log, "after")
     check_everything(members)
     refused = repair(members, leader)
@@ -154,7 +155,7 @@ def test_rot_in_any_file_is_named_and_repaired(members: Members) -> None:
 
 
 def until_caught_up(members: Members, node_id: str, leader: str) -> None:
-    members.until(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")
+    eventually(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")
 
 
 def is_voter(members: Members, node_id: str) -> bool:
@@ -171,7 +172,7 @@ def test_repairing_everybody_founds_no_empty_cluster(members: Members) -> None:
         members.stop(node_id)
         assert repair(members, node_id, "--force").returncode == 0
     members.start()
-    members.until(
+    eventually(
         lambda: all(members.ask(each, "GET", "/readyz")[1] is not None for each in NODES), "they answer"
     )
     for node_id in NODES:

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from tests.cluster.members import Members
+from tests.waiting import eventually
 
 
 def replace(members: Members, old: str, new: str) -> None:
@@ -53,7 +54,7 @@ def test_nodes_without_data_come_back_after_every_founder_was_replaced(members: 
     leader = members.leader()
     members.load(leader, "after", 0.2)
     for node_id in members.http:
-        members.until(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")  # noqa: B023
+        eventually(lambda: members.caught_up(node_id, leader), f"{node_id} has everything")  # noqa: B023
     exports = [members.export(each) for each in ("n3", "n4", "n5")]
     assert exports[0] == exports[1] == exports[2]
     assert len(exports[0]) > 2

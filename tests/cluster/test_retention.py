@@ -8,9 +8,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from chaos.lab.access import TOKEN
 from stele.client import BlockingClient, BlockingLedger, Conflict, Gone
 from stele.format.note import SigningKey, sign_note
-from tests.cluster.cluster import wait_until
 from tests.cluster.files import holding, unique_text
 from tests.cluster.timed import Timed
+from tests.waiting import eventually
 
 LEDGER, TABLE = "payroll", "people"
 DAY_S = 86_400
@@ -44,13 +44,15 @@ def test_a_hold_outlasts_the_retention_and_then_the_content_leaves_all_files(tim
             ledger.erase(TABLE, "bob", "all", reason="asked for")
         keys = [judge.verifier_key()]
         hold = ledger.place_hold(TABLE, key="ada", reason="case 17", release_keys=keys, release_quorum=1)
-        wait_until(lambda: nodes_with(unheld) == set(timed.urls), WITHIN_S, "all nodes have the contents")
+        eventually(
+            lambda: nodes_with(unheld) == set(timed.urls), "all nodes have the contents", within_s=WITHIN_S
+        )
 
         # The document without a hold shows that the retention has ended, and that the search has passed.
         for clock in timed.clocks.values():
             clock.set(4 * DAY_S)
-        wait_until(lambda: is_erased(ledger, "bob"), WITHIN_S, "the document without a hold expires")
-        wait_until(lambda: not nodes_with(unheld), WITHIN_S, "it has left all files")
+        eventually(lambda: is_erased(ledger, "bob"), "the document without a hold expires", within_s=WITHIN_S)
+        eventually(lambda: not nodes_with(unheld), "it has left all files", within_s=WITHIN_S)
         assert nodes_with(held) == set(timed.urls)
 
         # The hold is in the journal, so the next leader enforces it, too.
@@ -64,6 +66,6 @@ def test_a_hold_outlasts_the_retention_and_then_the_content_leaves_all_files(tim
         assert ledger.get(TABLE, "ada").data == {"address": held, "n": 1}
 
         ledger.release_hold(TABLE, hold.id, [sign_note(hold.release_text, judge)])
-        wait_until(lambda: is_erased(ledger, "ada"), WITHIN_S, "the released document expires")
+        eventually(lambda: is_erased(ledger, "ada"), "the released document expires", within_s=WITHIN_S)
         timed.start(leader)
-        wait_until(lambda: not nodes_with(held), WITHIN_S, "it has left all files")
+        eventually(lambda: not nodes_with(held), "it has left all files", within_s=WITHIN_S)

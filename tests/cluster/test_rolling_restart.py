@@ -10,6 +10,7 @@ import pytest
 
 from stele.client import Client, SteleError
 from tests.cluster.members import LEDGER, Members
+from tests.waiting import eventually
 
 GAP_S_MAX = 2.0
 WRITERS = 4
@@ -75,8 +76,8 @@ def test_a_node_that_the_majority_needs_says_so_when_it_is_stopped(members: Memb
     members.kill("n2")
     left = members.leader("n0", "n1")
     for node_id in ("n0", "n1"):
-        members.until(
-            lambda: members.ask(node_id, "GET", "/readyz?for=restart")[0] == 503,  # noqa: B023
+        eventually(
+            lambda n=node_id: members.ask(n, "GET", "/readyz?for=restart")[0] == 503,
             "it knows that it is needed",
         )
         status, problem = members.ask(node_id, "GET", "/readyz?for=restart")

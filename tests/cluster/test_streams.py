@@ -15,7 +15,8 @@ import pytest
 
 from stele.client import BlockingClient, Written
 from tests.client.conftest import url_of
-from tests.cluster.cluster import Cluster, wait_until
+from tests.cluster.cluster import Cluster
+from tests.waiting import eventually
 
 DOCUMENT = Path(__file__).parents[2] / "docs" / "streams.md"
 PROGRAM = re.search("```python\n(.*?)```", DOCUMENT.read_text(encoding="utf-8"), re.DOTALL)
@@ -33,8 +34,6 @@ with BlockingClient("http://127.0.0.1:7400") as client:
 
 PROGRESS_MAX = 20
 """Blocks that a consumer sees at most before it is killed."""
-
-PROGRESS_WITHIN_S = 60.0
 
 
 class Consumer:
@@ -59,7 +58,7 @@ class Consumer:
             assert self._process.poll() is None, "it ended by itself"
             return self.progress() >= progress
 
-        wait_until(there, PROGRESS_WITHIN_S, f"a consumer gets to {progress}, from {self.progress()}")
+        eventually(there, f"a consumer gets to {progress}, from {self.progress()}")
 
 
 class Load:
@@ -87,9 +86,9 @@ class Load:
     [(3, 0), pytest.param(50, 10, marks=[pytest.mark.slow, pytest.mark.timeout(600)])],
 )
 def test_killed_consumers_see_everything_once(
-    shared: Cluster, tmp_path: Path, kills: int, node_kills: int
+    sound: Cluster, tmp_path: Path, kills: int, node_kills: int
 ) -> None:
-    with BlockingClient(url_of(shared)) as client:
+    with BlockingClient(url_of(sound)) as client:
         if "library" in [ledger.name for ledger in client.ledgers()]:
             client.create_ledger("library", deletion_protection=False)
             client.delete_ledger("library")
@@ -110,10 +109,10 @@ def test_killed_consumers_see_everything_once(
     assert PROGRAM is not None
     chosen = random.Random(kills)
     consumers = [
-        Consumer(PROGRAM[1], shared, tmp_path, lambda: len(revisions())),
-        Consumer(EVERY_BLOCK, shared, tmp_path, lambda: len(blocks())),
+        Consumer(PROGRAM[1], sound, tmp_path, lambda: len(revisions())),
+        Consumer(EVERY_BLOCK, sound, tmp_path, lambda: len(blocks())),
     ]
-    load = Load(shared)
+    load = Load(sound)
     try:
         for kill in range(kills):
             for consumer in consumers:
@@ -122,7 +121,7 @@ def test_killed_consumers_see_everything_once(
                 consumer.kill()
                 consumer.start()
             if node_kills and kill % (kills // node_kills) == 0:
-                shared.kill(chosen.choice(shared.nodes()))
+                sound.kill(chosen.choice(sound.nodes()))
         load.stop()
         consumers[0].until(len(load.written))
         consumers[1].until(load.written[-1].seq + 1)

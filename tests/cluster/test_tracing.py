@@ -15,11 +15,11 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from tests.cluster.cluster import Cluster, wait_until
+from tests.cluster.cluster import Cluster
+from tests.waiting import eventually
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 PARENT = "b7ad6b7169203331"
-HEARD_WITHIN_S = 60.0
 
 
 class Collector(ThreadingHTTPServer):
@@ -66,7 +66,7 @@ def test_a_write_is_one_trace_through_two_nodes(collector: Collector, tmp_path: 
         leader = json.loads(_ask(cluster, cluster.nodes()[0].id, "GET", "/v1/cluster"))["leader"]
         other = next(each.id for each in cluster.nodes() if each.id != leader)
         _ask(cluster, other, "PUT", "/v1/ledgers/traced")
-        wait_until(lambda: len(collector.spans) >= 3, HEARD_WITHIN_S, "the spans arrive")
+        eventually(lambda: len(collector.spans) >= 3, "the spans arrive")
         cluster.stop()
     spans = {(node, span.name): span for node, span in collector.spans}
     passed_on, answered = (spans[node, "PUT /v1/ledgers/{ledger}"] for node in (other, leader))

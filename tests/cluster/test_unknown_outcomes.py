@@ -67,27 +67,27 @@ async def settled(session: aiohttp.ClientSession, url: str, path: str) -> tuple[
             await asyncio.sleep(0.05)
 
 
-async def test_every_unknown_outcome_can_be_settled(shared: Cluster) -> None:
+async def test_every_unknown_outcome_can_be_settled(sound: Cluster) -> None:
     numbers, unknown = itertools.count(), list[Unknown]()
     answered = asyncio.Semaphore(0)
     async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session:
-        leader = await leader_of(session, shared)
+        leader = await leader_of(session, sound)
         for path in (LEDGER, f"{LEDGER}/tables/open"):
             async with session.put(leader.http + path) as answer:
                 assert answer.status == 201
         killed = ""
         follower = leader
         for _ in range(KILLS_MAX):
-            leader = await leader_of(session, shared)
+            leader = await leader_of(session, sound)
             # Not the one that was killed before: it may still be starting.
-            follower = next(node for node in shared.nodes() if node.id not in (leader.id, killed))
+            follower = next(node for node in sound.nodes() if node.id not in (leader.id, killed))
             work = [writer(session, follower.http, numbers, unknown, answered) for _ in range(WRITERS)]
             writers = [asyncio.create_task(each) for each in work]
             for _ in range(10 * WRITERS):
                 await answered.acquire()
-            shared.kill(leader)
+            sound.kill(leader)
             killed = leader.id
-            await leader_of(session, shared)
+            await leader_of(session, sound)
             for task in writers:
                 task.cancel()
             for result in await asyncio.gather(*writers, return_exceptions=True):

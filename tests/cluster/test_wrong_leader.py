@@ -11,6 +11,7 @@ import pytest
 from node import limits
 from tests.cluster.members import LEDGER, Members
 from tests.cluster.test_repair import is_voter, repair
+from tests.waiting import eventually
 
 WRONG, SOUND = "n1", ("n0", "n2")
 
@@ -40,7 +41,7 @@ def lead(members: Members, node_id: str) -> None:
             members.ask(leader, "POST", "/v1/cluster/transfer", json.dumps({"target": node_id}).encode())
         return leader == node_id
 
-    members.until(leads, f"{node_id} leads")
+    eventually(leads, f"{node_id} leads")
 
 
 def keys_recorded(members: Members) -> bool:
@@ -50,10 +51,10 @@ def keys_recorded(members: Members) -> bool:
 
 def test_a_wrong_leader_stops_itself_and_the_majority_goes_on(members: Members) -> None:
     members.create(members.leader())
-    members.until(lambda: keys_recorded(members), "everybody can cosign")
+    eventually(lambda: keys_recorded(members), "everybody can cosign")
     lead(members, WRONG)
     assert put(members, WRONG, "car", "it goes astray here") == 201
-    members.until(lambda: members.ended(WRONG) is not None, "the wrong leader has stopped")
+    eventually(lambda: members.ended(WRONG) is not None, "the wrong leader has stopped")
     assert members.ended(WRONG) == limits.FATAL_EXIT_CODE
     assert "JournalOutvoted" in members.log(WRONG)
     assert f"steled repair {members.root / WRONG} --force" in members.log(WRONG)
@@ -70,7 +71,7 @@ def test_a_wrong_leader_stops_itself_and_the_majority_goes_on(members: Members) 
 
     assert repair(members, WRONG, "--force").returncode == 0
     members.start(WRONG)
-    members.until(lambda: is_voter(members, WRONG), "it is a voter again")
-    members.until(lambda: members.caught_up(WRONG, leader), "it has everything again")
+    eventually(lambda: is_voter(members, WRONG), "it is a voter again")
+    eventually(lambda: members.caught_up(WRONG, leader), "it has everything again")
     exports = [members.export(each) for each in members.http]
     assert exports[0] == exports[1] == exports[2]

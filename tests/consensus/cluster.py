@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import socket
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -18,19 +16,12 @@ from consensus.wire.tls import MutualTls
 from node import certificates
 from tests.consensus.rocks import Recorder, RocksStore
 from tests.ports import free_port
+from tests.waiting import eventually_async
 
 DEADLINE_S = 60.0
 
 PATIENT = Timing(election_s_min=60.0, election_s_max=120.0, leader_fallback_s=60.0)
 """A busy machine may stop this process for seconds. A leader stays all the same until its process ends."""
-
-
-async def until(condition: Callable[[], object], what: str) -> None:
-    """Waits for a condition; fails when it does not come true in time."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        await asyncio.sleep(0.005)
 
 
 class Cluster:
@@ -156,7 +147,7 @@ class Cluster:
             ids = {each.leader_id for each in self.replicas.values()}
             return len(found) == 1 and ids == {found[0].status().node_id}
 
-        await until(agreed, "there is one leader")
+        await eventually_async(agreed, "there is one leader")
         return found[0]
 
     def others(self, replica: Replica) -> list[Replica]:

@@ -9,9 +9,10 @@ import pytest
 
 from consensus.errors import ClusterDiffers
 from consensus.raft.recovery import make_only_voter
-from tests.consensus.cluster import Cluster, until
+from tests.consensus.cluster import Cluster
 from tests.consensus.rocks import RocksStore
 from tests.consensus.test_live_membership import TIMING, join, on_leader, payloads, write
+from tests.waiting import eventually_async
 
 
 @pytest.mark.parametrize("secured", [False, True], ids=["plain", "tls"])
@@ -26,19 +27,19 @@ async def test_a_node_with_a_cluster_of_its_own_is_not_merged_into_another(
         await first.propose(b"of n0")
         await cluster.stop("n0")
         first = await cluster.start("n0")  # In a higher term, its log would replace the other one.
-        await until(lambda: first.is_leader, "n0 leads again")
+        await eventually_async(lambda: first.is_leader, "n0 leads again")
         second = await cluster.start("n1", alone=True)
-        await until(lambda: second.is_leader, "n1 leads its own cluster")
+        await eventually_async(lambda: second.is_leader, "n1 leads its own cluster")
         await second.propose(b"of n1")
         with pytest.raises(ClusterDiffers, match=r"n1 .* of n1.* of n0.* join = true"):
             await first.check_cluster(cluster.member("n1"))
         await on_leader(cluster, lambda _: first.add_learner(cluster.member("n1")))
-        await until(lambda: second.counters.connections_refused > 3, "n1 refuses n0")
+        await eventually_async(lambda: second.counters.connections_refused > 3, "n1 refuses n0")
         await first.propose(b"later")
         assert (payloads(cluster, "n0"), payloads(cluster, "n1")) == ({b"of n0", b"later"}, {b"of n1"})
         assert cluster.fatal == []
         await cluster.lose_disk("n1")  # Empty, it joins.
-        await until(lambda: payloads(cluster, "n1") == {b"of n0", b"later"}, "n1 has caught up")
+        await eventually_async(lambda: payloads(cluster, "n1") == {b"of n0", b"later"}, "n1 has caught up")
     errors = [
         each.getMessage().partition(": ")[0] for each in caplog.records if each.levelno == logging.ERROR
     ]
@@ -52,15 +53,17 @@ async def test_a_node_that_founds_a_cluster_while_connected_to_another_leaves_th
     async with Cluster(tmp_path, timing=TIMING) as cluster:
         cluster.cluster_id_of = lambda node_id: "" if node_id == "n2" else "first"
         await write(cluster, b"first")
-        await until(lambda: all(payloads(cluster, f"n{i}") for i in range(3)), "all have it")
+        await eventually_async(lambda: all(payloads(cluster, f"n{i}") for i in range(3)), "all have it")
         for node_id in ("n0", "n1"):
             await cluster.stop(node_id)
             await cluster.start(node_id)
             await cluster.leader()
         await write(cluster, b"second")
-        await until(lambda: b"second" in payloads(cluster, "n2"), "n2 follows")
+        await eventually_async(lambda: b"second" in payloads(cluster, "n2"), "n2 follows")
         cluster.cluster_id_of = lambda node_id: "second" if node_id == "n2" else "first"
-        await until(lambda: cluster.replicas["n2"].counters.connections_refused > 3, "n2 refuses the others")
+        await eventually_async(
+            lambda: cluster.replicas["n2"].counters.connections_refused > 3, "n2 refuses the others"
+        )
         await write(cluster, b"third")
         assert payloads(cluster, "n2") == {b"first", b"second"}
 
@@ -75,14 +78,16 @@ async def test_a_node_joins_a_recovered_cluster_although_its_past_has_another_id
 
         cluster.cluster_id_of = cluster_id
         await write(cluster, b"before")
-        await until(lambda: payloads(cluster, "n0") == payloads(cluster, "n1"), "both have it")
+        await eventually_async(lambda: payloads(cluster, "n0") == payloads(cluster, "n1"), "both have it")
         await cluster.stop("n0")
         await cluster.stop("n1")
         store = RocksStore(tmp_path / "n0")
         make_only_voter(store, cluster.member("n0"), b"recovered")
         store.close()
         await cluster.start("n0")
-        await until(lambda: b"recovered" in payloads(cluster, "n0"), "n0 serves alone")
+        await eventually_async(lambda: b"recovered" in payloads(cluster, "n0"), "n0 serves alone")
         await join(cluster, "n2")
         await write(cluster, b"after")
-        await until(lambda: payloads(cluster, "n2") == {b"before", b"recovered", b"after"}, "n2 follows")
+        await eventually_async(
+            lambda: payloads(cluster, "n2") == {b"before", b"recovered", b"after"}, "n2 follows"
+        )

@@ -13,9 +13,9 @@ from consensus import limits
 from consensus.driver import Driver
 from consensus.errors import OutcomeUnknown
 from consensus.raft.messages import Append, AppendResponse, Message, Outgoing
-from tests.consensus.cluster import until
 from tests.consensus.cores import Bench, Outcome, append, entries
 from tests.consensus.rocks import RocksStore
+from tests.waiting import eventually_async
 
 LARGE = b"x" * (limits.SYNCED_AT_ONCE_SIZE_BYTES_MAX + 1)
 
@@ -82,12 +82,12 @@ async def test_a_follower_acknowledges_only_after_the_sync_and_hears_nothing_bef
     driven.store.free.clear()
     syncs = driven.store.syncs
     driven.receive("n1", append(1, records=entries(2, 1, payload=LARGE)))
-    await until(lambda: driven.store.syncs > syncs, "the disk works")
+    await eventually_async(lambda: driven.store.syncs > syncs, "the disk works")
     driven.receive("n1", append(1, (2, 1), entries(3, 1, payload=b"y")))
     assert driven.core.state.log.last_index == 2
     assert driven.answers(AppendResponse) == []
     driven.store.free.set()
-    await until(lambda: len(driven.answers(AppendResponse)) == 2, "both are acknowledged")
+    await eventually_async(lambda: len(driven.answers(AppendResponse)) == 2, "both are acknowledged")
     assert [getattr(each, "log_index", 0) for each in driven.answers(AppendResponse)] == [2, 3]
     assert driven.core.state.log.synced_index == 3
 
@@ -101,7 +101,7 @@ async def test_a_leader_takes_proposals_while_its_disk_works(driven: Driven) -> 
     first, second = Outcome(), Outcome()
     index = driven.core.propose(LARGE, first)
     driven.driver.schedule()
-    await until(lambda: driven.store.syncs > syncs, "the disk works")
+    await eventually_async(lambda: driven.store.syncs > syncs, "the disk works")
     assert any(isinstance(each, Append) and each.entries for _, each in driven.sent), "sent ahead of the sync"
     driven.core.propose(b"y", second)
     driven.driver.schedule()
@@ -109,12 +109,12 @@ async def test_a_leader_takes_proposals_while_its_disk_works(driven: Driven) -> 
         driven.receive(peer_id, AppendResponse(driven.core.state.term, True, index, 0, 0, 0))
     assert not first.told
     driven.store.free.set()
-    await until(lambda: first.told, "the first is applied")
-    await until(lambda: driven.core.state.log.synced_index == index + 1, "the second is on disk")
+    await eventually_async(lambda: first.told, "the first is applied")
+    await eventually_async(lambda: driven.core.state.log.synced_index == index + 1, "the second is on disk")
     assert not second.told
     for peer_id in ("n1", "n2"):
         driven.receive(peer_id, AppendResponse(driven.core.state.term, True, index + 1, 0, 0, 0))
-    await until(lambda: second.told, "the second is applied")
+    await eventually_async(lambda: second.told, "the second is applied")
     assert first.error is None
     assert second.error is None
 
@@ -127,7 +127,7 @@ async def test_a_sync_that_fails_ends_everything(driven: Driven) -> None:
     outcome = Outcome()
     driven.core.propose(LARGE, outcome)
     driven.driver.schedule()
-    await until(lambda: driven.failed, "it is told")
+    await eventually_async(lambda: driven.failed, "it is told")
     assert driven.failed == [driven.store.error]
     driven.core.stop()
     assert isinstance(outcome.error, OutcomeUnknown)
@@ -141,20 +141,20 @@ async def test_what_waits_for_the_disk_has_a_bound(driven: Driven, monkeypatch: 
     driven.store.free.clear()
     syncs = driven.store.syncs
     driven.receive("n1", append(1, records=entries(2, 1, payload=LARGE)))
-    await until(lambda: driven.store.syncs > syncs, "the disk works")
+    await eventually_async(lambda: driven.store.syncs > syncs, "the disk works")
     heartbeat = append(1, (2, 1))
     assert [driven.receive("n1", heartbeat) for _ in range(3)] == [True, True, False]
     heard: list[str] = []
     assert driven.driver.submit(lambda core: heard.append("the link is gone"))
     driven.store.free.set()
-    await until(lambda: heard, "what holds nothing is never dropped")
-    await until(lambda: len(driven.answers(AppendResponse)) == 3, "what waited is answered")
+    await eventually_async(lambda: heard, "what holds nothing is never dropped")
+    await eventually_async(lambda: len(driven.answers(AppendResponse)) == 3, "what waited is answered")
 
 
 async def test_a_small_write_is_synced_at_once(driven: Driven, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SYNCED_AT_ONCE_S_MAX", 60.0)  # The disk of the test may be slow.
     driven.receive("n1", append(1, records=entries(2, 1)))
-    await until(lambda: driven.answers(AppendResponse), "it is acknowledged")
+    await eventually_async(lambda: driven.answers(AppendResponse), "it is acknowledged")
     assert set(driven.store.threads) == {threading.current_thread().name}
 
 
@@ -166,7 +166,7 @@ async def test_a_small_write_goes_to_a_slow_disk_on_the_thread_until_it_is_quick
     async def write(index: int) -> str:
         """On which thread entry `index` was synced."""
         driven.receive("n1", append(1, (index - 1, int(index > 2)), entries(index, 1)))
-        await until(lambda: driven.core.state.log.synced_index == index, "it is on disk")
+        await eventually_async(lambda: driven.core.state.log.synced_index == index, "it is on disk")
         return driven.store.threads[-1]
 
     driven.store.takes_s = 10 * limits.SYNCED_AT_ONCE_S_MAX
@@ -185,6 +185,6 @@ async def test_a_small_write_goes_to_a_slow_disk_on_the_thread_until_it_is_quick
 async def test_a_sync_at_once_that_fails_ends_everything(driven: Driven) -> None:
     driven.store.error = OSError("input/output error")
     driven.receive("n1", append(1, records=entries(2, 1)))
-    await until(lambda: driven.failed, "it is told")
+    await eventually_async(lambda: driven.failed, "it is told")
     assert driven.failed == [driven.store.error]
     assert driven.answers(AppendResponse) == []

@@ -14,8 +14,9 @@ from consensus.errors import ConsensusError, LeftBehind, NotLeader, OutcomeUnkno
 from consensus.membership import Membership, MembershipRefused
 from consensus.raft.recovery import make_only_voter, members_of
 from consensus.replica import Replica
-from tests.consensus.cluster import DEADLINE_S, Cluster, until
+from tests.consensus.cluster import DEADLINE_S, Cluster
 from tests.consensus.rocks import RocksStore
+from tests.waiting import eventually_async
 
 TIMING = Timing(heartbeat_s=0.05, election_s_min=0.4, election_s_max=0.8, leader_fallback_s=0.8)
 """For tests in which a leader falls silent while its process runs."""
@@ -25,7 +26,9 @@ PASSING = ("change-in-progress", "not-ready", "not-caught-up", "quorum-at-risk")
 
 async def leading(cluster: Cluster) -> Replica:
     """The newest leader, whether or not those who wait to be added have heard of it."""
-    await until(lambda: any(each.is_leader for each in cluster.replicas.values()), "there is a leader")
+    await eventually_async(
+        lambda: any(each.is_leader for each in cluster.replicas.values()), "there is a leader"
+    )
     return max(
         (each for each in cluster.replicas.values() if each.is_leader), key=lambda each: each.status().term
     )
@@ -81,7 +84,9 @@ async def test_a_server_joins_catches_up_and_votes(tmp_path: Path, secured: bool
         await write(cluster, b"before")
         for node_id in ("n1", "n2"):
             await join(cluster, node_id)
-            await until(lambda: b"before" in payloads(cluster, node_id), "it has what was written before")  # noqa: B023
+            await eventually_async(
+                lambda n=node_id: b"before" in payloads(cluster, n), "it has what was written before"
+            )
         assert {each.id for each in heard[-1].voters} == {"n0", "n1", "n2"}
         # They carry the cluster without the one that began it.
         await cluster.stop("n0")
@@ -105,7 +110,9 @@ async def test_every_member_is_replaced_under_load_and_nothing_is_lost(tmp_path:
         for old, new in (("n0", "n3"), ("n1", "n4"), ("n2", "n5")):
             await join(cluster, new, contact=old)
             await on_leader(cluster, lambda leader: leader.remove(old), done="member-unknown")  # noqa: B023
-            await until(lambda: cluster.replicas[old].membership_committed, "it knows that it is out")  # noqa: B023
+            await eventually_async(
+                lambda n=old: cluster.replicas[n].membership_committed, "it knows that it is out"
+            )
             assert cluster.replicas[old].membership.get(old) is None
             await cluster.stop(old)
         stopped = True
@@ -115,7 +122,7 @@ async def test_every_member_is_replaced_under_load_and_nothing_is_lost(tmp_path:
         with pytest.raises(MembershipRefused) as refused:
             await leader.add_learner(cluster.member("n0"))
         assert refused.value.reason == "member-retired"
-        await until(
+        await eventually_async(
             lambda: all(written <= payloads(cluster, each) for each in ("n3", "n4", "n5")), "all have all"
         )
         assert cluster.fatal == []
@@ -135,9 +142,9 @@ async def test_a_lost_disk_comes_back_by_itself(tmp_path: Path) -> None:
                     for each in known
                 )
 
-            await until(is_back, f"{node_id} votes again, with another disk")
+            await eventually_async(is_back, f"{node_id} votes again, with another disk")
             await write(cluster, node_id.encode())
-        await until(
+        await eventually_async(
             lambda: all(
                 payloads(cluster, each) == {b"first", b"n0", b"n1", b"n2"} for each in cluster.machines
             ),
@@ -155,7 +162,7 @@ async def test_two_lost_disks_of_three_do_not_make_a_new_cluster(tmp_path: Path)
         for node_id in ("n0", "n1"):
             await cluster.lose_disk(node_id)
         survivor = await cluster.start("n2")
-        await until(lambda: all(each.connected for each in survivor.status().members), "they meet")
+        await eventually_async(lambda: all(each.connected for each in survivor.status().members), "they meet")
         await asyncio.sleep(2 * TIMING.election_s_max)  # In which they would have elected one.
         assert [each.is_leader for each in cluster.replicas.values()] == [False] * 3
         assert payloads(cluster, "n0") == payloads(cluster, "n1") == set()
@@ -174,7 +181,9 @@ async def test_a_member_that_was_away_lets_in_who_was_added_meanwhile(tmp_path: 
         if leader is not cluster.replicas["n3"]:
             await leader.transfer_leadership("n3")
         await cluster.start("n2")
-        await until(lambda: cluster.replicas["n2"].membership.get("n3") is not None, "n2 has caught up")
+        await eventually_async(
+            lambda: cluster.replicas["n2"].membership.get("n3") is not None, "n2 has caught up"
+        )
         await cluster.stop("n1")
         await write(cluster, b"last")
         assert payloads(cluster, "n3") == {b"first", b"last"}
@@ -184,7 +193,7 @@ async def test_a_cluster_made_by_recovery_leaves_a_running_one_alone(tmp_path: P
     """An operator recovers n2 although the others serve; both clusters go on, each by itself."""
     async with Cluster(tmp_path, joining=1) as cluster:
         await write(cluster, b"before")
-        await until(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
+        await eventually_async(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
         await cluster.stop("n2")
         for number in range(20):
             await write(cluster, b"since%d" % number)
@@ -194,10 +203,12 @@ async def test_a_cluster_made_by_recovery_leaves_a_running_one_alone(tmp_path: P
         assert set(members_of(store).retired) == {"n0", "n1"}
         store.close()
         n2 = await cluster.start("n2")
-        await until(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")
+        await eventually_async(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")
         others = [cluster.replicas[each] for each in ("n0", "n1", "n3")]
-        await until(lambda: n2.counters.connections_refused, "n2 has refused a former member")
-        await until(lambda: n2.is_leader and any(each.is_leader for each in others), "both have a leader")
+        await eventually_async(lambda: n2.counters.connections_refused, "n2 has refused a former member")
+        await eventually_async(
+            lambda: n2.is_leader and any(each.is_leader for each in others), "both have a leader"
+        )
         assert cluster.fatal == []
         assert payloads(cluster, "n2") == {b"before", b"recovered"}
         assert not any(b"recovered" in payloads(cluster, each) for each in ("n0", "n1", "n3"))
@@ -208,7 +219,7 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
     """Together they are a majority, and would continue the old cluster beside the new one."""
     async with Cluster(tmp_path, secured=secured) as cluster:
         await write(cluster, b"before")
-        await until(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
+        await eventually_async(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
         for node_id in ("n0", "n1", "n2"):
             await cluster.stop(node_id)
         store = RocksStore(tmp_path / "n2")
@@ -216,10 +227,10 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
         assert set(members_of(store).retired) == {"n0", "n1"}
         store.close()
         await cluster.start("n2")
-        await until(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")
+        await eventually_async(lambda: b"recovered" in payloads(cluster, "n2"), "n2 serves alone")
         for node_id in ("n0", "n1"):
             await cluster.start(node_id)
-        await until(lambda: len(cluster.fatal) == 2, "both have stopped")
+        await eventually_async(lambda: len(cluster.fatal) == 2, "both have stopped")
         assert {node_id for node_id, _ in cluster.fatal} == {"n0", "n1"}
         assert all(isinstance(error, LeftBehind) for _, error in cluster.fatal)
         await write(cluster, b"after")
@@ -229,7 +240,7 @@ async def test_members_that_a_recovery_gave_up_stop_when_they_return(tmp_path: P
 async def test_a_member_cannot_stop_others_by_claiming_a_recovery(tmp_path: Path) -> None:
     async with Cluster(tmp_path, secured=True) as cluster:
         await write(cluster, b"before")
-        await until(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
+        await eventually_async(lambda: b"before" in payloads(cluster, "n2"), "n2 has it, too")
         for node_id in ("n0", "n1", "n2"):
             await cluster.stop(node_id)
         store = RocksStore(tmp_path / "n2")
@@ -237,10 +248,10 @@ async def test_a_member_cannot_stop_others_by_claiming_a_recovery(tmp_path: Path
         store.close()
         cluster.secrets["n2"] = "guessed"
         n2 = await cluster.start("n2")
-        await until(lambda: b"claimed" in payloads(cluster, "n2"), "n2 turns the others away")
+        await eventually_async(lambda: b"claimed" in payloads(cluster, "n2"), "n2 turns the others away")
         others = [await cluster.start(node_id) for node_id in ("n0", "n1")]
-        await until(lambda: n2.counters.connections_refused > 3, "n2 has told both")
-        await until(lambda: any(each.is_leader for each in others), "the others have a leader")
+        await eventually_async(lambda: n2.counters.connections_refused > 3, "n2 has told both")
+        await eventually_async(lambda: any(each.is_leader for each in others), "the others have a leader")
         assert cluster.fatal == []
 
 
@@ -253,7 +264,7 @@ async def test_a_removed_member_is_refused_and_disturbs_nobody(tmp_path: Path) -
         leader = await leading(cluster)
         term = leader.status().term
         await cluster.start(gone)
-        await until(lambda: leader.counters.connections_refused > 2, "it is refused")
+        await eventually_async(lambda: leader.counters.connections_refused > 2, "it is refused")
         assert (leader.is_leader, leader.status().term) == (True, term)
         assert [each.id for each in leader.status().members] == sorted({"n0", "n1", "n2"} - {gone})
 
@@ -266,21 +277,21 @@ async def test_a_member_comes_back_although_all_it_knows_were_replaced(
     """n0 is away, or loses its disk, and knows n1 and n2 only; n3 and n4 have their places."""
     async with Cluster(tmp_path, joining=2, secured=secured) as cluster:
         await write(cluster, b"before")
-        await until(lambda: b"before" in payloads(cluster, "n0"), "n0 has it")
+        await eventually_async(lambda: b"before" in payloads(cluster, "n0"), "n0 has it")
         await cluster.stop("n0")
         for old, new in (("n1", "n3"), ("n2", "n4")):
             await join(cluster, new, contact=old)
             await on_leader(cluster, lambda leader: leader.remove(old), done="member-unknown")  # noqa: B023
-            await until(lambda: not cluster.replicas[old].is_leader, f"{old} has handed over")  # noqa: B023
+            await eventually_async(lambda: not cluster.replicas[old].is_leader, f"{old} has handed over")  # noqa: B023
             await cluster.stop(old)
         await write(cluster, b"after")
         await (cluster.start("n0") if keeps_disk else cluster.lose_disk("n0"))
-        await until(lambda: {b"before", b"after"} <= payloads(cluster, "n0"), "n0 has everything")
+        await eventually_async(lambda: {b"before", b"after"} <= payloads(cluster, "n0"), "n0 has everything")
 
         def votes() -> bool:
             return all(each.membership.voter_ids == {"n0", "n3", "n4"} for each in cluster.replicas.values())
 
-        await until(votes, "n0 votes again")
+        await eventually_async(votes, "n0 votes again")
         # Its vote counts: without one of the others it is needed.
         await cluster.stop("n3")
         await write(cluster, b"with the vote of n0")

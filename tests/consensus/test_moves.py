@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.cluster import Cluster, until
+from tests.consensus.cluster import Cluster
 from tests.consensus.test_live_membership import join, leading, payloads, write
+from tests.waiting import eventually_async
 
 
 async def move(cluster: Cluster, *node_ids: str) -> None:
@@ -41,7 +42,7 @@ async def all_know(cluster: Cluster) -> None:
         ]
         return all(ports == {f"n{i}": port for i, port in enumerate(cluster.ports)} for ports in known)
 
-    await until(recorded, "all have the new addresses")
+    await eventually_async(recorded, "all have the new addresses")
 
 
 @pytest.mark.parametrize("secured", [False, True], ids=["plain", "tls"])
@@ -55,15 +56,15 @@ async def test_a_member_hears_a_leader_that_moved_and_is_not_in_its_settings(
             await restart(cluster, node_id)
         await lead(cluster, "n0")
         await write(cluster, b"moved")
-        await until(lambda: b"moved" in payloads(cluster, "n3"), "n3 hears n0")
+        await eventually_async(lambda: b"moved" in payloads(cluster, "n3"), "n3 hears n0")
         # Neither n0 nor n3 has the other one in its settings.
         await move(cluster, "n3")
         await lead(cluster, "n0")
         await write(cluster, b"both moved")
-        await until(lambda: b"both moved" in payloads(cluster, "n3"), "n3 hears n0 again")
+        await eventually_async(lambda: b"both moved" in payloads(cluster, "n3"), "n3 hears n0 again")
         await join(cluster, "n4", contact="n1")
         await write(cluster, b"joined")
-        await until(lambda: b"joined" in payloads(cluster, "n4"), "n4 hears n0")
+        await eventually_async(lambda: b"joined" in payloads(cluster, "n4"), "n4 hears n0")
         await all_know(cluster)
         assert cluster.fatal == []
 
@@ -76,7 +77,7 @@ async def test_a_member_whose_settings_have_the_former_address_names_them(
         former = cluster.ports[0]
         await move(cluster, "n0")
         said = f"n0 is at 127.0.0.1:{cluster.ports[0]}, not at 127.0.0.1:{former}: correct its line in peers"
-        await until(lambda: caplog.text.count(said) == 2, "n1 and n2 have said so")
+        await eventually_async(lambda: caplog.text.count(said) == 2, "n1 and n2 have said so")
 
 
 async def test_a_voter_that_moved_is_found_without_a_leader(tmp_path: Path) -> None:
@@ -89,7 +90,7 @@ async def test_a_voter_that_moved_is_found_without_a_leader(tmp_path: Path) -> N
         await cluster.start("n0")
         await cluster.start("n1")
         await write(cluster, b"moved")
-        await until(lambda: b"moved" in payloads(cluster, "n1"), "n1 follows")
+        await eventually_async(lambda: b"moved" in payloads(cluster, "n1"), "n1 follows")
         await all_know(cluster)
 
 
@@ -101,4 +102,4 @@ async def test_a_cluster_that_moved_as_a_whole_records_all_addresses(tmp_path: P
         await all_know(cluster)
         await write(cluster, b"moved")
         for node_id in cluster.machines:
-            await until(lambda: b"moved" in payloads(cluster, node_id), f"{node_id} has it")  # noqa: B023
+            await eventually_async(lambda: b"moved" in payloads(cluster, node_id), f"{node_id} has it")  # noqa: B023

@@ -13,8 +13,9 @@ from consensus import limits
 from consensus.config import Peer, ReplicaConfig, Role, Timing
 from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed, ReplicaStopped
 from consensus.replica import Replica
-from tests.consensus.cluster import Cluster, until
+from tests.consensus.cluster import Cluster
 from tests.consensus.rocks import Recorder, RocksStore
+from tests.waiting import eventually_async
 
 
 @pytest.fixture
@@ -28,7 +29,7 @@ async def test_a_proposal_is_applied_everywhere_in_one_order(cluster: Cluster) -
     leader = await cluster.leader()
     results = await asyncio.gather(*(leader.propose(b"%d" % i) for i in range(500)))
     assert results == list(range(1, 501))
-    await until(
+    await eventually_async(
         lambda: all(len(machine.applied) == 500 for machine in cluster.machines.values()), "all have applied"
     )
     assert len({tuple(machine.applied) for machine in cluster.machines.values()}) == 1
@@ -55,14 +56,16 @@ async def test_status_shows_every_member(cluster: Cluster) -> None:
     leader = await cluster.leader()
     await leader.propose(b"x")
     last_index = leader.status().last_index
-    await until(
+    await eventually_async(
         lambda: all(each.match_index == last_index for each in leader.status().members), "all have it"
     )
     status = leader.status()
     assert (status.role, status.leader_id) == (Role.LEADER, status.node_id)
     assert status.commit_index == status.applied_index == last_index
     assert [(each.id, each.zone) for each in status.members] == [("n0", "z0"), ("n1", "z1"), ("n2", "z2")]
-    await until(lambda: all(each.connected for each in leader.status().members), "all are connected")
+    await eventually_async(
+        lambda: all(each.connected for each in leader.status().members), "all are connected"
+    )
     follower = cluster.others(leader)[0].status()
     assert (follower.role, follower.term) == (Role.FOLLOWER, status.term)
     assert all(each.match_index is None for each in follower.members)
@@ -78,7 +81,7 @@ async def test_work_goes_on_without_the_leader_and_it_comes_back(cluster: Cluste
     await asyncio.gather(*(second.propose(b"%d" % i) for i in range(50)))
     await cluster.start(first_id)
     machines = cluster.machines.values()
-    await until(lambda: all(len(each.applied) == 51 for each in machines), "all have everything")
+    await eventually_async(lambda: all(len(each.applied) == 51 for each in machines), "all have everything")
     assert len({tuple(each.applied) for each in machines}) == 1
 
 
@@ -107,7 +110,7 @@ async def test_a_member_that_comes_back_is_dialled_at_once(
     await cluster.stop(returning)
     await cluster.start(returning)
     await leader.propose(b"news")
-    await until(
+    await eventually_async(
         lambda: any(payload == b"news" for _, payload in cluster.machines[returning].applied),
         "it hears of the entry",
     )
@@ -131,7 +134,7 @@ async def cut_off(cluster: Cluster, first: Replica) -> None:
         await read
     assert not first.is_leader
     assert first.leader_id is None
-    await until(lambda: seen == [False], "the callback was called")
+    await eventually_async(lambda: seen == [False], "the callback was called")
 
 
 async def test_a_leader_is_new_until_it_has_applied_the_earlier_terms(tmp_path: Path) -> None:
@@ -152,7 +155,9 @@ async def test_everything_stopped_and_started_again_is_all_there(tmp_path: Path)
     async with Cluster(tmp_path) as cluster:
         leader = await cluster.leader()
         await asyncio.gather(*(leader.propose(b"%d" % i) for i in range(100)))
-        await until(lambda: all(len(m.applied) == 100 for m in cluster.machines.values()), "all applied")
+        await eventually_async(
+            lambda: all(len(m.applied) == 100 for m in cluster.machines.values()), "all applied"
+        )
         term = leader.status().term
         for node_id in list(cluster.replicas):
             await cluster.stop(node_id)
@@ -203,7 +208,7 @@ async def test_a_disk_error_stops_the_member_at_once_and_the_others_go_on(tmp_pa
         await leader.propose(b"x")
         store.failing = True
         await leader.propose(b"y")
-        await until(lambda: cluster.fatal, "it has stopped")
+        await eventually_async(lambda: cluster.fatal, "it has stopped")
         [(node_id, error)] = cluster.fatal
         assert (node_id, str(error)) == (victim_id, "input/output error")
         assert await leader.propose(b"z") == 3

@@ -19,9 +19,9 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from node.api.v1.routes import ROUTES
-from tests.cluster.cluster import wait_until
 from tests.house.tree import ROOT
 from tests.ports import free_port
+from tests.waiting import eventually
 
 CHART = ROOT / "deploy" / "helm" / "stele"
 PROMTOOL = shutil.which("promtool")
@@ -71,8 +71,10 @@ def kubectl(programs: Path, tmp_path: Path) -> Iterator[list[str]]:
             running.callback(process.terminate)
         found = [str(programs / "kubectl"), *client.split()]
         ready = [*found, "get", "namespace", "default"]
-        wait_until(
-            lambda: subprocess.run(ready, capture_output=True, check=False).returncode == 0, 300, "it serves"
+        eventually(
+            lambda: subprocess.run(ready, capture_output=True, check=False).returncode == 0,
+            "it serves",
+            within_s=300,
         )
         yield found
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import wait_until
 from tests.house.tree import ROOT
 from tests.ports import free_port
+from tests.waiting import eventually
 
 TOOLS = all(shutil.which(each, path="/usr/sbin:/usr/bin:/sbin:/bin") for each in ("buildah", "debootstrap"))
 AUTHORITIES = Path("/etc/ssl/certs/ca-certificates.crt")
@@ -93,7 +93,7 @@ def test_a_node_serves_in_the_container(container: tuple[Buildah, str]) -> None:
     running = subprocess.Popen(command, env={**os.environ, "BUILDAH_ISOLATION": "chroot"})
     try:
         look = f"curl -sf http://127.0.0.1:{port}/readyz"
-        wait_until(lambda: subprocess.run(look.split(), check=False).returncode == 0, 60, "the node serves")
+        eventually(lambda: subprocess.run(look.split(), check=False).returncode == 0, "the node serves")
     finally:
         running.terminate()
         running.wait(60)

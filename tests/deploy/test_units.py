@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import wait_until
 from tests.house.tree import ROOT
+from tests.waiting import eventually
 
 SYSTEMD = Path("/lib/systemd/systemd")
 BOOT = ROOT / "tests" / "deploy" / "boot"
@@ -83,20 +83,19 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
         process = subprocess.Popen(["bash", "-c", ENTER_GROUP, group, *boot.split()], stdout=log, stderr=log)
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
     try:
-        wait_until(lambda: process.poll() is not None or children.read_text() != "", 60, "it boots")
+        eventually(lambda: process.poll() is not None or children.read_text() != "", "it boots")
         found = Host(int(children.read_text()))
-        wait_until(
+        eventually(
             lambda: (
                 process.poll() is not None or found.ask("systemctl is-active basic.target").returncode == 0
             ),
-            60,
             "systemd runs",
         )
         yield found
     finally:
         process.kill()
         process.wait()
-        wait_until(lambda: removed(group), 60, "all processes of the host have ended")
+        eventually(lambda: removed(group), "all processes of the host have ended")
 
 
 def removed(group: Path) -> bool:
@@ -118,12 +117,11 @@ def test_a_node_and_its_backups_run_as_units(host: Host) -> None:
 
     process = host.run("systemctl show -P MainPID steled@n0")
     host.run("systemctl kill -s KILL steled@n0")
-    wait_until(
+    eventually(
         lambda: (
             host.ask("systemctl is-active steled@n0").returncode == 0
             and host.run("systemctl show -P MainPID steled@n0") != process
         ),
-        60,
         "systemd starts the node again",
     )
     host.run("stele document get books cars a")
@@ -137,8 +135,7 @@ def test_a_node_and_its_backups_run_as_units(host: Host) -> None:
     timer = "/etc/systemd/system/stele-backup.timer.d"
     host.run(f"mkdir {timer}; printf '{SOON}' > {timer}/soon.conf; systemctl daemon-reload")
     host.run("systemctl start stele-backup.timer")
-    wait_until(
+    eventually(
         lambda: "applied_index" in host.ask("stele backup list /var/lib/stele-backups").stdout,
-        60,
         "the timer backs up",
     )

@@ -16,8 +16,8 @@ from stele.client import BlockingClient
 from stele.hardware import HardwareKey
 from tests.hardware.softhsm import SoftHsm
 from tests.node.guarded import Guarded
-from tests.node.served import until
 from tests.ports import free_port
+from tests.waiting import eventually
 
 NODES = ("n0", "n1", "n2")
 
@@ -66,7 +66,9 @@ def start(cluster: list[Guarded]) -> None:
         node.begin()
     for node in cluster:
         node.until_ready()
-    until(lambda: all(len(recorded_history(each.config).replicas) == len(NODES) for each in cluster), "keys")
+    eventually(
+        lambda: all(len(recorded_history(each.config).replicas) == len(NODES) for each in cluster), "keys"
+    )
 
 
 @pytest.mark.parametrize("in_hardware", [("n0",), ("n1", "n2")])
@@ -105,13 +107,13 @@ def test_the_corrected_setting_replaces_a_former_cosigner_key_after_the_loss_of_
     shutil.rmtree(node.config.data_dir)
     configure(node)
     node.begin()
-    until(lambda: "cosigner-key-unrecorded" in node.alarms(), "an alarm")
+    eventually(lambda: "cosigner-key-unrecorded" in node.alarms(), "an alarm")
 
     node.stop()
     configure(node, cosigner_key_file=current)
     node.begin()
     node.until_ready()
-    until(lambda: "cosigner" not in "".join(node.alarms()), "no alarm")
+    eventually(lambda: "cosigner" not in "".join(node.alarms()), "no alarm")
     with BlockingClient(node.url, tls=node.tls, token=node.admin) as client:
         client.create_ledger("cars")
         client.ledger("cars").create_table("cars")
@@ -136,7 +138,7 @@ def test_the_cosigner_key_of_another_node_is_an_alarm_until_it_is_rotated(
         way_out = b"steled keys create, and run steled keys rotate-replica --uri"
         return [each for each in cluster if way_out in each.send(each.admin, "GET", "/readyz").body]
 
-    until(lambda: bool(alarmed()), "an alarm")
+    eventually(lambda: bool(alarmed()), "an alarm")
     (second,) = alarmed()
     rotate_replica(second.config, ml_dsa=False, uri=new)
     with BlockingClient(second.url, tls=second.tls, token=second.admin) as client:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from stele.hardware import (
 from stele.private_keys import PrivateKeyInvalid, encode_private_key, load_or_create_key, read_private_keys
 from stele.verify.note import VerifierKey, open_note
 from tests.hardware.softhsm import PIN, SoftHsm, lossy_module
+from tests.waiting import eventually
 
 
 @pytest.fixture
@@ -31,13 +32,11 @@ def key(softhsm: SoftHsm) -> HardwareKey:
 
 
 def until_it_signs(key: HardwareKey) -> bytes:
-    deadline = time.monotonic() + 60
-    while True:
-        try:
+    def signature():
+        with suppress(TokenUnavailable):
             return key.sign(b"again")
-        except TokenUnavailable:
-            assert time.monotonic() < deadline, "the token does not come back"
-            time.sleep(0.05)
+
+    return eventually(signature, "the token is back")
 
 
 def test_a_key_signs_notes_that_verify(key: HardwareKey) -> None:
@@ -90,14 +89,13 @@ def test_a_token_that_hangs_costs_one_deadline(
     softhsm: SoftHsm, key: HardwareKey, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key.sign(b"before")
-    monkeypatch.setattr(token, "CALL_TIMEOUT_S", 3.0)
+    monkeypatch.setattr(token, "CALL_TIMEOUT_S", 0.5)
     with softhsm.hanging():
         with pytest.raises(TokenUnavailable, match=r"does not answer.*restart this process"):
             key.sign(b"held up")
-        began = time.monotonic()
+        monkeypatch.setattr(token, "CALL_TIMEOUT_S", 3_600.0)  # A second wait would hang.
         with pytest.raises(TokenUnavailable, match="does not answer"):
             key.sign(b"refused at once")
-        assert time.monotonic() - began < 3.0
     until_it_signs(key)
 
 

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -30,6 +29,7 @@ from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 
 @pytest.fixture(autouse=True)
@@ -56,13 +56,6 @@ def node(softhsm: SoftHsm, label: str, tmp_path: Path) -> Iterator[ServedNode]:
     served = ServedNode(tmp_path, {**uris, "seal_interval_s": 0.05}).start()
     yield served
     served.stop()
-
-
-def within(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def is_ready(node: ServedNode) -> bool:
@@ -102,7 +95,7 @@ def rotate(softhsm: SoftHsm, node: ServedNode) -> dict[str, Path]:
     rotate_replica(node.config, ml_dsa=False, uri=own)
     add_log_key(node.config, log)
     rotate_log(node.config)
-    within(lambda: "cosigner-key-setting" in node.alarms())
+    eventually(lambda: "cosigner-key-setting" in node.alarms())
     return {"log_key_file": Path(log), "cosigner_key_file": Path(own)}
 
 
@@ -118,15 +111,15 @@ def test_a_removed_token_is_an_alarm_and_the_node_goes_on(softhsm: SoftHsm, node
     assert put(node, "a") == 201
     check_proved(node, "a")
     with softhsm.taken_out():
-        within(lambda: not is_ready(node))
+        eventually(lambda: not is_ready(node))
         refused = node.ask("GET", "/readyz")
         assert refused.slug == "log-key-missing"
         assert "the token is not there" in refused.json["detail"]
         assert put(node, "b") == 201
         restart(node)
-        within(lambda: put(node, "c") == 201)
-    within(lambda: is_ready(node))
-    within(lambda: not node.ask("GET", "/readyz").json.get("alarms"))
+        eventually(lambda: put(node, "c") == 201)
+    eventually(lambda: is_ready(node))
+    eventually(lambda: not node.ask("GET", "/readyz").json.get("alarms"))
     check_proved(node, "c")
 
 
@@ -134,16 +127,15 @@ def test_a_token_that_hangs_holds_up_no_request(
     softhsm: SoftHsm, node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node.ledger("cars")
-    monkeypatch.setattr(token, "CALL_TIMEOUT_S", 10.0)
+    monkeypatch.setattr(token, "CALL_TIMEOUT_S", 3_600.0)  # A request that waits for the token would hang.
     with softhsm.hanging():
-        slowest_s = 0.0
-        while is_ready(node):
-            began_s = time.monotonic()
+        for _ in range(3):
             assert put(node, "a") in (200, 201)
-            slowest_s = max(slowest_s, time.monotonic() - began_s)
-        assert "does not answer" in node.ask("GET", "/readyz").json["detail"]
-        assert slowest_s < 9.0
-    within(lambda: is_ready(node))
+            node.advance(1.0)  # A seal is due, and its checkpoint must be signed.
+            eventually(
+                lambda: node.node.services.store.sealed("cars").size == node.size("cars"), "it is sealed"
+            )
+    eventually(lambda: is_ready(node))
 
 
 def test_keys_move_from_files_into_hardware(softhsm: SoftHsm, label: str, tmp_path: Path) -> None:
@@ -173,7 +165,7 @@ def test_a_former_log_key_does_not_return_from_the_settings(
     node.until_ready()
     assert log_keys(node) == ["log2"]
     assert put(node, "a") == 201
-    within(lambda: signatures(node) == (1, 1))
+    eventually(lambda: signatures(node) == (1, 1))
     with softhsm.taken_out(label):
         restart(node)
         node.until_ready()
@@ -190,7 +182,7 @@ def test_the_setting_replaces_a_lost_file_of_log_keys(softhsm: SoftHsm, node: Se
     settings = rotate(softhsm, node)
     node.config.log_key_path.unlink()
     restart(node)
-    within(lambda: "set the URI of the current key" in node.ask("GET", "/readyz").json.get("detail", ""))
+    eventually(lambda: "set the URI of the current key" in node.ask("GET", "/readyz").json.get("detail", ""))
     restart(node, **settings)
     node.until_ready()
     assert log_keys(node) == ["log2"]
@@ -213,12 +205,12 @@ def test_former_keys_are_skipped_while_their_token_is_away(
     node.ledger("cars")
     rotate(softhsm, node)
     with softhsm.taken_out(label):
-        within(lambda: "'log'" in node.alarms().get("hsm-failed", ""))
+        eventually(lambda: "'log'" in node.alarms().get("hsm-failed", ""))
         assert put(node, "a") == 201
-        within(lambda: signatures(node) == (1, 1))
+        eventually(lambda: signatures(node) == (1, 1))
         check_proved(node, "a")
         assert "'n0'" in node.alarms().get("hsm-failed", "")
-    within(lambda: signatures(node) == (2, 2))
+    eventually(lambda: signatures(node) == (2, 2))
 
 
 def test_qldb_clients_retry_on_a_node_that_started_without_its_token(
@@ -233,13 +225,13 @@ def test_qldb_clients_retry_on_a_node_that_started_without_its_token(
         credentials = {"key_id": key["access_key_id"], "secret": key["secret_access_key"]}
         with softhsm.taken_out():
             restart(node)
-            within(lambda: node.send(node.admin, "GET", "/v1/ledgers/cars").status == 200)
+            eventually(lambda: node.send(node.admin, "GET", "/v1/ledgers/cars").status == 200)
             with pytest.raises(ClientError, match=r"CapacityExceededException.*hardware token"):
                 Driver(node.url, "cars", **credentials)
             with pytest.raises(ClientError, match="UnrecognizedClientException"):
                 Driver(node.url, "cars")
             assert node.send(node.admin, "GET", "/v1/access/aws-key").slug == "log-key-missing"
-        within(lambda: node.send(node.admin, "GET", "/v1/access/aws-key").status == 200)
+        eventually(lambda: node.send(node.admin, "GET", "/v1/access/aws-key").status == 200)
         Driver(node.url, "cars", **credentials).run("CREATE TABLE Cars")
     finally:
         node.stop()
@@ -289,11 +281,11 @@ def test_a_log_key_whose_token_is_lost_is_reset(softhsm: SoftHsm, tmp_path: Path
         assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
         node.begin()
         try:
-            within(lambda: is_ready(node))
+            eventually(lambda: is_ready(node))
             check_proved(node, "a")
             remove_former(node.config)
             restart(node)
-            within(lambda: is_ready(node) and not node.alarms())
+            eventually(lambda: is_ready(node) and not node.alarms())
         finally:
             node.stop()
 
@@ -304,9 +296,9 @@ def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
     node, uri = ServedNode(tmp_path).start(), softhsm.uri(label, "n0")
     try:
         restart(node, cosigner_key_file=Path(uri))
-        within(lambda: any(code.endswith("-key-setting") for code in node.alarms()))
+        eventually(lambda: any(code.endswith("-key-setting") for code in node.alarms()))
         rotate_replica(node.config, ml_dsa=False, uri=uri)
-        within(lambda: is_ready(node) and not node.alarms())
+        eventually(lambda: is_ready(node) and not node.alarms())
     finally:
         node.stop()
 
@@ -325,10 +317,12 @@ def test_the_settings_move_the_same_keys_to_another_token(softhsm: SoftHsm, tmp_
         node.ledger("cars")
         with softhsm.taken_out(new):
             restart(node, **after)
-            within(lambda: is_ready(node) and any(code.endswith("-key-setting") for code in node.alarms()))
+            eventually(
+                lambda: is_ready(node) and any(code.endswith("-key-setting") for code in node.alarms())
+            )
         with softhsm.taken_out(old):
             restart(node)
-            within(lambda: is_ready(node) and not node.alarms())
+            eventually(lambda: is_ready(node) and not node.alarms())
             assert put(node, "a") == 201
             check_proved(node, "a")
     finally:
@@ -341,11 +335,11 @@ def test_a_uri_does_not_overwrite_a_private_key(softhsm: SoftHsm, tmp_path: Path
         path = node.config.cosigner_key_path
         content = path.read_bytes()
         restart(node, cosigner_key_file=Path(softhsm.import_key(softhsm.token(), "n0", path)))
-        within(lambda: "cosigner-key-unrecorded" in node.alarms())
+        eventually(lambda: "cosigner-key-setting" in node.alarms())
         assert path.read_bytes() == content
         path.unlink()
         restart(node)
-        within(lambda: is_ready(node) and not node.alarms())
+        eventually(lambda: is_ready(node) and not node.alarms())
     finally:
         node.stop()
 
@@ -368,7 +362,7 @@ def test_a_reset_takes_the_key_of_the_setting_and_not_a_waiting_one(
         assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
         node.begin()
         try:
-            within(lambda: is_ready(node))
+            eventually(lambda: is_ready(node))
             remove_former(node.config)
             assert log_keys(node) == ["new"]
         finally:

@@ -8,7 +8,6 @@ import json
 import socket
 import ssl
 import threading
-import time
 from collections.abc import Callable, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -68,15 +67,6 @@ def answer_of(raw: bytes) -> Answer:
     lines = head.decode().split("\r\n")
     headers = dict(line.split(": ", 1) for line in lines[1:])
     return Answer(int(lines[0].split()[1]), headers, body)
-
-
-def until(condition: Callable[[], Any], what: str) -> Any:
-    """What a condition returns once that is true."""
-    deadline = time.monotonic() + STARTED_WITHIN_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, what
-        time.sleep(0.02)
-    return found
 
 
 @dataclass

@@ -12,13 +12,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.upkeep import disk_space
-from tests.cluster.cluster import wait_until
 from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 LEDGER = "/v1/ledgers/books"
 DOCUMENT = f"{LEDGER}/tables/cars/documents/k"
-NOTICED_WITHIN_S = 60.0
 LITTLE_MIB, PLENTY_MIB = 300, 10_000
 
 
@@ -40,7 +39,7 @@ def node(tmp_path: Path, disk: Disk) -> Iterator[ServedNode]:
     served.ledger("books")
     assert served.ask("PUT", DOCUMENT, {"n": 1}).status == 201
     disk.free_mib = LITTLE_MIB
-    wait_until(lambda: served.ask("PUT", DOCUMENT, {"n": 1}).status == 503, NOTICED_WITHIN_S, "refused")
+    eventually(lambda: served.ask("PUT", DOCUMENT, {"n": 1}).status == 503, "refused")
     yield served
     served.stop()
 
@@ -71,7 +70,7 @@ def test_a_refused_write_names_the_disk_and_the_way_out(node: ServedNode, disk: 
     assert "disk of n0 has 300 MiB free" in put.stderr
 
     disk.free_mib = PLENTY_MIB
-    wait_until(lambda: node.ask("PUT", DOCUMENT, {"n": 2}).status == 200, NOTICED_WITHIN_S, "room again")
+    eventually(lambda: node.ask("PUT", DOCUMENT, {"n": 2}).status == 200, "room again")
 
 
 def test_reads_proofs_and_what_frees_space_go_on(node: ServedNode) -> None:

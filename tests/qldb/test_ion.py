@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from decimal import Decimal
 from typing import Any
 
@@ -94,11 +93,10 @@ def test_long_numbers_change_nothing_else(text: str, kind: type | None) -> None:
     assert ion_hash(read_plain_stream(text.encode())[0]) == ion_hash(value)
 
 
-def test_text_with_long_numbers_takes_no_longer() -> None:
+def test_text_with_long_numbers_needs_no_slow_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     text = f"[{','.join(['{a:1990-01-01,b:1.50}'] * 5_000)},1.{ZEROS}]"
-    begin = time.process_time()
-    read_text(text)
-    assert time.process_time() - begin < 5
+    monkeypatch.delattr("amazon.ion.simpleion.load_python")
+    assert len(read_text(text)) == 5_001
 
 
 DIGITS = "7" * 4300

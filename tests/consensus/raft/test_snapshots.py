@@ -90,7 +90,7 @@ class Leader(Bench):
         return got
 
     def follower(self, sink: MemorySink) -> Bench:
-        path = self.store_path / f"follower-{random.SystemRandom().randrange(1 << 40)}"
+        path = self.store_path / f"follower-{random.randrange(1 << 40)}"
         return Bench(path, snapshot_sink=sink)
 
     store_path: Path

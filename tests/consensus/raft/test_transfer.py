@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,7 @@ import pytest
 from consensus import limits
 from consensus.errors import NotLeader, TransferFailed
 from consensus.raft.messages import AppendResponse, Message, PreVote, RequestVote, TimeoutNow
-from tests.consensus.cluster import PATIENT, Cluster
+from tests.consensus.cluster import Cluster
 from tests.consensus.cores import TIMING, Bench, Outcome, append, replicating
 
 
@@ -144,10 +143,9 @@ async def test_the_leadership_goes_round_on_real_sockets_and_no_proposal_is_lost
             pending = [leader.propose(b"%d" % n) for n in range(20)]
             target_id = f"n{number}"
             if leader.leader_id != target_id:
-                began = time.monotonic()
+                term = leader.status().term
                 assert await leader.transfer_leadership(target_id) == target_id
-                # Below an election timeout: no member waited for one.
-                assert time.monotonic() - began < PATIENT.election_s_min
+                assert leader.status().term == term + 1
             await asyncio.gather(*pending)
             count += len(pending)
         last = await cluster.leader()

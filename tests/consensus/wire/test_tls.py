@@ -20,7 +20,8 @@ from consensus.wire.framing import frame
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
 from node import certificates
 from node.certificates import Issued, Validity, new_authority, new_member
-from tests.consensus.cluster import DEADLINE_S, Cluster, until
+from tests.consensus.cluster import DEADLINE_S, Cluster
+from tests.waiting import eventually_async
 
 FOREIGN_TERM = 1_000_000
 WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX)))
@@ -92,7 +93,7 @@ async def check_refused(
     for _ in range(3):
         assert await send_to(cluster.ports[0], data, context) == b""
         await check_at_work(cluster)
-    await until(lambda: refused(cluster) == before + 3, "all three are refused")
+    await eventually_async(lambda: refused(cluster) == before + 3, "all three are refused")
     assert (await cluster.leader()).status().term == term
     warnings = [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
     assert len(warnings) <= 1
@@ -172,7 +173,7 @@ async def test_plain_bytes_on_a_tls_port(
 ) -> None:
     before = refused(cluster)
     await send_to(cluster.ports[0], data, None)
-    await until(lambda: refused(cluster) == before + 1, "it is refused")
+    await eventually_async(lambda: refused(cluster) == before + 1, "it is refused")
     await check_at_work(cluster)
 
 
@@ -238,7 +239,7 @@ async def test_unfinished_handshakes_are_bounded_in_number(
 
 async def until_connected(cluster: Cluster) -> None:
     """Whoever used n1's certificate took the place of n1's link, and n1 takes it back."""
-    await until(
+    await eventually_async(
         lambda: all(each.connected for each in cluster.replicas["n1"].status().members), "n1 is connected"
     )
 
@@ -291,7 +292,7 @@ async def test_what_was_recorded_on_one_connection_is_worthless_on_another(
     before = refused(cluster)
     for _ in range(3):
         assert WELCOME not in await send_to(cluster.ports[0], bytes(recorded), None)
-    await until(lambda: refused(cluster) == before + 3, "every replay is refused")
+    await eventually_async(lambda: refused(cluster) == before + 3, "every replay is refused")
     await check_at_work(cluster)
 
 
@@ -314,4 +315,4 @@ async def test_attacks_take_no_memory(cluster: Cluster, tmp_path: Path) -> None:
         tracemalloc.stop()
     assert grown_bytes < 2 << 20
     assert len(transport._reported) < 32
-    await until(lambda: not transport._handshakes, "no stranger is left")
+    await eventually_async(lambda: not transport._handshakes, "no stranger is left")

@@ -17,8 +17,9 @@ from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
 from node import certificates
 from node.certificates import credential_files, new_authority, new_member
 from stele.files import write_private
-from tests.consensus.cluster import Cluster, until
+from tests.consensus.cluster import Cluster
 from tests.consensus.wire.test_tls import DAY, check_at_work, context_of, hello, send_to
+from tests.waiting import eventually_async
 
 
 async def speak_in_plain(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -45,17 +46,17 @@ async def test_the_wrong_member_at_the_other_end(tmp_path: Path, caplog: pytest.
         context.verify_mode = ssl.CERT_NONE
         server = await asyncio.start_server(listen, "127.0.0.1", cluster.ports[2], ssl=context)
         answered = "urn:stele:test:node:n1 answers where urn:stele:test:node:n2 should"
-        await until(lambda: caplog.text.count(answered) >= 6, "both have tried again and again")
+        await eventually_async(lambda: caplog.text.count(answered) >= 6, "both have tried again and again")
         server.close()
         plain = await asyncio.start_server(speak_in_plain, "127.0.0.1", cluster.ports[2])
-        await until(lambda: "WRONG_VERSION_NUMBER" in caplog.text, "the other is no TLS")
+        await eventually_async(lambda: "WRONG_VERSION_NUMBER" in caplog.text, "the other is no TLS")
         plain.close()
         assert set(heard) <= {b""}
         warnings = [each.getMessage() for each in caplog.records if each.levelno == logging.WARNING]
         assert sum(answered in each for each in warnings) == 2  # Once by n0, once by n1.
         await check_at_work(cluster)
         await cluster.start("n2")
-        await until(lambda: len(cluster.machines["n2"].applied) == 1, "n2 is back")
+        await eventually_async(lambda: len(cluster.machines["n2"].applied) == 1, "n2 is back")
 
 
 async def test_a_tls_member_and_a_plain_one_do_not_talk(
@@ -66,7 +67,9 @@ async def test_a_tls_member_and_a_plain_one_do_not_talk(
         await cluster.stop("n2")
         cluster.secured = False
         await cluster.start("n2")
-        await until(lambda: cluster.replicas["n2"].counters.connections_refused > 3, "TLS was tried")
+        await eventually_async(
+            lambda: cluster.replicas["n2"].counters.connections_refused > 3, "TLS was tried"
+        )
         assert cluster.replicas["n2"].leader_id is None
         assert not any(each.connected for each in cluster.replicas["n2"].status().members[:2])
         assert len([each for each in caplog.records if each.levelno == logging.WARNING]) <= 8
@@ -86,7 +89,7 @@ def test_it_runs_on_uvloop(tmp_path: Path) -> None:
                 assert await send_to(cluster.ports[0], b"GET / HTTP/1.1\r\n\r\n", None) == b""
             stranger = new_member(new_authority("test", DAY), "test", "n1", DAY)
             assert await send_to(cluster.ports[0], hello(), context_of(tmp_path, stranger)) == b""
-            await until(
+            await eventually_async(
                 lambda: (
                     sum(each.counters.connections_refused for each in cluster.replicas.values()) == before + 4
                 ),
@@ -120,7 +123,9 @@ async def test_the_authority_is_replaced_while_the_cluster_works(tmp_path: Path)
         await step(old_pem + new.certificate_pem(), certify=False)
         await step(old_pem + new.certificate_pem(), certify=True)
         await step(new.certificate_pem(), certify=False)
-        await until(lambda: {len(m.applied) for m in cluster.machines.values()} == {19}, "all is everywhere")
+        await eventually_async(
+            lambda: {len(m.applied) for m in cluster.machines.values()} == {19}, "all is everywhere"
+        )
 
 
 async def test_versions_that_do_not_meet_are_logged_once_and_the_others_go_on(
@@ -146,7 +151,7 @@ async def test_versions_that_do_not_meet_are_logged_once_and_the_others_go_on(
             welcome_at_a_later_version, "127.0.0.1", cluster.ports[2], ssl=cluster.tls("n2").server_context()
         )
         unoffered = f"chose version {later} of the protocol, which was not offered"
-        await until(lambda: caplog.text.count(unoffered) >= 4, "both have tried again")
+        await eventually_async(lambda: caplog.text.count(unoffered) >= 4, "both have tried again")
         server.close()
         warnings = [each.getMessage() for each in caplog.records if each.levelno == logging.WARNING]
         assert sum(f"it speaks versions {later} to {later + 1}" in each for each in warnings) == 1

@@ -40,8 +40,9 @@ from consensus.wire import handshake
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
 from consensus.wire.handshake import decode as decode_handshake
-from tests.consensus.cluster import DEADLINE_S, Cluster, until
+from tests.consensus.cluster import DEADLINE_S, Cluster
 from tests.consensus.cores import entries
+from tests.waiting import eventually_async
 
 COUNT = st.integers(0, (1 << 63) - 1)
 MESSAGES = st.one_of(
@@ -239,7 +240,7 @@ async def test_a_member_that_sends_nonsense_loses_its_connection_and_nothing_hap
     assert await send_to(cluster, 0, hello() + data) == WELCOME
     assert refused(cluster) == before + 1
     # The real n1 lost its connection to this usurper of its name, and takes it back.
-    await until(
+    await eventually_async(
         lambda: all(each.connected for each in cluster.replicas["n1"].status().members), "n1 is connected"
     )
     await check_at_work(cluster)
@@ -293,12 +294,12 @@ async def test_members_know_the_versions_of_each_other(
     monkeypatch.setattr(handshake, "PROTOCOL_VERSION_MAX", old)
     async with Cluster(tmp_path) as older:
         replica = older.replicas["n0"]
-        await until(lambda: replica.versions() == {"n1": old, "n2": old}, "n0 reaches everyone")
+        await eventually_async(lambda: replica.versions() == {"n1": old, "n2": old}, "n0 reaches everyone")
         monkeypatch.undo()
         await older.stop("n1")
-        await until(lambda: replica.versions() == {"n1": 0, "n2": old}, "n1 is down")
+        await eventually_async(lambda: replica.versions() == {"n1": 0, "n2": old}, "n1 is down")
         await older.start("n1")
-        await until(lambda: replica.versions() == {"n1": new, "n2": old}, "n1 is upgraded")
+        await eventually_async(lambda: replica.versions() == {"n1": new, "n2": old}, "n1 is upgraded")
 
 
 def test_every_new_field_of_a_message_has_a_version() -> None:
@@ -358,7 +359,7 @@ async def test_the_largest_entry_travels_whole(cluster: Cluster) -> None:
         with contextlib.suppress(NotLeader, OutcomeUnknown):  # The leader may change on a busy machine.
             await leader.propose(payload)
             is_committed = True
-    await until(
+    await eventually_async(
         lambda: all(m.applied and m.applied[-1][1] == payload for m in cluster.machines.values()),
         "all have applied it",
     )
@@ -372,7 +373,7 @@ async def test_messages_that_do_not_fit_the_send_buffer_are_dropped_and_come_lat
     leader = await cluster.leader()
     before = len(cluster.machines[leader.status().node_id].applied)
     await asyncio.gather(*(leader.propose(bytes(50_000)) for _ in range(200)))
-    await until(
+    await eventually_async(
         lambda: all(len(m.applied) == before + 200 for m in cluster.machines.values()), "all have applied"
     )
     assert leader.counters.messages_dropped > 0
@@ -391,10 +392,12 @@ async def test_notices_reach_those_who_know_them_and_give_way_to_raft(
     for node_id, replica in cluster.replicas.items():
         replica.on_notice(partial(hear, node_id))
     sender = cluster.replicas["n0"]
-    await until(lambda: all(each.connected for each in sender.status().members), "n0 reaches everyone")
+    await eventually_async(
+        lambda: all(each.connected for each in sender.status().members), "n0 reaches everyone"
+    )
     assert sender.notify("n1", b"one") == 1
     assert sender.notify(None, b"all") == 2
-    await until(lambda: len(heard) == 3, "all notices have come")
+    await eventually_async(lambda: len(heard) == 3, "all notices have come")
     assert sorted(heard) == [("n1", "n0", b"all"), ("n1", "n0", b"one"), ("n2", "n0", b"all")]
     assert sender.notify("n9", b"nobody") == 0
     with pytest.raises(ValueError, match="at most"):

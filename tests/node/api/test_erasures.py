@@ -6,7 +6,6 @@ import base64
 import json
 import secrets
 import shutil
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -27,12 +26,12 @@ from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
 from storage import directory
-from tests.node.served import Answer, ServedNode, until
+from tests.node.served import Answer, ServedNode
 from tests.storage.files import files_with
+from tests.waiting import eventually
 
 # Random, so that LZ4 leaves it whole in the files.
 SECRET = "".join(chr(0x4E00 + secrets.randbelow(20_000)) for _ in range(24))
-CLEARED_WITHIN_S = 60.0
 
 
 @pytest.fixture(scope="module")
@@ -55,14 +54,8 @@ def write(node: ServedNode, ledger: str, count: int = 3) -> str:
 
 
 def until_complete(node: ServedNode, ledger: str, seq: int) -> Any:
-    deadline = time.monotonic() + CLEARED_WITHIN_S
-    while True:
-        answer = node.ask("GET", f"/v1/ledgers/{ledger}/erasures/{seq}")
-        assert answer.status == 200
-        if answer.json["complete"]:
-            return answer.json
-        assert time.monotonic() < deadline, answer.json
-        time.sleep(0.05)
+    path = f"/v1/ledgers/{ledger}/erasures/{seq}"
+    return eventually(lambda: (state := node.ask("GET", path).json)["complete"] and state, "it is complete")
 
 
 def test_readers_get_410_with_the_erasures_block(node: ServedNode, ledger: str) -> None:
@@ -105,7 +98,7 @@ def test_a_former_database_keeps_an_erasure_incomplete(node: ServedNode, ledger:
     shutil.copytree(data / directory.STORE, former)
     seq = erase(node, ledger).json["seq"]
     place = f"/v1/ledgers/{ledger}/erasures/{seq}"
-    shown = until(
+    shown = eventually(
         lambda: next(
             (each for each in node.ask("GET", place).json["replicas"] if each["waiting_for"] == "copies"),
             None,

@@ -7,7 +7,6 @@ import copy
 import json
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -22,9 +21,11 @@ from node import limits
 from node.api.v1.query_workers import QueryWorkers
 from node.api.v1.statements import Done, Statements
 from node.config import Peer
+from tests.cluster.members import Members
+from tests.cluster.settled import settled
 from tests.node.api import test_garbage as garbage
 from tests.node.qldb.driver import Driver
-from tests.node.served import PATIENT, STARTED_WITHIN_S, ServedNode
+from tests.node.served import STARTED_WITHIN_S, ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually, eventually_async
 
@@ -36,6 +37,7 @@ MANY = 300
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[ServedNode]]:
+    """They run in this process, because the tests patch them."""
     ports = [(free_port(), free_port()) for _ in range(3)]
     peers = tuple(
         Peer(
@@ -73,7 +75,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[ServedNod
 
 
 def leader_and_follower(cluster: list[ServedNode]) -> tuple[ServedNode, ServedNode]:
-    leader_id = cluster[0].ask("GET", "/v1/cluster").json["leader"]
+    leader_id = settled(node.url for node in cluster)
     leader = next(node for node in cluster if node.config.node_id == leader_id)
     follower = next(node for node in cluster if node.config.node_id != leader_id)
     return leader, follower
@@ -173,7 +175,7 @@ def test_a_follower_waits_as_long_as_a_statement_may_take(
     run, statement = QueryWorkers.answer, "SELECT VALUE 1 FROM cars LIMIT 1"
 
     async def slowly(*arguments: Any) -> Any:
-        await asyncio.sleep(1.0)
+        await asyncio.sleep(1.0)  # Longer than a follower waits for other requests.
         return await run(*arguments)
 
     monkeypatch.setattr(QueryWorkers, "answer", slowly)
@@ -510,42 +512,27 @@ def test_any_node_hands_the_leadership_to_the_one_that_is_asked_for(cluster: lis
 
 
 def until_known(cluster: list[ServedNode], leader_id: str) -> None:
-    deadline = time.monotonic() + STARTED_WITHIN_S
-    while any(node.ask("GET", "/v1/cluster").json["leader"] != leader_id for node in cluster):
-        assert time.monotonic() < deadline
+    assert settled(node.url for node in cluster) == leader_id
 
 
-def test_a_leader_that_stops_hands_over_first(cluster: list[ServedNode]) -> None:
-    """The last test but one of the module: it stops a node."""
-    leader, _ = leader_and_follower(cluster)
-    others = [node for node in cluster if node is not leader]
-    leader.stop()
-    # No election timeout passes: who is left hears of the next leader at once.
-    began_s = time.monotonic()
-    ids = {node.config.node_id for node in others}
-    eventually(
-        lambda: {node.ask("GET", "/v1/cluster").json["leader"] for node in others} < ids, "both know it"
-    )
-    assert time.monotonic() - began_s < PATIENT.election_s_min
+def test_a_leader_that_stops_hands_over_first(tmp_path) -> None:
+    with Members(tmp_path).running() as members:
+        leader = members.settled()
+        members.stop(leader)
+        successor = members.settled(*set(members.http) - {leader})
+        assert successor in [json.loads(line).get("to") for line in members.log(leader).splitlines()]
 
 
-def test_without_a_majority_writes_are_refused_and_snapshots_still_read(cluster: list[ServedNode]) -> None:
-    """The last test of the module: it stops all nodes but one."""
-    running = [node for node in cluster if node.running]
-    _, follower = leader_and_follower(running)
-    for node in running:
-        if node is not follower:
-            node.stop()
-    path = "/v1/ledgers/books/tables/cars/documents/large"
-    deadline = time.monotonic() + STARTED_WITHIN_S
-    while follower.ask("GET", "/readyz").status == 200:
-        # Until the follower notices, it passes requests on to a leader that is not there.
-        # Or it is handed the leadership by a node that stops, and leads until it misses its majority.
-        refused = follower.ask("PUT", path, {"n": 1})
-        assert (refused.status, refused.slug) in {(503, "no-leader"), (503, "outcome-unknown")}
-        assert time.monotonic() < deadline
-    assert follower.ask("GET", "/readyz").slug == "no-leader"
-    assert follower.ask("PUT", path, {"n": 1}).slug == "no-leader"
-    assert follower.ask("GET", path).slug == "no-leader"
-    assert follower.ask("GET", "/v1/ledgers/books/tables/cars?consistency=snapshot").status == 200
-    assert follower.ask("GET", "/livez").status == 200
+def test_without_a_majority_writes_are_refused_and_snapshots_still_read(tmp_path) -> None:
+    with Members(tmp_path).running() as members:
+        leader = members.settled()
+        members.create(leader)
+        follower, other = sorted(set(members.http) - {members.settled()})
+        members.kill(other)
+        members.kill(leader)
+        eventually(lambda: members.ask(follower, "GET", "/readyz")[0] == 503, "it misses the leader")
+        path = "/v1/ledgers/books/tables/cars/documents/a"
+        for request in (("GET", "/readyz"), ("PUT", path, b"{}"), ("GET", path)):
+            assert members.ask(follower, *request)[1]["type"] == "urn:stele:problem:no-leader"
+        assert members.ask(follower, "GET", "/v1/ledgers/books/tables/cars?consistency=snapshot")[0] == 200
+        assert members.ask(follower, "GET", "/livez")[0] == 200

@@ -19,6 +19,7 @@ from node.api.edge.problems import Problem
 from node.api.v1.members import check_voters
 from node.config import Peer
 from node.upkeep.membership import ChangeInProgress, MembershipWatch
+from tests.cluster.settled import settled
 from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -81,10 +82,10 @@ class Cluster:
         return next((each for each in self.status()["members"] if each["id"] == node_id), None)
 
     def leader(self) -> ServedNode:
-        return self.nodes[eventually(lambda: self.status().get("leader"), "nobody leads")]
+        return self.nodes[eventually(lambda: self.status().get("leader"), "there is a leader")]
 
     def promote(self, node_id: str) -> None:
-        eventually(lambda: self.member(node_id)["caught_up"], f"{node_id} does not catch up")
+        eventually(lambda: self.member(node_id)["caught_up"], f"{node_id} catches up")
         assert self.nodes["n0"].ask("POST", f"{MEMBERS}/{node_id}/promote").json["voter"] is True
 
     def stop(self) -> None:
@@ -93,13 +94,17 @@ class Cluster:
                 node.stop()
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def running_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     made = Cluster(tmp_path_factory.mktemp("members"))
     made.nodes["n0"].ledger("books")
+    settled(node.url for node in made.nodes.values())
     yield made
     made.stop()
 
+
+cluster = pytest.fixture(running_cluster, scope="module", name="cluster")
+own = pytest.fixture(running_cluster, name="own")
+"""For a test that changes the members."""
 
 NEW = {"id": "n9", "zone": "z", "raft": "127.0.0.1:1", "http": "127.0.0.1:2"}
 
@@ -165,7 +170,7 @@ def test_a_node_with_a_cluster_of_its_own_is_refused_and_keeps_its_data(cluster:
     other = cluster.nodes["n8"]
     try:
         other.ledger("others")
-        eventually(lambda: other.ask("GET", "/v1/ledgers/$system").status == 200, "n8 has no cluster id")
+        eventually(lambda: other.ask("GET", "/v1/ledgers/$system").status == 200, "n8 has a cluster id")
         refused = cluster.nodes["n1"].ask("POST", MEMBERS, new)
         assert (refused.status, refused.slug) == (409, "other-cluster")
         ids = [each.ask("GET", "/v1/ledgers/$system").json["id"] for each in (other, cluster.nodes["n0"])]
@@ -176,11 +181,11 @@ def test_a_node_with_a_cluster_of_its_own_is_refused_and_keeps_its_data(cluster:
         cluster.nodes.pop("n8").stop()
 
 
-def test_a_member_comes_leads_and_goes(cluster: Cluster) -> None:
-    add_and_promote(cluster)
-    pass_requests_on(cluster)
-    show_metrics(cluster)
-    remove_the_leader(cluster)
+def test_a_member_comes_leads_and_goes(own: Cluster) -> None:
+    add_and_promote(own)
+    pass_requests_on(own)
+    show_metrics(own)
+    remove_the_leader(own)
 
 
 def add_and_promote(cluster: Cluster) -> None:
@@ -232,7 +237,7 @@ def pass_requests_on(cluster: Cluster) -> None:
     led = cluster.nodes["n3"].ask("POST", "/v1/cluster/transfer", {"target": "n3"})
     assert led.json == {"leader": "n3"}
     for node in cluster.nodes.values():
-        eventually(partial(led_by, node, "n3"), "n3 is not known to lead")
+        eventually(partial(led_by, node, "n3"), "n3 is known to lead")
         written = written_through(node, f"to-n3-from-{node.config.node_id}")
         assert (written.status, written.headers["X-Stele-Node"]) == (201, "n3")
 
@@ -256,10 +261,10 @@ def show_metrics(cluster: Cluster) -> None:
 def remove_the_leader(cluster: Cluster) -> None:
     gone = cluster.nodes["n3"].ask("DELETE", f"{MEMBERS}/n3")
     assert (gone.status, gone.body) == (204, b"")
-    eventually(lambda: cluster.status().get("leader") in {"n0", "n1", "n2"}, "nobody took over")
+    eventually(lambda: cluster.status().get("leader") in {"n0", "n1", "n2"}, "another one leads")
     leader_id = cluster.leader().config.node_id
     for node_id in ("n0", "n1", "n2"):
-        eventually(partial(led_by, cluster.nodes[node_id], leader_id), f"{leader_id} is not known to lead")
+        eventually(partial(led_by, cluster.nodes[node_id], leader_id), f"{leader_id} is known to lead")
     assert cluster.member("n3") is None
     for node_id in ("n0", "n1", "n2"):
         for method, path in (("DELETE", f"{MEMBERS}/n3"), ("POST", f"{MEMBERS}/n3/promote")):
@@ -269,9 +274,9 @@ def remove_the_leader(cluster: Cluster) -> None:
     assert (back.status, back.slug) == (409, "member-retired")
     assert written_through(cluster.nodes["n0"], "after").status == 201
     removed = cluster.nodes["n3"]
-    eventually(lambda: removed.ask("GET", "/readyz").status == 503, "the removed node takes itself for ready")
+    eventually(lambda: removed.ask("GET", "/readyz").status == 503, "the removed node is not ready")
     eventually(
-        lambda: written_through(removed, "through-removed").slug == "not-a-member", "it passes requests on"
+        lambda: written_through(removed, "through-removed").slug == "not-a-member", "it refuses requests"
     )
     refused = written_through(removed, "through-removed").json["detail"]
     assert refused.startswith("n3 was removed from the cluster; send requests to a member, such as http://")
@@ -323,17 +328,16 @@ async def test_a_change_waits_for_the_one_before_it_and_not_for_ever(monkeypatch
         await watch.settled()
 
 
-def test_no_change_that_the_rest_could_not_commit(cluster: Cluster) -> None:
-    """The last test of the module: it stops a node."""
-    stays = cluster.leader().config.node_id
+def test_no_change_that_the_rest_could_not_commit(own: Cluster) -> None:
+    stays = own.leader().config.node_id
     away, removed = sorted({"n0", "n1", "n2"} - {stays})
-    cluster.nodes[away].stop()
-    leader = cluster.nodes[stays]
+    own.nodes[away].stop()
+    leader = own.nodes[stays]
 
     def status() -> Any:
         return leader.ask("GET", "/v1/cluster?consistency=strong").json
 
-    eventually(lambda: "member-down" in [each["kind"] for each in status()["warnings"]], "nobody misses it")
+    eventually(lambda: "member-down" in [each["kind"] for each in status()["warnings"]], "it is missed")
     refused = leader.ask("DELETE", f"{MEMBERS}/{removed}")
     assert (refused.status, refused.slug) == (409, "quorum-at-risk")
     assert away in refused.json["detail"]

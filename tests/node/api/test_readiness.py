@@ -13,7 +13,8 @@ from node.access.first_token import give_first_token
 from node.api.v1.cluster_schemas import Cluster
 from node.api.v1.restarts import majority_lost_without, no_margin, not_counted
 from tests.node.api.test_cluster_view import LAST_INDEX, seen, view
-from tests.node.served import ServedNode, until
+from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 DOWN = {"connected": False}
 BEHIND = {"caught_up": False, "match_index": 7}
@@ -83,10 +84,10 @@ def test_a_node_is_not_ready_before_the_first_token(tmp_path: Path, monkeypatch:
     node = ServedNode(tmp_path, {"access_control": True, "first_token": f"{'0' * 16}:{'0' * 64}"})
     node.begin()
     try:
-        until(lambda: b"first API token" in node.ask("GET", "/v1/ledgers").body, "the node leads")
+        eventually(lambda: b"first API token" in node.ask("GET", "/v1/ledgers").body, "the node leads")
         answer = node.ask("GET", "/readyz")
         assert (answer.status, answer.slug) == (503, "starting")
         node.loop.call_soon_threadsafe(allowed.set)
-        until(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
+        eventually(lambda: node.ask("GET", "/readyz").status == 200, "the node is ready")
     finally:
         node.stop()

@@ -16,12 +16,11 @@ from stele.format.note import SigningKey, sign_note
 from stele.format.times import format_time
 from stele.verify.note import ED25519, VerifierKey
 from storage.store import ExpiringTable, Store
-from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 from tests.storage.files import files_with
+from tests.waiting import eventually
 
 SECRET = "Erika Mustermann, Heidestrasse 17"
-WITHIN_S = 60.0
 
 
 def set_day(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
@@ -65,8 +64,8 @@ def test_a_hold_outlasts_the_retention_and_then_the_content_goes(
     }
     hold = node.ask("POST", f"{base}/holds", settings).json
     set_day(monkeypatch, 1)
-    wait_until(lambda: node.ask("POST", erasures, wanted).slug == "held", WITHIN_S, "the hold counts")
-    wait_until(lambda: _is_expired(node, base, "ada"), WITHIN_S, "the retention is over")
+    eventually(lambda: node.ask("POST", erasures, wanted).slug == "held", "the hold counts")
+    eventually(lambda: _is_expired(node, base, "ada"), "the retention is over")
     assert node.ask("GET", f"{base}/documents/ada").status == 200
 
     release = f"{base}/holds/{hold['id']}/release"
@@ -76,8 +75,8 @@ def test_a_hold_outlasts_the_retention_and_then_the_content_goes(
     signed = sign_note(hold["release_text"], judge)
     assert node.ask("POST", release, {"notes": [signed]}).json["holds"] == []
 
-    wait_until(lambda: node.ask("GET", f"{base}/documents/ada").status == 410, WITHIN_S, "it is erased")
-    wait_until(lambda: not has_secret(node), WITHIN_S, "it has left the files")
+    eventually(lambda: node.ask("GET", f"{base}/documents/ada").status == 410, "it is erased")
+    eventually(lambda: not has_secret(node), "it has left the files")
 
 
 def test_a_deleted_document_is_kept_no_longer_than_its_contents(node: ServedNode) -> None:
@@ -90,7 +89,7 @@ def test_a_deleted_document_is_kept_no_longer_than_its_contents(node: ServedNode
         wanted = {"table": "cars", "key": key, "versions": "all", "reason": "asked for"}
         return node.ask("POST", "/v1/ledgers/left/erasures", wanted).status
 
-    wait_until(lambda: erase("later") == 202, WITHIN_S, "the retention is over")
+    eventually(lambda: erase("later") == 202, "the retention is over")
     assert node.ask("DELETE", f"{base}/documents/ada").status == 200
     assert erase("ada") == 202
 
@@ -103,8 +102,8 @@ def test_a_document_with_more_content_than_one_erasure_takes_expires_too(
     for number in range(5):
         node.ask("PUT", f"{table}/documents/ada", {"name": SECRET, "n": number, "text": "x" * 8_000})
     assert node.ask("PUT", f"{table}/retention", {"keep_days": 0, "erase_after_days": 1}).status == 200
-    wait_until(partial(_is_gone, node, f"{table}/documents/ada"), WITHIN_S, "it is erased")
-    wait_until(lambda: not has_secret(node), WITHIN_S, "all versions have left the files")
+    eventually(partial(_is_gone, node, f"{table}/documents/ada"), "it is erased")
+    eventually(lambda: not has_secret(node), "all versions have left the files")
 
 
 def test_a_retention_that_was_changed_during_the_search_is_checked_again(
@@ -123,9 +122,9 @@ def test_a_retention_that_was_changed_during_the_search_is_checked_again(
     assert node.ask("PUT", f"{base}/retention", {"keep_days": 0, "erase_after_days": 1}).status == 200
     assert node.ask("PUT", f"{base}/retention", {"keep_days": 0, "erase_after_days": None}).status == 200
     assert node.ask("PUT", f"{base}/documents/ada", {"name": SECRET}).status == 201
-    wait_until(lambda: _is_older_than_a_day(node, f"{base}/documents/ada"), WITHIN_S, "it is old")
+    eventually(lambda: _is_older_than_a_day(node, f"{base}/documents/ada"), "it is old")
     monkeypatch.setattr(Store, "tables_that_expire", outdated)
-    wait_until(lambda: len(searched) > 2, WITHIN_S, "the table is searched")
+    eventually(lambda: len(searched) > 2, "the table is searched")
     assert node.ask("GET", f"{base}/documents/ada").status == 200
 
 
@@ -148,7 +147,7 @@ def test_tables_and_ledgers_may_go_while_their_contents_expire(node: ServedNode)
         lines = b"".join(b'{"key":"k%d","data":{}}\n' % number for number in range(300))
         assert node.ask("POST", f"{base}/bulk?table=cars", lines).status == 200
         first = f"{base}/tables/cars/documents/k0"
-        wait_until(partial(_is_gone, node, first), WITHIN_S, "contents expire")
+        eventually(partial(_is_gone, node, first), "contents expire")
         assert node.ask("DELETE", f"{base}/tables/cars").status == 200
         node.ask("PUT", base, {"deletion_protection": False})
         assert node.ask("DELETE", base).status == 204
@@ -178,7 +177,7 @@ def test_the_rules_and_documents_of_a_dropped_table_are_found_by_its_id(node: Se
     assert node.ask("PUT", f"{base}/documents/ada", {"net": 2}).status == 200
     assert node.ask("PUT", f"{base}/retention", {"keep_days": 2}).status == 200
     former = node.ask("DELETE", base).json["id"]
-    wait_until(lambda: node.ask("PUT", base).status == 201, WITHIN_S, "the retention frees the name")
+    eventually(lambda: node.ask("PUT", base).status == 201, "the retention frees the name")
     assert node.ask("GET", f"{base}/retention").json["keep_days"] is None
     assert node.ask("GET", f"{base}/retention?table_id={former}").json["keep_days"] == 2
     history = f"{base}/documents/ada/history?table_id={former}&limit=1"
@@ -258,5 +257,5 @@ def test_a_deletion_dated_ahead_does_not_delay_the_expiry(
     assert node.ask("POST", f"{ledger}/time-corrections", correction).status == 201
     retention = {"keep_days": 1, "erase_after_days": 1}
     assert node.ask("PUT", f"{ledger}/tables/cars/retention", retention).status == 200
-    wait_until(lambda: not has_secret(node), WITHIN_S, "it has left the files")
+    eventually(lambda: not has_secret(node), "it has left the files")
     assert node.ask("GET", f"{document}?version=0").status == 410

@@ -15,9 +15,9 @@ from aiohttp.test_utils import make_mocked_request
 
 from node import limits
 from node.api.edge.starting import Opening
-from tests.cluster.cluster import wait_until
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
+from tests.waiting import eventually
 
 
 class Event(dict[str, str]):
@@ -259,7 +259,7 @@ def test_streams_have_a_limit_and_end_with_their_clients(
     with streamed(node, ledger), streamed(node, ledger):
         answer = refused(node, ledger)
         assert (answer.slug, answer.json["limit"], answer.json["retryable"]) == ("stream-limit", 2, True)
-    wait_until(lambda: b"stele_change_streams 0.0" in node.ask("GET", "/metrics").body, 60, "both have ended")
+    eventually(lambda: b"stele_change_streams 0.0" in node.ask("GET", "/metrics").body, "both have ended")
 
 
 def test_one_principal_leaves_streams_to_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -296,7 +296,7 @@ def test_a_reader_that_stops_costs_little_memory(node: ServedNode, ledger: str) 
                 float(next(line for line in lines if line.startswith("stele_http_unread_bytes ")).split()[1])
             )
 
-        wait_until(lambda: unread() > 0, 60, "the node waits for its reader")
+        eventually(lambda: unread() > 0, "the node waits for its reader")
         assert unread() < 2_000_000
 
 

@@ -188,8 +188,8 @@ def test_root_leaves_no_files_that_the_user_of_the_node_cannot_open(
         pytest.skip("only root can give files away")
     settings = ["--data-dir", str(data), "--log-key-file", str(stopped.parent / "log-key.pem"), "--insecure"]
     settings += ["--node-id", "n0", "--http-port", str(free_port()), "--raft-port", str(free_port())]
+    assert steled("fsck", str(data)) == 0  # It writes nothing, so any user may run it.
     for command in (
-        ["fsck", str(data)],
         ["repair", str(data), "--force"],
         ["recover", *settings, "--reason", "fire"],
         ["serve", *settings],

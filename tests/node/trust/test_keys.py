@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import os
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -48,8 +47,9 @@ from stele.verify.note import VerifierKey, open_note, split_note
 from storage import keys as storage_keys
 from storage.journal.checkpoints import Cosignature
 from storage.store import Store
-from tests.node.served import Answer, ServedNode, until
+from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 NAME = "stele/n0"
 
@@ -376,12 +376,7 @@ def until_signed_by(
     """Waits for a newest checkpoint with the signatures of `keys`, and without that of `but_not`."""
     wanted = {(key.name, key.key_id) for key in keys}
     unwanted = set() if but_not is None else {(but_not.name, but_not.key_id)}
-    deadline = time.monotonic() + 60
-    while True:
-        found = signers(checkpoint(node, ledger, required=0))
-        if wanted <= found and not unwanted & found:
-            return
-        assert time.monotonic() < deadline, f"signed by {found}, not {wanted} without {unwanted}"
+    eventually(lambda: signers(checkpoint(node, ledger, required=0)) & (wanted | unwanted) == wanted)
 
 
 def signers(note: str) -> set[tuple[str, bytes]]:
@@ -495,13 +490,13 @@ def until_recorded(node: ServedNode, signer: str = "") -> int:
     """Wait until $system has a checkpoint that covers the last change of keys, by this signer; its size."""
     path = f"/v1/ledgers/{SYSTEM_LEDGER}/tables/checkpoints/documents?consistency=snapshot"
     changed = node.ask("GET", "/v1/cluster/keys").json["statements"][-1]["seq"]
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
+
+    def recorded_size():
         for each in node.ask("GET", path).json.get("documents", []):
             if int(each["key"]) > changed and signer in each["data"]["checkpoint"]:
                 return int(each["key"])
-        time.sleep(0.05)
-    raise AssertionError("no checkpoint was recorded")
+
+    return eventually(recorded_size, "a checkpoint is recorded")
 
 
 def test_cosignatures_that_come_late_are_recorded_too(
@@ -563,9 +558,7 @@ def test_a_node_without_the_log_key_that_the_journal_names_is_not_ready(node: Se
     node.settings = {**node.settings, "http_port": free_port(), "raft_port": free_port()}
     node.__post_init__()
     node.begin()
-    deadline = time.monotonic() + 60
-    while node.ask("GET", "/readyz").slug != "log-key-missing":
-        assert time.monotonic() < deadline, "it counts as ready"
+    eventually(lambda: node.ask("GET", "/readyz").slug == "log-key-missing")
     assert node.ask("GET", "/v1/ledgers/cars/checkpoint").slug == "log-key-missing"
 
 
@@ -602,9 +595,9 @@ def test_the_log_key_as_a_cosigner_key_is_an_alarm_until_it_is_rotated(tmp_path:
     CosignerKeys(NAME, [*load_log_keys(served.config.log_key_path)]).write(tmp_path / "cosigner.pem")
     served.begin()
     try:
-        until(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
+        eventually(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
         assert rotate_replica(served.config, ml_dsa=False) == keys_of(served)["n0"]
-        until(lambda: not served.alarms(), "no alarm")
+        eventually(lambda: not served.alarms(), "no alarm")
     finally:
         served.stop()
 
@@ -618,8 +611,8 @@ def test_a_voter_whose_key_is_not_recorded_has_an_alarm(
         with monkeypatch.context() as refusing:
             refusing.setattr(key_publishing, "set_replica_text", lambda *_: "no statement\n")
             served.begin()
-            until(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
-        until(lambda: not served.alarms(), "no alarm")
+            eventually(lambda: "cosigner-key-unrecorded" in served.alarms(), "an alarm")
+        eventually(lambda: not served.alarms(), "no alarm")
         assert "n0" in keys_of(served)
     finally:
         served.stop()

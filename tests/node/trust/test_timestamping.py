@@ -39,10 +39,9 @@ from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
 from stele.verify.timestamp import check_stamped, parse_authorities, stated_by, verify_timestamp
 from storage.commands import Operation
-from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
+from tests.waiting import eventually
 
-WITHIN_S = 60.0
 SETTINGS = """
 [tsa]
 default_tsa = own
@@ -164,7 +163,7 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     policy = TrustPolicy((VerifierKey.parse(key),))
     with BlockingClient(node.url, trust=Policy(key)) as client:
         receipt = client.ledger(ledger).receipt("cars", "a")
-        wait_until(lambda: _timestamped(client, ledger, receipt) is not None, WITHIN_S, "a timestamp")
+        eventually(lambda: _timestamped(client, ledger, receipt) is not None, "a timestamp")
         stamped = client.ledger(ledger).timestamped(receipt)
     assert node.size(SYSTEM_LEDGER) == of_keys, "clients replay it, so nothing else may make it grow"
     authorities = parse_authorities(authority.ca_file.read_bytes())
@@ -216,7 +215,7 @@ def test_before_demands_that_the_signatures_of_the_policy_were_stamped(
     assert run(["policy", "make", ledger, "--endpoints", node.url, "-o", str(policy)]) == 0
     trusting = ["--endpoints", node.url, "--policy", str(policy)]
     assert run(["receipt", "get", ledger, "cars", "a", "-o", str(file), *trusting]) == 0
-    wait_until(lambda: run(["receipt", "timestamp", ledger, str(file), *trusting]) == 0, WITHIN_S, "a stamp")
+    eventually(lambda: run(["receipt", "timestamp", ledger, str(file), *trusting]) == 0, "a stamp")
     members = json.loads(file.read_text())
     note = members["timestamp"].pop("note")
     verify = ["verify", str(file), "--policy", str(policy), "--timestamp-ca-file", str(authority.ca_file)]
@@ -260,7 +259,7 @@ def test_new_signatures_of_an_idle_ledger_get_another_timestamp(node: ServedNode
         key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
         with BlockingClient(node.url, trust=Policy(key)) as client:
             receipt = client.ledger(ledger).receipt("cars", "a")
-            wait_until(partial(_has_timestamp, client, ledger, receipt), WITHIN_S, "a timestamp")
+            eventually(partial(_has_timestamp, client, ledger, receipt), "a timestamp")
             stamps.append(json.loads(client.ledger(ledger).timestamped(receipt))["timestamp"])
             assert open_note(stamps[-1]["note"], [VerifierKey.parse(key)])
             earliest = client.ledger(ledger).timestamped(receipt, accept_text=True)
@@ -284,7 +283,7 @@ def test_an_unreadable_timestamp_stops_nothing(
     try:
         page = f"/v1/ledgers/{node.ledger('deeds')}/timestamps"
         assert node.ask("GET", "/v1/ledgers/deeds/checkpoint").status == 200
-        wait_until(lambda: bool(node.ask("GET", page).json["signed"]), WITHIN_S, "a timestamp")
+        eventually(lambda: bool(node.ask("GET", page).json["signed"]), "a timestamp")
         assert all(each["token"] for each in node.ask("GET", page).json["signed"])
     finally:
         node.stop()
@@ -316,13 +315,13 @@ def test_timestamps_of_an_earlier_version_are_still_served(
             key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
             with BlockingClient(node.url, trust=Policy(key)) as client:
                 receipt = client.ledger(ledger).receipt("cars", "a")
-                wait_until(partial(_has_timestamp, client, ledger, receipt), WITHIN_S, "a timestamp")
+                eventually(partial(_has_timestamp, client, ledger, receipt), "a timestamp")
         finally:
             node.stop()
     node = ServedNode(tmp_path, settings).start()
     try:
         page = f"/v1/ledgers/{ledger}/timestamps?limit=1&from_size={node.size(ledger)}"
-        wait_until(lambda: bool(node.ask("GET", page).json.get("signed")), WITHIN_S, "a signed timestamp")
+        eventually(lambda: bool(node.ask("GET", page).json.get("signed")), "a signed timestamp")
         assert [sorted(each) for each in node.ask("GET", page).json["timestamps"]] == [
             ["root", "size", "token"]
         ]
@@ -354,7 +353,7 @@ def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -
 def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Authority) -> None:
     authority.redirect = "http://a%3Ab:c@127.0.0.1:1/"
     assert node.ask("GET", f"/v1/ledgers/{node.ledger('redirected')}/checkpoint").status == 200
-    wait_until(lambda: "307" in node.alarms().get("timestamps-failing", ""), WITHIN_S, "an alarm")
+    eventually(lambda: "307" in node.alarms().get("timestamps-failing", ""), "an alarm")
     assert node.fatal == []
 
 
@@ -372,7 +371,7 @@ def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
         node = ServedNode(tmp_path, settings).start()
         try:
             assert node.ask("GET", f"/v1/ledgers/{node.ledger('slow')}/checkpoint").status == 200
-            wait_until(lambda: "timestamps-failing" in node.alarms(), WITHIN_S, "an alarm")
+            eventually(lambda: "timestamps-failing" in node.alarms(), "an alarm")
         finally:
             node.stop()
 
@@ -381,7 +380,7 @@ def test_a_timestamp_far_from_the_clock_is_an_alarm(node: ServedNode, authority:
     (authority.folder / "openssl.cnf").write_text(f"{SETTINGS}accuracy = secs:3600\n")
     ledger = node.ledger("late")
     assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint").status == 200
-    wait_until(lambda: "clock" in node.alarms().get("timestamps-failing", ""), WITHIN_S, "an alarm")
+    eventually(lambda: "clock" in node.alarms().get("timestamps-failing", ""), "an alarm")
     assert node.ask("GET", f"/v1/ledgers/{ledger}/timestamps").json == {"timestamps": [], "signed": []}
 
 
@@ -394,7 +393,7 @@ def test_the_reply_to_another_request_is_an_alarm(node: ServedNode, authority: A
         return b"lacks the nonce" in node.ask("GET", "/readyz").body
 
     with BlockingClient(node.url) as client:
-        wait_until(is_refused, WITHIN_S, "an alarm")
+        eventually(is_refused, "an alarm")
 
 
 def test_the_accuracy_of_a_timestamp_counts(authority: Authority) -> None:
@@ -414,7 +413,7 @@ def test_a_receipt_of_former_keys_gets_a_timestamp(node: ServedNode) -> None:
     rotate_log(node.config)
     key = node.ask("GET", f"/v1/ledgers/{ledger}").json["verifier_key"]
     with BlockingClient(node.url, trust=Policy(key)) as client:
-        wait_until(lambda: _timestamped(client, ledger, receipt) is not None, WITHIN_S, "a timestamp")
+        eventually(lambda: _timestamped(client, ledger, receipt) is not None, "a timestamp")
 
 
 def test_a_report_shows_which_blocks_an_authority_has_seen(
@@ -424,7 +423,7 @@ def test_a_report_shows_which_blocks_an_authority_has_seen(
     node.ask("PUT", f"/v1/ledgers/{ledger}/tables/cars/documents/a", {"n": 1})
     with BlockingClient(node.url) as client:
         size = client.ledger(ledger).checkpoint().size
-        wait_until(lambda: any(client.ledger(ledger).timestamps(size)), WITHIN_S, "a timestamp")
+        eventually(lambda: any(client.ledger(ledger).timestamps(size)), "a timestamp")
     other = Authority(tmp_path / "other")
     other.shutdown()
     command = ["report", "create", ledger, "--endpoints", node.url, "--begin", "2026-01-01", "--file"]

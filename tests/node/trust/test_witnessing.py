@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -20,7 +19,6 @@ from node.trust.quorum import CosignerQuorum
 from node.trust.witnessing import read_witnesses
 from stele.client import Client
 from stele.client import TrustPolicy as ClientPolicy
-from stele.client.limits import ATTEMPT_TIMEOUT_S
 from stele.format.cosignature import Cosigner
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.note import VerifierKey
@@ -30,9 +28,9 @@ from stele.witness.server import WitnessService
 from storage.check import fsck
 from tests.node.served import ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 NAME = "witness.example/w1"
-WITHIN_S = 60.0
 
 
 class Setting:
@@ -90,13 +88,6 @@ class Setting:
             records.close()
 
 
-async def until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + WITHIN_S
-    while not await asyncio.to_thread(condition):
-        assert time.monotonic() < deadline, what
-        await asyncio.sleep(0.02)
-
-
 async def test_a_witness_cosigns_what_grows_and_its_lines_are_kept_and_served(tmp_path: Path) -> None:
     setting = Setting(tmp_path)
     setting.put("a")
@@ -104,10 +95,11 @@ async def test_a_witness_cosigns_what_grows_and_its_lines_are_kept_and_served(tm
     log = setting.log_key()
     policy = TrustPolicy.k_of_n(log, [VerifierKey.parse(setting.cosigner.verifier_key())], 1)
     async with setting.witness():
-        await until(lambda: NAME in setting.checkpoint(), "the witness cosigns")
+        await asyncio.to_thread(eventually, lambda: NAME in setting.checkpoint(), "the witness cosigns")
         first = parse_checkpoint(setting.checkpoint(), policy)
         setting.put("b")
-        await until(
+        await asyncio.to_thread(
+            eventually,
             lambda: f"\n{first.size}\n" not in (note := setting.checkpoint()) and NAME in note,
             "it cosigns the next one",
         )
@@ -165,7 +157,9 @@ async def test_a_reader_learns_which_witness_is_missing_and_why(
         assert (answer.status, answer.json["type"]) == (503, "urn:stele:problem:not-cosigned")
         return str(answer.json["detail"])
 
-    await until(lambda: f"missing: {NAME} (witness {NAME} at http" in problem(), "the reason is known")
+    await asyncio.to_thread(
+        eventually, lambda: f"missing: {NAME} (witness {NAME} at http" in problem(), "the reason is known"
+    )
 
     async def refuse(request: web.Request) -> web.Response:
         return web.Response(status=404, text="unknown log")
@@ -175,7 +169,9 @@ async def test_a_reader_learns_which_witness_is_missing_and_why(
     runner = web.AppRunner(application)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", setting.port).start()
-    await until(lambda: "refuses (404): unknown log" in problem(), "its refusal is passed on")
+    await asyncio.to_thread(
+        eventually, lambda: "refuses (404): unknown log" in problem(), "its refusal is passed on"
+    )
     await runner.cleanup()
     await asyncio.to_thread(setting.node.stop)
 
@@ -203,18 +199,26 @@ async def test_a_witness_takes_all_ledgers_of_a_cluster_and_changes_alone_are_lo
     monkeypatch.setattr("node.trust.witnessing._log", said)
     setting = Setting(tmp_path)
     setting.put("a")
-    await until(lambda: said.count("does not cosign") > 0, "the witness is missed")
+    await asyncio.to_thread(eventually, lambda: said.count("does not cosign") > 0, "the witness is missed")
     await asyncio.sleep(0.3)  # Several rounds.
     async with setting.witness():
         later = setting.node.ledger("later")
         for ledger in (later, "$system"):
             path = f"/v1/ledgers/{ledger}/checkpoint"
-            await until(partial(lambda at: NAME in setting.node.ask("GET", at).body.decode(), path), ledger)
+            await asyncio.to_thread(
+                eventually,
+                partial(lambda at: NAME in setting.node.ask("GET", at).body.decode(), path),
+                ledger,
+            )
     assert (said.count("cosigns again"), said.count("does not cosign")) == (1, 1)
     await asyncio.to_thread(setting.node.stop)
 
 
-async def test_a_witness_that_hangs_keeps_no_other_from_cosigning(tmp_path: Path) -> None:
+async def test_a_witness_that_hangs_keeps_no_other_from_cosigning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("stele.client.witnesses.ATTEMPT_TIMEOUT_S", 3_600.0)
+
     async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await asyncio.Event().wait()
 
@@ -225,9 +229,9 @@ async def test_a_witness_that_hangs_keeps_no_other_from_cosigning(tmp_path: Path
     async with setting.witness():
         for key in ("a", "b"):
             setting.put(key)
-            begun_s = time.monotonic()
-            await until(lambda: NAME in setting.checkpoint(), "the other witness cosigns")
-            assert time.monotonic() - begun_s < ATTEMPT_TIMEOUT_S
+            await asyncio.to_thread(
+                eventually, lambda: NAME in setting.checkpoint(), "the other witness cosigns"
+            )
     hanging.close()
     await asyncio.to_thread(setting.node.stop)
 
@@ -238,7 +242,9 @@ async def test_a_change_of_keys_is_witnessed_at_once(tmp_path: Path) -> None:
     async with setting.witness():
         await asyncio.to_thread(rotate_replica, setting.node.config, ml_dsa=False)
         path = "/v1/ledgers/$system/checkpoint"
-        await until(lambda: NAME in setting.node.ask("GET", path).body.decode(), "it is witnessed")
+        await asyncio.to_thread(
+            eventually, lambda: NAME in setting.node.ask("GET", path).body.decode(), "it is witnessed"
+        )
     await asyncio.to_thread(setting.node.stop)
 
 

@@ -6,10 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
-
-WITHIN_S = 60.0
+from tests.waiting import eventually
 
 
 def test_an_expired_key_is_forgotten_and_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,7 +20,7 @@ def test_an_expired_key_is_forgotten_and_refused(tmp_path: Path, monkeypatch: py
         return node.ask("PUT", document, {}, {"Idempotency-Key": key}).status
 
     assert put("expires-2020-01-01-a") == 201
-    wait_until(lambda: put("expires-2020-01-01-a") == 422, WITHIN_S, "the key is forgotten")
+    eventually(lambda: put("expires-2020-01-01-a") == 422, "the key is forgotten")
     answer = node.ask("PUT", document, {}, {"Idempotency-Key": "expires-2020-01-01-a"})
     assert answer.slug == "idempotency-key-expired"
     assert "give a key that does not expire" in answer.json["detail"]

@@ -41,9 +41,9 @@ from storage.commands import CloseTime, Operation, Transact, encode_group
 from storage.errors import NotAStore, RestoreUnfinished
 from storage.retention import DAY_US
 from storage.store import Store
-from tests.cluster.cluster import wait_until
 from tests.node.served import ServedNode
 from tests.ports import free_port
+from tests.waiting import eventually
 
 
 @pytest.fixture
@@ -345,7 +345,7 @@ def test_contents_survive_an_erasure_that_was_dated_ahead(
         patch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 + 201 * DAY_US)
         with pytest.raises(SteleError):
             ledger.erase("cars", "kept", "all", reason="an attack")
-        wait_until(lambda: bool(node.fatal), 60, "the node refuses the erasure")
+        eventually(lambda: bool(node.fatal), "the node refuses the erasure")
     node.fatal.clear()
     node.stop()
     with pytest.raises(NotRecovered, match="--discard-future-entries"):
@@ -448,7 +448,9 @@ def test_new_nodes_do_not_replay_the_log_from_before_a_recovery(stopped: ServedN
     recover(restored.config, "a fire", lambda: None)
     restored.start()
     replica = restored.node.services.replica
-    wait_until(lambda: replica.status().first_index > replica.membership.recovered_at + 1, 30, "it compacts")
+    eventually(
+        lambda: replica.status().first_index > replica.membership.recovered_at + 1, "it compacts", within_s=30
+    )
     restored.stop()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import cast
@@ -19,8 +18,7 @@ from storage.errors import InvariantBroken
 from storage.rows import PACKED_TIME_AT, decode_block
 from tests.node.served import ServedNode
 from tests.storage.driver import Driver
-
-FOUND_WITHIN_S = 60.0
+from tests.waiting import eventually
 
 
 @pytest.fixture(autouse=True)
@@ -40,18 +38,11 @@ def filled(directory: Path) -> ServedNode:
     return served
 
 
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + FOUND_WITHIN_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def test_a_sound_node_is_scrubbed_round_after_round(tmp_path: Path) -> None:
     """Erased revisions and seals are sound, too."""
     served = filled(tmp_path)
     scrubbing = served.node.services.scrubbing
-    until(lambda: scrubbing.rounds >= 3)
+    eventually(lambda: scrubbing.rounds >= 3)
     assert served.fatal == []
     text = served.ask("GET", "/metrics").body.decode()
     assert "stele_scrub_rounds" in text
@@ -124,7 +115,7 @@ def test_a_changed_byte_stops_the_node(
         engine.write(batch)
 
     served.run(tamper())
-    until(lambda: bool(served.fatal))
+    eventually(lambda: bool(served.fatal))
     (error,) = served.fatal
     assert isinstance(error, InvariantBroken)
     assert what in str(error)

@@ -21,9 +21,10 @@ from storage.errors import InvariantBroken
 from storage.snapshot.made import StoreSnapshots
 from storage.snapshot.received import ReceivedSnapshot
 from storage.store import Store
-from tests.consensus.cluster import Cluster, until
+from tests.consensus.cluster import Cluster
 from tests.consensus.rocks import Recorder, RocksStore
 from tests.storage.driver import Driver
+from tests.waiting import eventually_async
 
 OTHER = Snapshot(b"o" * 32, 1_000, 99, 1, b"")
 LOOP_WITHIN_S = 20.0
@@ -60,7 +61,7 @@ class Arrived:
 async def test_a_sound_snapshot_is_handed_on_once(tmp_path: Path) -> None:
     arrived = Arrived(tmp_path)
     arrived.sink.finish(arrived.snapshot)
-    await until(lambda: arrived.received, "it is told")
+    await eventually_async(lambda: arrived.received, "it is told")
     arrived.sink.finish(arrived.snapshot)
     await arrived.sink.close()
     assert (arrived.received, arrived.fatal) == ([arrived.snapshot], [])
@@ -84,7 +85,7 @@ async def test_what_is_not_as_it_was_sent_comes_again(tmp_path: Path) -> None:
     file = next((arrived.path / directory.RECEIVED / "files").glob("*.sst"))
     file.write_bytes(b"\0" * file.stat().st_size)
     arrived.sink.finish(arrived.snapshot)
-    await until(lambda: not (arrived.path / directory.RECEIVED).exists(), "it is dropped")
+    await eventually_async(lambda: not (arrived.path / directory.RECEIVED).exists(), "it is dropped")
     assert arrived.sink.offset(arrived.snapshot) == 0
     await arrived.sink.close()
     assert (arrived.received, arrived.fatal) == ([], [])
@@ -93,7 +94,7 @@ async def test_what_is_not_as_it_was_sent_comes_again(tmp_path: Path) -> None:
 async def test_f8_what_is_as_it_was_sent_and_unsound_stops_the_node(tmp_path: Path) -> None:
     arrived = Arrived(tmp_path, said_index=77)
     arrived.sink.finish(arrived.snapshot)
-    await until(lambda: arrived.fatal, "it is told")
+    await eventually_async(lambda: arrived.fatal, "it is told")
     await arrived.sink.close()
     assert arrived.received == []
     assert isinstance(arrived.fatal[0], InvariantBroken)
@@ -137,7 +138,7 @@ async def test_the_loop_goes_on_while_a_slow_disk_takes_a_snapshot(
         await replica.start()
         for chunk in arrived.chunks():
             replica.message_received("n1", chunk)
-        await until(lambda: arrived.received or arrived.fatal, "all of it has come")
+        await eventually_async(lambda: arrived.received or arrived.fatal, "all of it has come")
         await replica.stop()
     await arrived.sink.close()
     store.close()
@@ -150,7 +151,7 @@ async def test_a_source_makes_frees_and_makes_again(tmp_path: Path) -> None:
     source = Source(StoreSnapshots(store.engine, tmp_path), lambda error: pytest.fail(str(error)))
     source.begin()
     with pytest.raises(SnapshotFailed, match="empty"):  # No entry was ever applied.
-        await until(source.taken, "it is made")
+        await eventually_async(source.taken, "it is made")
     source.release()
     source.begin()
     await source.close()

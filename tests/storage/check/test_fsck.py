@@ -85,7 +85,7 @@ KINDS |= {"X": "transaction", "L": "ledger row", "S": "state bucket", "Z": "seal
 
 @pytest.mark.parametrize("kind", KINDS, ids=KINDS.values())
 def test_one_flipped_bit_in_any_row_is_found(stopped: Path, kind: str) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
+    seed = random.randrange(1 << 32)
     chosen = random.Random(seed)
     rows = rows_of(stopped, kind.encode())
     for _ in range(4):
@@ -208,7 +208,7 @@ def test_an_altered_checkpoint_is_found(stopped: Path) -> None:
 
 def test_a_flipped_byte_in_any_table_file_is_found(stopped: Path) -> None:
     """Below the rows: RocksDB's block checksums name the file and the offset."""
-    seed = random.SystemRandom().randrange(1 << 32)
+    seed = random.randrange(1 << 32)
     chosen = random.Random(seed)
     # Behind the rows of a file lie RocksDB's filter and properties, which a scan does not read; in the
     # larger files the first half is rows.

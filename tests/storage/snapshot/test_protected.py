@@ -395,7 +395,7 @@ def test_rules_that_have_ended_since_are_checked_for_their_time(follower: Driver
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
     table.approvals = approvals
     committed(set_rules(leader, keys=[ADA], since=since))
-    with refused_for("table-change", "approvals"):
+    with refused_for("block", "approvals"):
         install(leader, follower)
 
 
@@ -464,7 +464,7 @@ def test_a_snapshot_does_not_restart_the_versions_of_a_document_without_rules(
     leader.store.engine.write(batch)
     leader.reopen()
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
-    with refused_for("contents"):
+    with refused_for("rows", "version 0"):
         install(leader, follower)
 
 
