@@ -30,7 +30,7 @@ from stele.format.api_token import key_id_of
 from stele.qldb.ids import id_text
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver
-from tests.node.served import ServedNode, until
+from tests.node.served import ServedNode
 from tests.waiting import eventually
 
 
@@ -141,7 +141,7 @@ def test_a_commit_that_waited_for_a_query_is_refused(node: Guarded, monkeypatch:
         async def commit_and_revoke() -> None:
             before = len(found)
             commits.append(threads.submit(node.send, token, "POST", f"{session}/commit"))
-            await asyncio.to_thread(until, lambda: len(found) > before, "the commit waits for its turn")
+            await asyncio.to_thread(eventually, lambda: len(found) > before, "the commit waits for its turn")
             await revocation(node, token)()
 
         after_first(monkeypatch, StatementReads, "page", commit_and_revoke)

@@ -141,6 +141,7 @@ def test_a_node_alone_has_its_own_clock() -> None:
     assert Cluster(TEN_YEARS_S).dates() == [True]
 
 
+@pytest.mark.virtual_time
 async def test_clocks_that_were_just_set_right_agree_with_the_operators() -> None:
     cluster = Cluster(86_400, 86_400, 86_400)
     cluster.compare()
