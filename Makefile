@@ -50,8 +50,11 @@ run: $(STAMP)  ## start three nodes in three zones with a sample ledger
 # A module runs on one worker, in its order: its tests may share a node.
 PYTEST := $(BIN)/python -m pytest -q -n $(WORKERS) --maxprocesses 8 --dist loadfile --durations=10
 
+# These tests keep their files in memory if 4 GiB are free there: syncs to a disk would double their time.
+IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { print $$6 }')
+
 test: $(STAMP)  ## run the tests that need nothing but Python
-	$(PYTEST) -m "not system and not slow"
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -m "not system and not slow"
 
 test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
 	$(PYTEST) -m "system and not slow"
