@@ -1,6 +1,7 @@
 """Settings all tests share."""
 
 import asyncio
+import gc
 import logging
 import os
 import random
@@ -51,6 +52,11 @@ SYSTEM_FOLDERS = [Path(__file__).parent / name for name in ("cluster", "deploy",
 def pytest_itemcollected(item):
     if item.path.parent in SYSTEM_FOLDERS:
         item.add_marker("system")
+
+
+def pytest_collection_finish():
+    """Spare the garbage collector the objects of all modules and tests."""
+    gc.freeze()
 
 
 def pytest_asyncio_loop_factories(item):

@@ -23,6 +23,9 @@ from chaos.lab.relay import Relay, Rule
 from chaos.lab.shim import build
 from node import __version__
 
+pytestmark = pytest.mark.system
+
+
 # Two hosts on a bridge, and frames that go from one to the other through the relay.
 _RELAYED = r"""
 import asyncio, json, sys

@@ -29,6 +29,8 @@ from stele.client.database_copy import DatabaseCopy, DatabaseFile
 from storage.store import Store
 from tests.cli.conftest import Stele
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def backups(stele: Stele, ledger: str, tmp_path: Path) -> Path:

@@ -17,6 +17,9 @@ from stele.cli import waiting
 from tests.cli.conftest import Stele
 from tests.client.served import problem, serving
 
+pytestmark = pytest.mark.system
+
+
 CHANGED = {"id": "n3", "zone": "d", "raft": "h:1", "http": "http://h:2", "voter": True}
 
 

@@ -27,6 +27,8 @@ from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
 from tests.verify.journal import Journal, Write
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def other(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:

@@ -16,6 +16,8 @@ from storage.rows import RevisionRow
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def node(alone: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedNode]:

@@ -18,6 +18,9 @@ import pytest
 from stele.files import write_private
 from tests.cli.conftest import Stele, start
 
+pytestmark = pytest.mark.system
+
+
 TIMEOUT_S = 60
 
 

@@ -41,6 +41,9 @@ from tests.node.served import ServedNode
 from tests.qldb.export import synthetic
 from tests.qldb.export.synthetic import Block, Journal, made_id, redacted, time_of, write_export
 
+pytestmark = pytest.mark.system
+
+
 CAR, BIKE = made_id("car"), made_id("bike")
 _numbers = itertools.count()
 

@@ -15,6 +15,8 @@ from stele.client.limits import WINDOW_REQUESTS_MAX
 from tests.client.served import serving
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[ServedNode]:

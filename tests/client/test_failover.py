@@ -13,6 +13,9 @@ from stele.client import Acknowledgement, BulkLine, Client, TrustPolicy
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster, leader_of
 
+pytestmark = pytest.mark.system
+
+
 LINES = 9_000
 KILLS = 2
 

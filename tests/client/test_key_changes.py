@@ -14,6 +14,9 @@ from tests.client.log import Log
 from tests.client.served import Handler, problem, serving
 from tests.verify.key_ledger import Keys, cosigner_key, founded, private
 
+pytestmark = pytest.mark.system
+
+
 FOUNDERS = ("n0", "n1", "n2")
 SUCCESSORS = ("n0b", "n1b", "n2b")
 

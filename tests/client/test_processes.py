@@ -12,6 +12,9 @@ from stele.client import BlockingClient, Unavailable
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster
 
+pytestmark = pytest.mark.system
+
+
 PROGRAM_TIMEOUT_S = 60
 
 

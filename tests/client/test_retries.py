@@ -42,6 +42,9 @@ from tests.client.log import Log
 from tests.client.served import drop, problem, serving
 from tests.ports import free_port
 
+pytestmark = pytest.mark.system
+
+
 SOON_S = 2.0
 """A deadline for servers that never do what is asked. A busy machine sends the first request before it."""
 

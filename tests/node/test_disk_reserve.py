@@ -16,6 +16,9 @@ from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 LEDGER = "/v1/ledgers/books"
 DOCUMENT = f"{LEDGER}/tables/cars/documents/k"
 LITTLE_MIB, PLENTY_MIB = 300, 10_000

@@ -25,6 +25,8 @@ from tests.node.served import ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 def test_commits_on_their_way_are_answered_before_the_end(tmp_path: Path) -> None:
     node = ServedNode(tmp_path).start()

@@ -17,6 +17,9 @@ from consensus.errors import LogCorrupt
 from tests.simulation import stock_handlers
 from tests.simulation.mutations import MUTATIONS, Mutation
 
+pytestmark = pytest.mark.system
+
+
 CANARY_SEEDS = 100
 
 

@@ -14,6 +14,9 @@ from chaos.simulation.world import World
 from consensus.config import CatchUp
 from tests.simulation.test_returns import MILD
 
+pytestmark = pytest.mark.system
+
+
 SEEDS = 1
 QUICK = replace(MILD, loss=0.0, request_interval_s=0.02, writers=4)
 

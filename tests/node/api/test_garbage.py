@@ -18,6 +18,9 @@ from node import limits
 from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 
+pytestmark = pytest.mark.system
+
+
 LEDGER = "/v1/ledgers/large"
 TEXT = "x" * 800_000
 DOCUMENT = json.dumps({"text": TEXT}).encode()

@@ -14,6 +14,8 @@ from node.limits import CANONICAL_AT_ONCE_SIZE_BYTES_MAX, CANONICAL_MEDIUM_SIZE_
 from stele.format.canonical import canonicalize
 from tests.node.served import Answer, ServedNode
 
+pytestmark = pytest.mark.system
+
 
 def text_of(value: str, size_bytes: int) -> str:
     return f'{{"a":[{",".join([value] * (size_bytes // (len(value) + 1)))}]}}'

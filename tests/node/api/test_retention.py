@@ -20,6 +20,9 @@ from tests.node.served import ServedNode
 from tests.storage.files import files_with
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 SECRET = "Erika Mustermann, Heidestrasse 17"
 
 

@@ -13,6 +13,9 @@ from node import limits
 from tests.node.guarded import Guarded
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 DOCUMENT = "/v1/ledgers/cars/tables/default/documents/a"
 Begin = Callable[[str], socket.socket]
 

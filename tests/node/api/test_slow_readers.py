@@ -15,6 +15,9 @@ from node import limits
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 DOCUMENT_SIZE_BYTES = 1_000_000
 
 

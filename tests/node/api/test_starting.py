@@ -23,6 +23,9 @@ from tests.node.test_config import steled
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 STARTED_WITHIN_S = 60.0
 
 

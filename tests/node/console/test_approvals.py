@@ -20,7 +20,7 @@ from tests.node.served import ServedNode
 if TYPE_CHECKING:
     from playwright.async_api import Browser, Route
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module")]
 
 SITE = "localhost"
 """Browsers keep passkeys for names, not for addresses."""

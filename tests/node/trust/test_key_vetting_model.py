@@ -22,6 +22,9 @@ from stele.format.note import sign_note
 from stele.verify.key_history import KeyHistory
 from tests.node.cosigners import CosigningNode, World
 
+pytestmark = pytest.mark.system
+
+
 HISTORIES = 6
 STEPS = 40
 LEADER = "n0"

@@ -51,6 +51,9 @@ from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 NAME = "stele/n0"
 
 

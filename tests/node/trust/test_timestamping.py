@@ -42,6 +42,9 @@ from storage.commands import Operation
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 SETTINGS = """
 [tsa]
 default_tsa = own

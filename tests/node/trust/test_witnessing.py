@@ -30,6 +30,9 @@ from tests.node.served import ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
+
 NAME = "witness.example/w1"
 
 

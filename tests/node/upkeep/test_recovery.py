@@ -45,6 +45,8 @@ from tests.node.served import ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def stopped(tmp_path: Path) -> ServedNode:

@@ -20,6 +20,8 @@ from tests.node.served import ServedNode
 from tests.storage.driver import Driver
 from tests.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:

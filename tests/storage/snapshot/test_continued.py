@@ -55,6 +55,9 @@ from tests.storage.snapshot.test_protected import (
     without_rules,
 )
 
+pytestmark = pytest.mark.system
+
+
 Forge = Callable[[Driver], None]
 
 
