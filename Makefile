@@ -48,16 +48,17 @@ run: $(STAMP)  ## start three nodes in three zones with a sample ledger
 	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT)
 
 # A module runs on one worker, in its order: its tests may share a node.
-PYTEST := $(BIN)/python -m pytest -q -n $(WORKERS) --maxprocesses 8 --dist loadfile --durations=10
+PYTEST := $(BIN)/python -m pytest -q --maxprocesses 8 --dist loadfile --durations=10
 
 # These tests keep their files in memory if 4 GiB are free there: syncs to a disk would double their time.
 IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { print $$6 }')
 
 test: $(STAMP)  ## run the tests that need nothing but Python
-	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -m "not system and not slow"
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) -m "not system and not slow"
 
+# One more worker, because these tests mostly wait. In the order of their names, the longest do not come last.
 test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
-	$(PYTEST) -m "system and not slow"
+	$(PYTEST) -n $$(($(WORKERS) + 1)) --no-loadscope-reorder -m "system and not slow"
 
 test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10
