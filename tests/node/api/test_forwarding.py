@@ -528,11 +528,14 @@ def test_without_a_majority_writes_are_refused_and_snapshots_still_read(tmp_path
         leader = members.settled()
         members.create(leader)
         follower, other = sorted(set(members.http) - {members.settled()})
+        snapshot = "/v1/ledgers/books/tables/cars?consistency=snapshot"
+        # At its first request, a follower asks the leader whether there is access control.
+        assert members.ask(follower, "GET", snapshot)[0] == 200
         members.kill(other)
         members.kill(leader)
         eventually(lambda: members.ask(follower, "GET", "/readyz")[0] == 503, "it misses the leader")
         path = "/v1/ledgers/books/tables/cars/documents/a"
         for request in (("GET", "/readyz"), ("PUT", path, b"{}"), ("GET", path)):
             assert members.ask(follower, *request)[1]["type"] == "urn:stele:problem:no-leader"
-        assert members.ask(follower, "GET", "/v1/ledgers/books/tables/cars?consistency=snapshot")[0] == 200
+        assert members.ask(follower, "GET", snapshot)[0] == 200
         assert members.ask(follower, "GET", "/livez")[0] == 200
