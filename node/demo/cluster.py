@@ -224,7 +224,7 @@ class DemoCluster:
         config_file = directory / "steled.toml"
         # JSON strings, numbers, booleans and lists of strings are valid TOML.
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
-        config_file.write_text("".join(lines))
+        config_file.write_text("# steled demo rewrites this file at each start.\n" + "".join(lines))
         return NodeProcess(peer.id, config_file, directory / "steled.log")
 
     def _replication_settings(self, node_id: str) -> dict[str, object]:
@@ -323,7 +323,9 @@ class DemoCluster:
         await self._until_done(session, "PUT", f"{ledger_url}/tables/{sample.TABLE}")
         if with_sample:
             once = {"Idempotency-Key": sample.IDEMPOTENCY_KEY}
-            await self._until_done(session, "POST", f"{ledger_url}/bulk", b"".join(sample.lines()), once)
+            lines = b"".join(sample.lines())
+            if b'"error"' in await self._until_done(session, "POST", f"{ledger_url}/bulk", lines, once):
+                _say("the sample ledger refuses to load the sample again, and keeps its documents")
         return str(json.loads(described)["verifier_key"])
 
     async def _write_policy(self, session: aiohttp.ClientSession, verifier_key: str) -> None:
@@ -363,7 +365,7 @@ class DemoCluster:
                         answer = await response.read()
                 except aiohttp.ClientError:
                     continue
-                if response.status < 300 and b'"error"' not in answer:
+                if response.status < 300 and b'"retryable":true' not in answer:
                     return answer
                 if response.status not in (200, 503):
                     raise DemoFailed(f"{method} {path} was answered {response.status}: {answer.decode()}")

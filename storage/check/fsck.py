@@ -76,8 +76,7 @@ def check(
         try:
             if engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
                 raise FormatUnknown(
-                    f"{path} has the format of an older version: check it with that version, or start the "
-                    "node once, which converts it"
+                    f"{path} has the format of an older version: start the node once, which converts it"
                 )
             reason = why_unreadable(engine)
             if reason is not None:

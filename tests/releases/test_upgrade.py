@@ -7,8 +7,10 @@ from collections import defaultdict
 
 import pytest
 
+from node.demo import sample
 from stele.client import BlockingClient
 from storage.check import fsck
+from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
 from tests.releases import FIRST, PREVIOUS, environment_of, python, tree_of
 from tests.releases.record import PROGRAMS
@@ -87,3 +89,18 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgr
         assert members.export("n0") == members.export("n1") == members.export("n2")
     for node_id in members.http:
         assert fsck.check(tmp_path / node_id).findings == []
+
+
+def test_a_demo_of_the_first_release_continues(tmp_path):
+    demo = Cluster(tmp_path, 1)
+    command = [sys.executable, "-m", "node.main", "demo", "--nodes=1", f"--port={demo.port}"]
+    command += ["--data", demo.data, "--ready-file", demo.ready_file]
+    with subprocess.Popen(command, cwd=tmp_path, env=environment_of(tree_of(FIRST))) as first:
+        try:
+            eventually(demo.ready_file.exists, "the old demo serves")
+        finally:
+            first.terminate()
+    with demo.running(), BlockingClient(demo.nodes()[0].http) as client:
+        assert len(list(client.ledger("sample").history("vehicles", sample.FIRST_VIN))) == sum(
+            sample.FIRST_VIN.encode() in line for line in sample.lines()
+        )

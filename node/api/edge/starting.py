@@ -28,11 +28,9 @@ class Opening:
     def __init__(self) -> None:
         self._doing = "opening its store"
         self._logged_s = 0.0
-        self._rows = 0
 
     def converted(self, rows: int, rows_max: int) -> None:
         """Storage has read `rows` of about `rows_max` rows at most. Called on its thread."""
-        self._rows = rows
         self._doing = (
             f"converting its data to the format of this version, {rows:,} of at most {rows_max:,} rows done"
         )
@@ -43,7 +41,7 @@ class Opening:
     def done(self) -> None:
         """The store is open."""
         if self._logged_s:
-            _log.info("converted the data to the format of this version", rows=self._rows)
+            _log.info("converted the data to the format of this version")
 
     async def run(self, tell_systemd: Callable[[str], None]) -> None:
         """Extend systemd's timeout for the start, as a background task."""
