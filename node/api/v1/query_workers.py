@@ -72,6 +72,7 @@ class QueryWorkers:
     _turns: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(limits.QUERIES_MAX), init=False
     )
+    _queue: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
     _idle: list[asyncio.subprocess.Process] = field(default_factory=list, init=False)
     _running: list[_Running] = field(default_factory=list, init=False)
 
@@ -99,18 +100,20 @@ class QueryWorkers:
         Raises Problem (overloaded).
         """
         now_s = asyncio.get_running_loop().time
-        end_s = now_s() + limits.QUERY_TURN_TIMEOUT_S
-        while now_s() < end_s:
-            makes_room = self._turns.locked() and self._make_room(now_s())
-            with suppress(TimeoutError):
-                # A query that gives way may take a while to end; do not end another one for the same turn.
-                async with asyncio.timeout_at(end_s if makes_room else now_s() + limits.QUERY_READER_WAIT_S):
-                    await self._turns.acquire()
-                    return
+        with suppress(TimeoutError):
+            # Only the first in the queue makes room, or another query could take the turn it has freed.
+            async with asyncio.timeout(limits.QUERY_TURN_TIMEOUT_S), self._queue:
+                while True:
+                    makes_room = self._turns.locked() and self._make_room(now_s())
+                    with suppress(TimeoutError):
+                        # A query that gives way may take a while to end; end no other one for the same turn.
+                        async with asyncio.timeout(None if makes_room else limits.QUERY_READER_WAIT_S):
+                            await self._turns.acquire()
+                            return
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
 
     def _make_room(self, now_s: float) -> bool:
-        """Make a query give way. Return whether there was one."""
+        """Make a query give way. Return whether that frees a turn."""
         running = [each for each in self._running if not each.deadline.expired() and not each.gave_way]
         slowest = max(running, key=lambda each: each.waited_until(now_s), default=None)
         if slowest is not None and slowest.waited_until(now_s) >= limits.QUERY_READER_WAIT_S:
@@ -119,7 +122,7 @@ class QueryWorkers:
                 "query with ORDER BY, LIMIT and OFFSET"
             )
             slowest.deadline.reschedule(now_s)
-            return True
+            return not slowest.is_long
         by_age = sorted(running, key=lambda each: each.began_s)
         oldest = next((each for each in by_age if not each.is_long), None)
         if oldest is None or oldest.process is None or oldest.began_s > now_s - limits.QUERY_LONG_S:
