@@ -27,7 +27,7 @@ BENCH ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run test test-system test-slow simulate chaos check format bench lock clean
+.PHONY: help setup run test test-system test-slow simulate chaos check docs format bench lock clean
 
 help:  ## show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -73,6 +73,10 @@ check: $(STAMP)  ## formatting, lint, types and import rules
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+
+docs: $(STAMP)  ## build the manual in build/site
+	$(BIN)/mkdocs build
+	@echo "To read and search it at http://127.0.0.1:8000: $(BIN)/mkdocs serve"
 
 format: $(STAMP)  ## format the code and apply safe fixes
 	$(BIN)/ruff check --fix .

@@ -18,7 +18,7 @@ from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster
 from tests.waiting import eventually
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "streams.md"
+DOCUMENT = Path(__file__).parents[2] / "docs" / "develop" / "streams.md"
 PROGRAM = re.search("```python\n(.*?)```", DOCUMENT.read_text(encoding="utf-8"), re.DOTALL)
 
 EVERY_BLOCK = """

@@ -1,6 +1,6 @@
 """The hosts that the documents for operators speak of, and their commands, run as they are written.
 
-Each host is a network namespace with an address of docs/three-machines.md, and /etc and /var/lib of its own.
+Each host is a network namespace with an address of docs/operate/install.md, and /etc and /var/lib of its own.
 The operator's machine reaches it with ssh. `host_tools` has what stands there for ssh, systemd and chrony.
 """
 
@@ -32,9 +32,10 @@ _BLOCK = re.compile(r"^```console\n(.*?)^```", re.DOTALL | re.MULTILINE)
 _EXITS = re.compile(r"  # exits with (\d+)$")
 
 
-def sections(text: str, level: int) -> dict[str, str]:
-    """The text below each heading of a level, in order."""
-    parts = re.split(rf"^{'#' * level} (.+)\n", text, flags=re.MULTILINE)
+def sections(page: str) -> dict[str, str]:
+    """The text below each second-level heading of a page, such as `operate/install`."""
+    text = (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
+    parts = re.split(r"^## (.+)\n", text, flags=re.MULTILINE)
     return dict(zip(parts[1::2], parts[2::2], strict=True))
 
 
@@ -93,8 +94,10 @@ class Hosts:
         )
 
     def found(self) -> None:
-        """Make the cluster of docs/three-machines.md."""
-        self.follow((ROOT / "docs" / "three-machines.md").read_text(encoding="utf-8"))
+        """Make the cluster of docs/operate/install.md."""
+        for heading, text in sections("operate/install").items():
+            if heading != "Install the packages":
+                self.follow(text)
 
     def crash(self, node_id: str) -> None:
         """Take the power from a host; its disk keeps what it has."""

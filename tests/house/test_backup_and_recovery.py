@@ -1,4 +1,4 @@
-"""docs/backup.md as written, on hosts that are lost one after the other."""
+"""The pages on backups and recovery as written, on hosts that are lost one after the other."""
 
 from __future__ import annotations
 
@@ -7,17 +7,14 @@ import json
 import pytest
 
 from tests.house.hosts import Hosts, sections
-from tests.house.tree import ROOT
 from tests.waiting import eventually
-
-TEXT = (ROOT / "docs" / "backup.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.system
 def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
-    parts = sections(TEXT, 2)
-    hosts.follow(parts["Back up"])
+    parts = sections("operate/backup") | sections("runbooks/recovery")
+    hosts.follow(parts["Back up"] + parts["Prune"])
     hosts.run("stele receipt get accounts balances ada -o ada.json")
     for node_id in ("n1", "n2"):
         hosts.crash(node_id)

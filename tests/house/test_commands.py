@@ -1,7 +1,8 @@
 """Every command that the documents show works: blocks fenced with ```sh run against a demo cluster.
 
 A document is run from top to bottom in one shell that stops at the first failure. What cannot run here (it
-never ends, or needs a machine of its own) is fenced with ```console or ```text.
+never ends, or needs a machine of its own) is fenced with ```console or ```text. The pages of a folder share
+a cluster and a working directory, and run in the manual's order, so a page can continue an earlier one.
 """
 
 import contextlib
@@ -30,11 +31,9 @@ SHOWN_NODES = 5
 
 SCRIPT_TIMEOUT_S = 280.0
 
-DOCUMENTS = [
-    path
-    for path in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-    if BLOCK.search(path.read_text(encoding="utf-8"))
-]
+PAGES = [ROOT / "docs" / name for name in re.findall(r"\S+\.md", (ROOT / "mkdocs.yml").read_text())]
+DOCUMENTS = [path for path in [ROOT / "README.md", *PAGES] if BLOCK.search(path.read_text(encoding="utf-8"))]
+FOLDERS = sorted({path.parent for path in DOCUMENTS})
 
 pytestmark = pytest.mark.system
 
@@ -67,16 +66,25 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
 
 
 @pytest.mark.timeout(SCRIPT_TIMEOUT_S + 20)
-@pytest.mark.parametrize("document", DOCUMENTS, ids=relative)
-def test_commands_of_a_document_work(document: Path, cluster: Cluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("folder", FOLDERS, ids=relative)
+def test_commands_of_a_folder_work(
+    folder: Path, cluster: Cluster, tmp_path: Path, subtests: pytest.Subtests
+) -> None:
+    (tmp_path / "var").mkdir()
+    (tmp_path / "var" / "demo").symlink_to(cluster.data)
+    for document in DOCUMENTS:
+        if document.parent == folder:
+            with subtests.test(document.name):
+                follow(document, cluster, tmp_path)
+
+
+def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
     blocks = BLOCK.findall(document.read_text(encoding="utf-8"))
     script = "\n".join(dedent(commands) for _, commands in blocks)
     for number in range(SHOWN_NODES):
         for offset in (0, RAFT_PORT_OFFSET):
             shown, real = SHOWN_PORT + offset + number, cluster.port + offset + number
             script = re.sub(rf"\b{shown}\b", str(real), script)
-    (tmp_path / "var").mkdir()
-    (tmp_path / "var" / "demo").symlink_to(cluster.data)
     if "softhsm2-util" in script and shutil.which("softhsm2-util") is None:
         pytest.skip("needs Debian's package softhsm2")
     if "exports/dmv" in script:

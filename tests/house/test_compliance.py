@@ -13,7 +13,7 @@ from node.cli.main import app as steled
 from stele.cli.main import build_app
 from tests.house.tree import ROOT, relative
 
-PAGES = sorted(path for path in (ROOT / "docs" / "compliance").glob("*.md") if path.name != "README.md")
+PAGES = sorted(path for path in (ROOT / "docs/verify/compliance").glob("*.md") if path.name != "README.md")
 COMMAND = re.compile(r"`(steled?) ([^`]*)`")
 PLACEHOLDERS = {"SEQ": "1", "N": "30", "M": "60", "DATE": "2026-01-01"}
 

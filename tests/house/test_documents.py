@@ -11,6 +11,8 @@ DOCUMENTS = [
     ROOT / "README.md",
     ROOT / "CHANGELOG.md",
     ROOT / "CONTRIBUTING.md",
+    ROOT / "deploy" / "README.md",
+    ROOT / "sdk" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)(#[^)]*)?\)")
@@ -18,11 +20,17 @@ NAMED_FILE = re.compile(r"`((?:sdk|storage|consensus|node|bench|tests|deploy|doc
 TARGET = re.compile(r"`make ([a-z-]+)")
 
 
+def exists(path: Path, anchor: str) -> bool:
+    if not anchor or not path.exists():
+        return path.exists()
+    headings = re.findall(r"^#+ (.+)", path.read_text("utf-8").lower(), re.MULTILINE)
+    return anchor[1:] in {re.sub(r"[^\w -]", "", each).replace(" ", "-") for each in headings}
+
+
 @pytest.mark.parametrize("path", DOCUMENTS, ids=relative)
 def test_links_lead_somewhere(path: Path) -> None:
-    missing = [
-        match[1] for match in LINK.finditer(path.read_text("utf-8")) if not (path.parent / match[1]).exists()
-    ]
+    links = LINK.findall(path.read_text("utf-8"))
+    missing = [name + anchor for name, anchor in links if not exists(path.parent / name, anchor)]
     assert missing == []
 
 

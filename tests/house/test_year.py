@@ -1,9 +1,8 @@
-"""docs/year.md as written: each of its commands, after the event that calls for it, while a client writes."""
+"""An operator's year: the manual's commands, each after the event that calls for it, while a client writes."""
 
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
@@ -13,8 +12,37 @@ from tests.house.hosts import ADDRESSES, Hosts, sections
 from tests.house.tree import ROOT
 from tests.waiting import eventually
 
-TEXT = (ROOT / "docs" / "year.md").read_text(encoding="utf-8")
-PARTS = sections(TEXT, 2)
+# Each part runs on a cluster of its own: a page and a heading for each step.
+PARTS = {
+    "Planned work": [
+        ("operate/monitor", "Daily check"),
+        ("operate/restart", "Restart every node"),
+        ("operate/restart", "Transfer leadership"),
+        ("operate/members", "Add a node"),
+        ("operate/members", "Move a node"),
+        ("operate/members", "Remove a node"),
+        ("operate/tls", "Renew the certificates"),
+        ("operate/keys", "Rotate the keys"),
+    ],
+    "Disks and hosts": [
+        ("runbooks/hosts", "A disk is full"),
+        ("runbooks/damage", "The data of a node is damaged"),
+        ("runbooks/hosts", "A disk is lost"),
+        ("runbooks/hosts", "A host is lost"),
+    ],
+    "Zones and clocks": [
+        ("runbooks/hosts", "A zone is lost"),
+        ("runbooks/hosts", "The zone is back"),
+        ("runbooks/clocks", "A clock is wrong"),
+        ("runbooks/clocks", "All clocks were wrong"),
+    ],
+    "Witnesses and audits": [
+        ("verify/witnesses", "Have checkpoints witnessed"),
+        ("verify/audits", "The yearly audit"),
+    ],
+}
+# Run by Hosts.found and test_backup_and_recovery.py.
+OTHER_PAGES = {"operate/install", "operate/backup", "runbooks/recovery"}
 NOTICED_WITHIN_S = 60.0
 
 
@@ -118,12 +146,12 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     if "clock" in part and not hosts.clocks:
         pytest.skip("the shim before the clocks needs gcc")
     hosts.found()
-    hosts.follow(TEXT.split("\n## ", 1)[0])
+    hosts.follow(sections("operate/monitor")["Set up curl"])
     client = hosts.start("python -m tests.house.writing")
-    for heading, text in sections(PARTS[part], 3).items():
+    for page, heading in PARTS[part]:
         if heading in EVENTS:
             EVENTS[heading](hosts)
-        hosts.follow(text)
+        hosts.follow(sections(page)[heading])
         assert client.poll() is None, client.communicate()[0]
     hosts.run("stele cluster status --wait")
     look = "for node in ${STELE_ENDPOINTS//,/ }; do curl -K cluster/curl.conf -fsS $node/readyz; done"
@@ -133,10 +161,12 @@ def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     assert client.returncode == 0, said
 
 
-def test_every_command_is_in_a_section_and_every_event_has_one() -> None:
-    followed = {heading: text for part in PARTS.values() for heading, text in sections(part, 3).items()}
-    commands = [len(re.findall(r"^\$ ", each, re.MULTILINE)) for each in (TEXT, TEXT.split("\n## ", 1)[0])]
-    assert commands[0] - commands[1] == sum(
-        len(re.findall(r"^\$ ", text, re.MULTILINE)) for text in followed.values()
-    )
-    assert EVENTS.keys() <= followed.keys()
+def test_every_section_with_commands_for_hosts_is_followed() -> None:
+    followed = {step for steps in PARTS.values() for step in steps}
+    pages = {str(path.relative_to(ROOT / "docs").with_suffix("")) for path in (ROOT / "docs").rglob("*.md")}
+    for page in pages - OTHER_PAGES:
+        for heading, text in sections(page).items():
+            if any(command in text for command in (" ssh ", " scp ")):
+                assert (page, heading) in followed
+    assert all("\n$ " in sections(page)[heading] for page, heading in followed)
+    assert EVENTS.keys() <= {heading for _, heading in followed}

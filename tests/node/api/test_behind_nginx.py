@@ -1,4 +1,4 @@
-"""The API behind a real nginx: as nginx comes, and with the settings that docs/operating.md gives."""
+"""The API behind a real nginx: as nginx comes, and with the settings that docs/operate/configure.md gives."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from tests.waiting import eventually
 NGINX = shutil.which("nginx", path="/usr/sbin:/usr/local/sbin:/usr/bin:/usr/local/bin")
 pytestmark = [pytest.mark.system, pytest.mark.skipif(NGINX is None, reason="nginx is not installed")]
 
-OPERATING = Path(__file__).parents[3] / "docs" / "operating.md"
-DOCUMENTED = re.search("```nginx\n(.*?)```", OPERATING.read_text(), re.DOTALL)
+PAGE = Path(__file__).parents[3] / "docs" / "operate" / "configure.md"
+DOCUMENTED = re.search("```nginx\n(.*?)```", PAGE.read_text(), re.DOTALL)
 DEFAULT = "location / { proxy_pass http://127.0.0.1:7400; }"
 
 CONFIGURATION = """

@@ -130,7 +130,7 @@ def test_version(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_a_node_starts_with_the_settings_in_the_documentation(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "operating.md").read_text("utf-8").partition("## One node")[2]
+    text = (ROOT / "docs" / "operate" / "configure.md").read_text("utf-8").partition("## One node")[2]
     (tmp_path / "node.toml").write_text(text.partition("```toml\n")[2].partition("```")[0])
     create_key, serve = re.findall(r"^\$ (.+)", text, re.MULTILINE)[:2]
     subprocess.run(create_key.split(), cwd=tmp_path, check=True, capture_output=True)

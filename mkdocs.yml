@@ -1,0 +1,106 @@
+site_name: Stele
+site_dir: build/site
+strict: true
+use_directory_urls: false
+hooks: [docs/generate.py]
+exclude_docs: |
+  *.py
+  __pycache__/
+
+theme:
+  name: material
+  font: false  # The site loads nothing from other hosts.
+  features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+
+markdown_extensions:
+  - pymdownx.superfences
+  - toc: {permalink: true, toc_depth: 3}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Start:
+      - What and why: README.md
+      - start/quick-start.md
+      - start/console.md
+  - Concepts:
+      - concepts/data-model.md
+      - concepts/transactions.md
+      - concepts/proofs.md
+      - concepts/replication.md
+      - concepts/threat-model.md
+      - concepts/performance.md
+  - Build:
+      - develop/python.md
+      - develop/http.md
+      - develop/queries.md
+      - develop/indexes.md
+      - develop/shell.md
+      - develop/bulk.md
+      - develop/streams.md
+      - develop/approvals.md
+      - develop/signatures.md
+      - develop/retention.md
+      - develop/erasure.md
+  - Verify:
+      - verify/policies.md
+      - verify/receipts.md
+      - verify/audits.md
+      - verify/reports.md
+      - verify/witnesses.md
+      - verify/timestamps.md
+      - Compliance:
+          - verify/compliance/README.md
+          - verify/compliance/sec-17a-4.md
+          - verify/compliance/gdpr.md
+          - verify/compliance/soc2.md
+          - verify/compliance/eidas.md
+  - From QLDB:
+      - qldb/drivers.md
+      - qldb/import.md
+      - qldb/differences.md
+  - Operate:
+      - operate/install.md
+      - operate/kubernetes.md
+      - operate/configure.md
+      - operate/access.md
+      - operate/tls.md
+      - operate/monitor.md
+      - operate/restart.md
+      - operate/upgrade.md
+      - operate/members.md
+      - operate/keys.md
+      - operate/hsm.md
+      - operate/disk.md
+      - operate/backup.md
+      - operate/move.md
+  - Runbooks:
+      - runbooks/README.md
+      - runbooks/damage.md
+      - runbooks/hosts.md
+      - runbooks/clocks.md
+      - runbooks/recovery.md
+      - runbooks/attack.md
+  - Reference:
+      - reference/routes.md
+      - reference/errors.md
+      - reference/cli.md
+      - reference/settings.md
+      - reference/metrics.md
+      - reference/python.md
+      - reference/limits.md
+      - reference/partiql.md
+      - reference/formats.md
+  - Internals:
+      - internals/architecture.md
+      - internals/consensus.md
+      - internals/storage.md
+      - internals/testing.md
+      - internals/decisions.md
