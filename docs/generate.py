@@ -23,7 +23,7 @@ from node.cli.main import app as steled
 from node.config import Config
 from stele.cli.main import build_app
 
-PACKAGES = ("stele.client", "stele.verify", "stele.hardware", "stele.backup")
+PACKAGES = ("stele.client", "stele.verify", "stele.hardware")
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 Json = dict[str, Any]
 
@@ -73,7 +73,7 @@ def routes() -> Iterator[str]:
 
 def route(request: str, operation: Json) -> Iterator[str]:
     yield f"### {operation['summary']}"
-    yield f"`{request}` (permission `{operation['x-permission']}`)"
+    yield f"`{request}` (permission `{operation.get('x-permission', 'public')}`)"
     yield prose(operation.get("description"))
     for place in ("query", "header"):
         rows = [

@@ -1,4 +1,4 @@
-"""An operator's year: the manual's commands, each after the event that calls for it, while a client writes."""
+"""An operator's year: the manual's commands, each after its event, while a client writes."""
 
 from __future__ import annotations
 
