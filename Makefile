@@ -76,8 +76,9 @@ check: $(STAMP)  ## formatting, lint, types and import rules
 	$(BIN)/lint-imports
 
 docs: $(STAMP)  ## build the manual in build/site
-	$(BIN)/mkdocs build
-	@echo "To read and search it at http://127.0.0.1:8000: $(BIN)/mkdocs serve"
+	$(BIN)/python -m docs.generate
+	$(BIN)/zensical build --clean --strict
+	@echo "To read and search it at http://127.0.0.1:8000: $(BIN)/zensical serve"
 
 format: $(STAMP)  ## format the code and apply safe fixes
 	$(BIN)/ruff check --fix .
@@ -97,5 +98,5 @@ lock: $(STAMP)  ## write requirements.lock anew from the two pyproject.toml file
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info
-	rm -rf .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf .cache .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

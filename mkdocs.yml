@@ -1,14 +1,10 @@
+# Read by Zensical. `make docs` first copies docs/ to build/docs, with the references filled in.
 site_name: Stele
+docs_dir: build/docs
 site_dir: build/site
-strict: true
 use_directory_urls: false
-hooks: [docs/generate.py]
-exclude_docs: |
-  *.py
-  __pycache__/
 
 theme:
-  name: material
   font: false  # The site loads nothing from other hosts.
   features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
   palette:
@@ -16,14 +12,9 @@ theme:
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 
 markdown_extensions:
+  - tables
   - pymdownx.superfences
   - toc: {permalink: true, toc_depth: 3}
-
-validation:
-  omitted_files: warn
-  absolute_links: warn
-  unrecognized_links: warn
-  anchors: warn
 
 nav:
   - Start:

@@ -1,4 +1,4 @@
-"""An MkDocs hook that replaces `<!-- generated: NAME -->` with a reference."""
+"""Copy the manual to build/docs, filling in each `<!-- generated: NAME -->`."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ import dataclasses
 import inspect
 import json
 import re
+import shutil
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 from cyclopts import App, Argument
@@ -28,7 +30,16 @@ SETTINGS = {each.name for each in dataclasses.fields(Config)}
 Json = dict[str, Any]
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
+def main() -> None:
+    source = Path(__file__).parent
+    target = source.parent / "build" / "docs"
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
+    for page in target.rglob("*.md"):
+        page.write_text(filled(page.read_text(encoding="utf-8")), encoding="utf-8")
+
+
+def filled(markdown: str) -> str:
     """Fill in the references of one page."""
     references = {each.__name__: each for each in (routes, errors, cli, settings, metrics, python)}
     return re.sub(r"<!-- generated: (\w+) -->", lambda name: "\n\n".join(references[name[1]]()), markdown)
@@ -232,6 +243,8 @@ def definition(name: str, value: Any) -> Iterator[str]:
     elif inspect.isroutine(value):
         is_async = inspect.iscoroutinefunction(value) or inspect.isasyncgenfunction(value)
         line = signature(f"{'async ' if is_async else ''}def {name}", value)
+        if not is_async and hasattr(value, "__wrapped__"):  # A blocking client's iterator.
+            line = re.sub(r"-> AsyncGenerator\[(?:list\[(.*)\]|(.*)), None\]", r"-> Iterator[\1\2]", line)
     else:
         yield f"`{value!r}`"
         return
@@ -246,3 +259,7 @@ def signature(start: str, function: Any) -> str:
     if len(start + text) > 80:
         text = re.sub(r"(^\(|,) ?(?=\*|\w+:)", r"\1\n    ", text)
     return start + text
+
+
+if __name__ == "__main__":
+    main()

@@ -58,3 +58,8 @@ def test_every_document_is_reached_from_the_readme() -> None:
     assert [
         relative(path) for path in repository_files(".md") if path not in reached and "docs" in path.parts
     ] == []
+
+
+def test_the_site_lists_every_page() -> None:
+    listed = {ROOT / "docs" / name for name in re.findall(r"\S+\.md", (ROOT / "mkdocs.yml").read_text())}
+    assert listed == set((ROOT / "docs").rglob("*.md"))

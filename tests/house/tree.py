@@ -5,7 +5,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 
 # Made by tools or by running; never committed (see .gitignore).
-_MADE = {".git", ".venv", "var", "build", "dist", "__pycache__", "node_modules", "results"}
+_MADE = {".cache", ".git", ".venv", "var", "build", "dist", "__pycache__", "node_modules", "results"}
 
 
 def repository_files(*suffixes: str) -> list[Path]:
