@@ -27,7 +27,7 @@ BENCH ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run test test-system test-slow simulate chaos check format bench lock clean
+.PHONY: help setup run test test-system test-slow simulate chaos check docs format bench lock clean
 
 help:  ## show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -75,6 +75,11 @@ check: $(STAMP)  ## formatting, lint, types and import rules
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
+docs: $(STAMP)  ## build the manual in build/site
+	$(BIN)/python -m docs.generate
+	$(BIN)/zensical build --clean --strict
+	@echo "To read and search it at http://127.0.0.1:8000: $(BIN)/zensical serve"
+
 format: $(STAMP)  ## format the code and apply safe fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
@@ -93,5 +98,5 @@ lock: $(STAMP)  ## write requirements.lock anew from the two pyproject.toml file
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info
-	rm -rf .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache
+	rm -rf .cache .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
