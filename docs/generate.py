@@ -25,7 +25,7 @@ from node.cli.main import app as steled
 from node.config import Config
 from stele.cli.main import build_app
 
-PACKAGES = ("stele.client", "stele.verify", "stele.hardware")
+PACKAGES = ("stele.client", "stele.verify", "stele.load", "stele.journal", "stele.hardware")
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 Json = dict[str, Any]
 

@@ -16,7 +16,7 @@ from node.app import ROUTES, build_document
 from node.config import Config
 from stele.cli.main import build_app
 
-PACKAGES = ("client", "verify", "hardware", "backup")
+PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal")
 """What they export is public."""
 MODULES = re.compile(
     r"stele\.((verify|format|audit|witness)\.\w+|text|qldb\.(document|original|export\.block))"
