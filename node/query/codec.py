@@ -13,10 +13,10 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from node.stamps import Stamps
-from stele.query.answers import document_of, json_of
-from stele.query.ranges import Range
-from stele.query.timestamps import Timestamp
-from stele.query.values import Literals, Value
+from stele.query.values.answers import document_of, json_of
+from stele.query.values.model import Literals, Value
+from stele.query.values.ranges import Range
+from stele.query.values.timestamps import Timestamp
 
 CodecName = Literal["json", "ion"]
 

@@ -25,9 +25,9 @@ from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.query.errors import EvaluationFailed
-from stele.query.ranges import Range
-from stele.query.timestamps import Timestamp
-from stele.query.values import MISSING, Double, Exact, Fields, Literals, Value, plain
+from stele.query.values.model import MISSING, Double, Exact, Fields, Literals, Value, plain
+from stele.query.values.ranges import Range
+from stele.query.values.timestamps import Timestamp
 
 
 class IonCodec:

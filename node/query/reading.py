@@ -15,12 +15,13 @@ from node.query.codec import Codec
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
-from stele.query import ranges
-from stele.query.past import History, Past
-from stele.query.ranges import Bound, Range
-from stele.query.run import Table as Documents
-from stele.query.schema import Table
-from stele.query.values import Value, order_key
+from stele.query.execute.run import Table as Documents
+from stele.query.plan.past import History, Past
+from stele.query.syntax.schema import Table
+from stele.query.values import ranges
+from stele.query.values.model import Value
+from stele.query.values.order import order_key
+from stele.query.values.ranges import Bound, Range
 from storage.index import encoding
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 

@@ -30,16 +30,16 @@ from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
-from stele.query.advice import Observed
-from stele.query.changes import Change
 from stele.query.errors import EvaluationFailed, QueryError
-from stele.query.explain import Reading
-from stele.query.run import RunContext
-from stele.query.schema import SchemaChange, Table
-from stele.query.selection import Plan, plan
-from stele.query.timestamps import Timestamp
-from stele.query.tokens import without_literals
-from stele.query.values import MISSING, Value
+from stele.query.execute.run import RunContext
+from stele.query.plan.advice import Observed
+from stele.query.plan.changes import Change
+from stele.query.plan.explain import Reading
+from stele.query.plan.statement import Plan, plan
+from stele.query.syntax.schema import SchemaChange, Table
+from stele.query.syntax.tokens import without_literals
+from stele.query.values.model import MISSING, Value
+from stele.query.values.timestamps import Timestamp
 
 HEAD = struct.Struct(">Q")
 """The header of each message: its size."""

@@ -11,9 +11,9 @@ import msgspec
 from node.query import reading
 from node.query.codec import CodecName, codec
 from node.query.reading import Page, Wanted
-from stele.query.past import History, Past
-from stele.query.schema import Index
-from stele.query.schema import Table as Schema
+from stele.query.plan.past import History, Past
+from stele.query.syntax.schema import Index
+from stele.query.syntax.schema import Table as Schema
 from storage.index.definition import key_of
 
 PAGE_DOCUMENTS = 3

@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from stele.query.changes import Change, ChangeCompiler
-from stele.query.compiler import Evaluate, Row
-from stele.query.parser import parse
-from stele.query.run import Run
-from stele.query.scope import Scope
-from stele.query.selection import QueryCompiler, plan
-from stele.query.sources import Found, Rows, bound
-from stele.query.tree import Delete, Join, Name, Node, Select, SetOperation, Sort, Source, Update
-from stele.query.values import MISSING, Bag, Value
+from stele.query.bind.binder import Binder
+from stele.query.bind.dialect import Dialect
+from stele.query.bind.scope import Scope, bound
+from stele.query.execute.run import Evaluate, Row, Rows, Run
+from stele.query.plan.changes import Change, ChangeCompiler
+from stele.query.plan.explain import Steps
+from stele.query.plan.selection import QueryPlanner
+from stele.query.plan.sources import Found, SourcePlanner
+from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tree import Delete, Join, Name, Node, Select, SetOperation, Sort, Source, Update
+from stele.query.values.model import MISSING, Bag, Value
 
 Table = Mapping[str, Any] | Sequence[tuple[str, Any]]
 """Documents by their keys; revisions with them."""
@@ -22,7 +25,7 @@ Table = Mapping[str, Any] | Sequence[tuple[str, Any]]
 def answer(text: str, tables: Mapping[str, Table], parameters: Sequence[Value] = ()) -> list[Value]:
     plan(text, tables).check_keys(parameters)
     tree = parse(text).tree
-    evaluate = _Naive(text).collection(tree, Scope(tuple(tables)))
+    evaluate = _Naive(text, Dialect.of()).compiler.collection(tree, Scope(tuple(tables)))
     found: list[Value] = evaluate((Run(tables, parameters),))
     return found
 
@@ -33,11 +36,23 @@ def changed(text: str, tables: Mapping[str, Table], parameters: Sequence[Value] 
     tree = parse(text).tree
     if not isinstance(tree, (Update, Delete)):
         raise TypeError("only UPDATE and DELETE choose documents")
-    changes = ChangeCompiler(_Naive(text), tables).compile(tree, Scope(tuple(tables)))
+    changes = ChangeCompiler(_Naive(text, Dialect.of(writes=True)).sources, tables).compile(
+        tree, Scope(tuple(tables))
+    )
     return list(changes((Run(tables, parameters),)))
 
 
-class _Naive(QueryCompiler):
+class _Naive(QueryPlanner):
+    def __init__(self, text: str, dialect: Dialect) -> None:
+        super().__init__(Binder(text, dialect), Steps(), {}, {})
+        self.sources = _NaiveSources(self.compiler, self.steps, {}, {})
+
+    def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+        query = self.query(node, scope)
+        return lambda row: (list if query.is_ordered else Bag)(query.values(row))
+
+
+class _NaiveSources(SourcePlanner):
     def ordered_source(
         self,
         node: Source | Join,
@@ -50,18 +65,12 @@ class _Naive(QueryCompiler):
     ) -> tuple[Found, Scope]:
         return Found(self._rows(node, scope), frozenset()), bound(node, scope)
 
-    def collection(self, node: Node, scope: Scope) -> Evaluate:
-        if not isinstance(node, (Select, SetOperation)):
-            return super().collection(node, scope)
-        query = self.query(node, scope)
-        return lambda row: (list if query.is_ordered else Bag)(query.values(row))
-
     def _rows(self, node: Source | Join, scope: Scope) -> Rows:
         return self._loops(node, scope) if isinstance(node, Join) else self._every_document(node, scope)
 
     def _every_document(self, node: Source, scope: Scope) -> Rows:
         table = scope.table(node.expression) if isinstance(node.expression, Name) else None
-        value = self.collection(node.expression, scope.in_from_clause())
+        value = self.compiler.collection(node.expression, scope.in_from_clause())
 
         def rows(row: Row) -> Iterator[Row]:
             if table is not None:
@@ -84,7 +93,7 @@ class _Naive(QueryCompiler):
         left = bound(node.left, scope)
         both = bound(node.right, left)
         lefts, rights = self._rows(node.left, scope), self._rows(node.right, left.for_sibling())
-        condition = None if node.condition is None else self.compile(node.condition, both)
+        condition = None if node.condition is None else self.compiler.compile(node.condition, both)
         before, width = (None,) * (left.width - scope.width), left.width
 
         def rows(row: Row) -> Iterator[Row]:

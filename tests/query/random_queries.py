@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any
 
-from stele.query.schema import Index
-from stele.query.values import MISSING
+from stele.query.syntax.schema import Index
+from stele.query.values.model import MISSING
 
 TIMES = ("2026T", "2026-01T", "2025-12T", "2025-12-31T23:30:00-01:00", "2026-01-01T00:10:00.5Z", "2026-01-02")
 VALUES = (

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from stele.query.advice import Observed, advise
-from stele.query.schema import Index
-from stele.query.selection import plan
+from stele.query.plan.advice import Observed, advise
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
 
 
 def test_indexes_are_missing_unused_or_redundant() -> None:

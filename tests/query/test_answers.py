@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from stele.query.answers import json_of
-from stele.query.selection import plan
+from stele.query.plan.statement import plan
+from stele.query.values.answers import json_of
 
 
 @pytest.mark.parametrize(

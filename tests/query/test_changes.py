@@ -8,12 +8,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stele.query.answers import document_of
 from stele.query.errors import QueryError, QueryInvalid
-from stele.query.run import Table
-from stele.query.schema import CreateIndex, CreateTable, DropIndex, DropTable, SchemaChange, UndropTable
-from stele.query.selection import plan
-from stele.query.values import MISSING
+from stele.query.execute.run import Table
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import (
+    CreateIndex,
+    CreateTable,
+    DropIndex,
+    DropTable,
+    SchemaChange,
+    UndropTable,
+)
+from stele.query.values.answers import document_of
+from stele.query.values.model import MISSING
 
 Documents = dict[str, Any]
 

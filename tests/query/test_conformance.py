@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from stele.query.errors import QueryError
-from stele.query.parser import parse
-from stele.query.selection import plan
-from stele.query.timestamps import Timestamp
-from stele.query.values import MISSING, Bag
+from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
+from stele.query.values.model import MISSING, Bag
+from stele.query.values.timestamps import Timestamp
 from tests.vectors import load
 
 DIFFERENT = {

@@ -18,10 +18,10 @@ from stele.qldb.document import from_json, to_json
 from stele.qldb.ion import read_binary, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.query.errors import EvaluationFailed, QueryError
-from stele.query.run import RunContext, Table
-from stele.query.schema import Index
-from stele.query.selection import plan
-from stele.query.values import plain
+from stele.query.execute.run import RunContext, Table
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
+from stele.query.values.model import plain
 from tests.qldb.random_ion import ION as RANDOM
 from tests.qldb.random_ion import Written
 from tests.qldb.samples import CASES

@@ -11,9 +11,9 @@ from node.query.codec import codec
 from stele.qldb.document import from_json, to_json
 from stele.qldb.ion import read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
-from stele.query.run import Table
-from stele.query.selection import plan
-from stele.query.values import Value
+from stele.query.execute.run import Table
+from stele.query.plan.statement import plan
+from stele.query.values.model import Value
 from tests.qldb.random_ion import SCALARS
 
 ION = codec("ion")

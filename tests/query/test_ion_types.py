@@ -7,8 +7,8 @@ import pytest
 from node.query.codec import codec
 from stele.qldb.document import from_json, to_json
 from stele.qldb.ion import read_text, write_text
-from stele.query.run import Table
-from stele.query.selection import plan
+from stele.query.execute.run import Table
+from stele.query.plan.statement import plan
 
 JSON = codec("json")
 

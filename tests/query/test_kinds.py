@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from stele.query.errors import QueryError
-from stele.query.selection import plan
-from stele.query.values import Bag
+from stele.query.plan.statement import plan
+from stele.query.values.model import Bag
 
 CARS = Bag(
     [

@@ -8,9 +8,9 @@ import pytest
 
 from node.query.codec import codec
 from stele.query.errors import QueryError
-from stele.query.schema import Index
-from stele.query.selection import plan
-from stele.query.values import MISSING
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
+from stele.query.values.model import MISSING
 from tests.query.indexed import Indexed
 
 TABLES: dict[str, dict[str, Any]] = {

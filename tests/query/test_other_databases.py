@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from stele.query.errors import QueryError
-from stele.query.other_databases import instead_of
-from stele.query.parser import parse
-from stele.query.selection import plan
-from stele.query.tokens import may_change
-from stele.query.values import MISSING
+from stele.query.plan.statement import plan
+from stele.query.syntax.other_databases import instead_of
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tokens import may_change
+from stele.query.values.model import MISSING
 from tests.query.indexed import Indexed
 
 TABLES: dict[str, dict[str, Any]] = {

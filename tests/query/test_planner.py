@@ -12,14 +12,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stele.query import ranges
-from stele.query.changes import Change
 from stele.query.errors import QueryError
-from stele.query.run import Run
-from stele.query.schema import Index
-from stele.query.selection import plan
-from stele.query.timestamps import Timestamp
-from stele.query.values import MISSING, order_key
+from stele.query.execute.run import Run
+from stele.query.plan.changes import Change
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
+from stele.query.values import ranges
+from stele.query.values.model import MISSING
+from stele.query.values.order import order_key
+from stele.query.values.timestamps import Timestamp
 from tests.query import naive, random_queries
 from tests.query.indexed import PAGE_DOCUMENTS, Indexed
 

@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-from stele.query.answers import json_of
-from stele.query.past import USER_TABLES, History, Moment, Snapshot
-from stele.query.selection import plan
-from stele.query.timestamps import Timestamp
+from stele.query.plan.past import USER_TABLES, History, Moment, Snapshot
+from stele.query.plan.statement import plan
+from stele.query.values.answers import json_of
+from stele.query.values.timestamps import Timestamp
 from tests.query.test_changes import Documents, run, table
 
 STATEMENTS = json.loads(Path(__file__).with_name("qldb_statements.json").read_text(encoding="utf-8"))

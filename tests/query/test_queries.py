@@ -12,11 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stele.query.errors import QueryError
-from stele.query.names import fold, in_other_case
-from stele.query.run import Table
-from stele.query.selection import plan
-from stele.query.tokens import without_literals
-from stele.query.values import MISSING, order_key
+from stele.query.execute.run import Table
+from stele.query.plan.statement import plan
+from stele.query.syntax.tokens import without_literals
+from stele.query.values.model import MISSING
+from stele.query.values.names import fold, in_other_case
+from stele.query.values.order import order_key
 
 VALUES = st.sampled_from([0, 1, 2, "a", "b", None, True])
 TABLE = st.lists(st.dictionaries(st.sampled_from("xyz"), VALUES), max_size=8)

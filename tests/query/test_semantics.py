@@ -6,10 +6,9 @@ from typing import Any
 
 import pytest
 
-from stele.query.operators import time_in
-from stele.query.selection import plan
-from stele.query.timestamps import Timestamp
-from stele.query.values import MISSING, Bag
+from stele.query.plan.statement import plan
+from stele.query.values.model import MISSING, Bag, time_in
+from stele.query.values.timestamps import Timestamp
 
 TABLES = {
     "t": Bag(

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stele.query.errors import QueryError
-from stele.query.schema import Index
-from stele.query.selection import plan
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
 from tests.query.indexed import Indexed
 
 COLUMNS = {"a": ("x", "y"), "b": ("x", "z"), "c": ("y", "z")}

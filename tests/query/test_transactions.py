@@ -22,12 +22,13 @@ from node.query.reading import Page, Tables, Wanted
 from node.stamps import Stamps
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
-from stele.query.answers import json_of
-from stele.query.changes import Change
 from stele.query.errors import QueryError
-from stele.query.schema import Table
-from stele.query.selection import plan
-from stele.query.values import MISSING, order_key
+from stele.query.plan.changes import Change
+from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Table
+from stele.query.values.answers import json_of
+from stele.query.values.model import MISSING
+from stele.query.values.order import order_key
 from storage.commands import BuildIndex, CreateTable
 from storage.outcomes import Committed
 from storage.view import View

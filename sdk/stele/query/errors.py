@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from difflib import get_close_matches
+
 
 class QueryError(Exception):
     """The query cannot be answered. The message says what to change."""
@@ -26,3 +29,8 @@ class EvaluationFailed(QueryError):
 
     For example a division by zero, or a wrong type in strict mode.
     """
+
+
+def suggestion(name: str, known: Iterable[str]) -> str:
+    """The end of the error for a misspelt name; empty if no known one is similar."""
+    return "".join(f"; did you mean {each}?" for each in get_close_matches(name, [*known], 1))

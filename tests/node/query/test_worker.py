@@ -8,7 +8,7 @@ import pytest
 
 from node.query.codec import JsonCodec
 from node.query.worker import HEAD, Answer, Ask, FromProcess, Read, Refusal, decode_answer, framed, serve
-from stele.query.values import Value
+from stele.query.values.model import Value
 
 
 def test_an_unexpected_error_ends_only_its_query(

@@ -1,0 +1,62 @@
+"""Resolve the numbers and names by which clauses of a query refer to its columns."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from stele.query.bind.binder import Binder
+from stele.query.syntax.tree import (
+    Binding,
+    GroupKey,
+    Literal_,
+    Name,
+    Node,
+    Select,
+    SetOperation,
+    Sort,
+    column_names,
+    name_of,
+    names_in,
+)
+
+_Part = TypeVar("_Part", GroupKey, Sort)
+
+
+def with_column(binder: Binder, part: _Part, columns: Sequence[Node]) -> _Part:
+    """Resolve column numbers, as in `ORDER BY 2` and `GROUP BY 2`."""
+    expression = part.expression
+    if not isinstance(expression, Literal_) or type(expression.value) is not int:
+        return part
+    if 0 < expression.value <= len(columns):
+        return replace(part, expression=columns[expression.value - 1])
+    raise binder.wrong(f"there is no column {expression.value}: name the field", expression)
+
+
+def with_column_name(sort: Sort, columns: object) -> Sort:
+    """Resolve an ORDER BY key that names a column of the result."""
+    wanted = sort.expression
+    if isinstance(wanted, Name) and isinstance(columns, tuple):
+        for column in columns:
+            name = column.name.text if column.name else name_of(column.expression)
+            if name is not None and not column.spread and wanted.matches(name):
+                return replace(sort, expression=column.expression)
+    return sort
+
+
+def result_names(node: Node) -> list[str] | None:
+    """The columns of a query; None if they depend on its rows."""
+    if isinstance(node, SetOperation):
+        return None if node.is_bag else result_names(node.left)
+    columns = node.columns if isinstance(node, Select) else None
+    names = column_names(columns) if isinstance(columns, tuple) else [None]
+    known = [name for name in names if name is not None]
+    return known if len(known) == len(names) else None
+
+
+def uses_let(node: object, bindings: Sequence[Binding]) -> bool:
+    """Whether an expression contains a name defined by LET."""
+    return bool(bindings) and any(
+        name.matches(each.name.text) for name in names_in(node) for each in bindings
+    )

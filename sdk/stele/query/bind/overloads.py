@@ -1,0 +1,242 @@
+"""Choose the function of values, with its type checks, that an operator or call means in a dialect."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from stele.query.bind import checks
+from stele.query.bind.binder import Binder
+from stele.query.bind.checks import COMPARISONS
+from stele.query.bind.scope import Scope
+from stele.query.errors import EvaluationFailed, suggestion
+from stele.query.syntax.comparisons import COMPARING, is_row
+from stele.query.syntax.expressions import AGGREGATES
+from stele.query.syntax.tree import Call, Cast, In, Like, Literal_, Node, Operation, Window
+from stele.query.values import like, operators, rows, types
+from stele.query.values.functions import FUNCTIONS, OPTIONED, Function, aggregate, aggregate_function
+from stele.query.values.model import MISSING, Binary, Value, as_text, as_time, as_whole, is_number, plain
+from stele.query.values.order import alike
+from stele.query.values.wrong_types import (
+    Members,
+    check_one_type,
+    check_single,
+    ordering,
+    refuse_numeric,
+    typed,
+)
+
+_TAKE_COLLECTIONS = frozenset(("EXISTS", "SIZE", "CARDINALITY"))
+"""Functions whose argument may be a query, besides COLL_…."""
+
+_OF_TIMES = frozenset(("DATE_ADD", "DATE_DIFF", "EXTRACT", "TO_STRING", "TO_TIMESTAMP"))
+"""Functions that refuse literals of other types, such as the text '2026-12-24'. Others return MISSING."""
+
+_ARITHMETIC = frozenset("+-*/%")
+_CONVERTERS = {"time": as_time, "text": as_text, "whole": as_whole}
+"""How to convert a function's arguments, by their type, outside of ledgers of Amazon QLDB."""
+_ORDERING = frozenset(("=", "<>", "<", ">", "<=", ">="))
+
+
+Convert = Callable[[Value], Value] | None
+
+
+class Overload(NamedTuple):
+    """A function, and how to convert each argument before the call."""
+
+    compute: Callable[..., Value]
+    conversions: Sequence[Convert]
+
+
+def takes_query(node: Call) -> bool:
+    return node.function in _TAKE_COLLECTIONS or node.function.startswith("COLL_")
+
+
+def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:
+    """NOT, or a sign."""
+    if node.operator == "NOT":
+        return _operator(binder, operators.negate, node)
+    return partial(binder.dialect.numeric(_operator(binder, operators.BINARY[node.operator], node)), 0)
+
+
+def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value]:
+    """An operator with two operands."""
+    operator = node.operator
+    if binder.dialect.is_ion:
+        return _operator(binder, operators.BINARY[operator], node)
+    if operator in _ORDERING and any(map(is_row, node.operands)):
+        return _operator(binder, rows.comparison(operator, binder.dialect.equality()), node)
+    if operator == "||" and all(isinstance(each, Literal_) for each in node.operands):
+        for each in node.operands:
+            if isinstance(each, Literal_) and (type(each.value) is bool or is_number(each.value)):
+                raise binder.wrong("|| takes texts: write the whole in quotes", each)
+    if operator in COMPARISONS and any(
+        wholes := [checks.instead_of_whole(binder, each, scope) for each in node.operands]
+    ):
+        return _of_values(_operator(binder, operators.OF_JSON[operator], node), max(wholes))
+    is_constant = operator == "/" and all(
+        isinstance(each, Literal_) and type(each.value) is int for each in node.operands
+    )
+    compute = _operator(binder, (operators.BINARY if is_constant else operators.OF_JSON)[operator], node)
+    if operator in _ARITHMETIC:
+        return binder.dialect.numeric(compute)
+    if operator in ("=", "<>"):
+        return binder.dialect.comparing(compute)
+    return _ordering(binder, compute, node.operands, scope) if operator in _ORDERING else compute
+
+
+def _ordering(
+    binder: Binder, compare: Callable[..., Value], sides: Sequence[Node], scope: Scope
+) -> Callable[..., Value]:
+    """If types are checked, refuse numbers that are stored as text, unless a side is known to be text."""
+    if binder.dialect.is_ion or not binder.dialect.refuses_wrong_types:
+        return compare
+    for each in sides:
+        if scope.is_key(each) or (isinstance(each, Cast) and type(types.example(each.type)) is str):
+            return compare
+    return ordering(compare)
+
+
+def _operator(binder: Binder, compute: Callable[..., Value], node: Operation) -> Callable[..., Value]:
+    return binder.dialect.checked(compute, f"{node.operator} does not take values of these types")
+
+
+def bound_of_between(binder: Binder, operator: str, side: Node, node: Operation, scope: Scope) -> Binary:
+    compare = _operator(binder, binder.dialect.operators[operator], node)
+    return _ordering(binder, compare, (node.operands[0], side), scope)
+
+
+def membership(binder: Binder, node: In) -> tuple[Callable[[list[Value]], Any], Binary]:
+    """IN: how to index a collection, and how to look up a value in that."""
+    if is_row(node.operand) and not binder.dialect.is_ion:
+        return rows.RowMembers, partial(rows.RowMembers.has, equal=binder.dialect.equality())
+    has = partial(Members.has_of_one_type, scalars_only=not binder.dialect.refuses_mixed_types)
+    return binder.dialect.members, has if binder.dialect.refuses_wrong_types else Members.has
+
+
+def matching(binder: Binder, node: Like) -> Overload:
+    matches = Function(
+        lambda text, pattern, escape=None: like.matcher(pattern, escape)(text), ("text",) * 3, 2
+    )
+    text = None if binder.dialect.is_ion or isinstance(node.operand, Literal_) else as_text
+    pattern = _without_backslashes if binder.dialect.refuses_ambiguity and node.escape is None else None
+    return Overload(binder.dialect.checked(matches, "LIKE takes texts"), (text, pattern, None))
+
+
+def conversion(binder: Binder, node: Cast) -> Callable[[Value], Value]:
+    if node.type in ("NULL", "MISSING"):
+        raise binder.wrong(f"nothing can be cast to {node.type}", node)
+    if node.type in ("DECIMAL", "NUMERIC") and node.arguments:
+        precision, scale = (*node.arguments, 0)[:2]
+        if not precision >= 1 or scale > precision:
+            raise binder.wrong(f"{node.type} needs a precision of at least 1, and a scale within it", node)
+    convert = types.cast(
+        node.type, node.arguments, binder.dialect.literals.fraction, is_ion=binder.dialect.is_ion
+    )
+    message = f"this is no {node.type}"
+    return typed(convert, message) if binder.dialect.is_ion else binder.dialect.checked(convert, message)
+
+
+def check_count(binder: Binder, node: Call | Window, least: int, most: int | None) -> None:
+    """Refuse a wrong number of arguments."""
+    count = len(node.arguments)
+    if count < least or (most is not None and count > most):
+        needed = most if least == most else f"{least} to {most or 'any number'}"
+        raise binder.wrong(f"{node.function} takes {needed} arguments, and got {count}", node)
+
+
+def called(binder: Binder, node: Call, function: Function) -> Overload:
+    check_count(binder, node, function.least, None if function.any_number else len(function.kinds))
+    for place, each in enumerate(node.arguments if node.function in _OF_TIMES else ()):
+        if isinstance(each, Literal_) and not function.accepts(place, plain(each.value)):
+            hint = "; write CAST(… AS TIMESTAMP)" if isinstance(each.value, str) else ""
+            raise binder.wrong(f"{node.function} does not take a value of this type{hint}", each)
+    compute = binder.dialect.checked(function, f"{node.function} does not take values of these types")
+    if binder.dialect.is_ion:
+        # Functions that take unknown values return their arguments.
+        return Overload(compute, [None if function.takes_unknown else plain] * len(node.arguments))
+    if function.takes_numbers:
+        compute = binder.dialect.numeric(compute)
+    if node.function in COMPARING:
+        compute = _of_alike(
+            binder.dialect.comparing(compute) if binder.dialect.refuses_mixed_types else compute
+        )
+    if node.function == "CONCAT":
+        return Overload(compute, [as_text] * len(node.arguments))
+    conversions = [
+        None if isinstance(each, Literal_) else _CONVERTERS.get(function.kind(place))
+        for place, each in enumerate(node.arguments)
+    ]
+    return Overload(compute, conversions)
+
+
+def function_of(binder: Binder, node: Call) -> Function:
+    if node.function in OPTIONED:
+        return OPTIONED[node.function](node.option)
+    if node.function in FUNCTIONS:
+        return FUNCTIONS[node.function]
+    name = node.function.removeprefix("COLL_")
+    if name in AGGREGATES and name != node.function:
+        return aggregate_function(aggregating(binder, name, node, distinct=node.option == "DISTINCT"))
+    hint = suggestion(node.function, [*FUNCTIONS, *OPTIONED, *AGGREGATES])
+    raise binder.wrong(f"there is no function {node.function}{hint}", node)
+
+
+def aggregating(
+    binder: Binder, function: str, node: Node, *, distinct: bool
+) -> Callable[[list[Value]], Value]:
+    """An aggregate of known values, whose types `aggregated` has checked."""
+    compute = partial(aggregate, function, distinct=distinct)
+    if binder.dialect.is_ion and function == "AVG":
+        return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
+    if function in ("SUM", "AVG") and not binder.dialect.refuses_wrong_types:
+        return lambda values: _certain(binder, compute(values), values, node)
+    if not binder.dialect.refuses_mixed_types or function not in ("MIN", "MAX"):
+        return compute
+
+    def compare(values: list[Value]) -> Value:
+        check_compared(binder, values, node)
+        return compute(values)
+
+    return compare
+
+
+def _certain(binder: Binder, found: Value, values: list[Value], node: Node) -> Value:
+    """The result of a sum, which must not be missing because numbers are stored as text."""
+    if found is MISSING:
+        try:
+            refuse_numeric(values)
+        except EvaluationFailed as error:
+            raise binder.failed(str(error), node) from None
+    return found
+
+
+def check_compared(binder: Binder, values: Iterable[Value], node: Node) -> None:
+    """Raise EvaluationFailed for known values of several types. `node` compares them."""
+    try:
+        check_one_type(values)
+    except EvaluationFailed as error:
+        raise binder.failed(str(error), node) from None
+
+
+def _without_backslashes(pattern: Value) -> Value:
+    """Refuse a pattern of LIKE in which a backslash escapes `_` or `%`, as in PostgreSQL and MySQL."""
+    if type(pattern) is str and ("\\_" in pattern or "\\%" in pattern):
+        raise EvaluationFailed("a backslash is an ordinary character here: write LIKE … ESCAPE '\\'")
+    return pattern
+
+
+def _of_values(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
+    """Wrap a comparison: it fails with `message` for a single value and something else."""
+
+    def compare(left: Value, right: Value) -> Value:
+        check_single(left, right, message)
+        return compute(left, right)
+
+    return compare
+
+
+def _of_alike(compute: Callable[..., Value]) -> Callable[..., Value]:
+    """Wrap a function that compares its arguments."""
+    return lambda *values: compute(*alike(*values))

@@ -1,0 +1,305 @@
+"""The names that are visible at a point of a query.
+
+A row is a tuple that grows as FROM binds variables. Its first slot is the run (stele.query.execute.run),
+so that plans contain no state of a single execution.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from stele.query.syntax.schema import quoted
+from stele.query.syntax.tree import (
+    Aggregate,
+    Call,
+    Case,
+    Cast,
+    Collection,
+    Column,
+    Field,
+    In,
+    IsType,
+    Join,
+    Like,
+    Literal_,
+    Name,
+    Node,
+    Object,
+    Operation,
+    Path,
+    Source,
+    name_of,
+)
+from stele.query.values.model import plain
+from stele.query.values.names import fold
+
+
+@dataclass(frozen=True, slots=True)
+class Variable:
+    """A variable of FROM or LET.
+
+    `has_fields`: it ranges over documents, whose fields can be named without it. `may_be_unmatched`: an outer
+    join can make it null; its fields are then null too, not missing. `is_let`: `*` and GROUP AS omit it.
+    `is_scalar`: it ranges over literals such as `<< 0 >>`, which have no fields.
+    `is_exact`: it has the name of a QLDB table, which is case-sensitive: `status` is a field of `Status`.
+    `is_key`: BY binds it to the key of a document. `is_implied`: it has the name of its table, which is not
+    given with AS. `table` is the name of that table as written. `key` is the name that BY gives to
+    the key of its documents, and `key_slot` is the slot of the key.
+    """
+
+    name: str
+    slot: int
+    has_fields: bool = True
+    may_be_unmatched: bool = False
+    is_let: bool = False
+    is_exact: bool = False
+    is_scalar: bool = False
+    is_key: bool = False
+    is_implied: bool = False
+    table: Name | None = None
+    key: str = ""
+    key_slot: int | None = None
+
+    @property
+    def is_in_star(self) -> bool:
+        """Whether it is a column of `*`."""
+        return bool(self.name) and not self.is_let
+
+    def field(self, name: Name) -> str:
+        """The field with its prefix."""
+        return f"{quoted(self.name)}.{quoted(name.text)}"
+
+    def is_named(self, name: Name) -> bool:
+        return name.text == self.name if self.is_exact else name.matches(self.name)
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """`levels` are the variables of each enclosing query, innermost first."""
+
+    tables: Sequence[str]
+    levels: tuple[tuple[Variable, ...], ...] = ()
+    width: int = 1
+    in_from: bool = False
+    """In FROM, a name is looked up as a table first, elsewhere as a variable first."""
+
+    grouped: Mapping[Node, int] | None = None
+    """Slots of GROUP BY expressions, which are constant within a group."""
+
+    aggregates: Mapping[Node, int] = field(default_factory=dict)
+    windows: Mapping[Node, int] = field(default_factory=dict)
+    columns: Sequence[Column] = ()
+    """In HAVING, the columns of the result, which can be named."""
+
+    ungrouped: Scope | None = None
+    """The scope before GROUP BY."""
+
+    around: Scope | None = None
+    """The nearest enclosing query after its GROUP BY."""
+
+    def nested(self) -> Scope:
+        """The scope of a subquery here."""
+        around = self.around if self.grouped is None else self
+        return Scope(self.tables, ((), *self.levels), self.width, around=around)
+
+    def groups(self) -> Iterator[tuple[Scope, Mapping[Node, int], Scope]]:
+        """The grouped queries, this one and those around it: each with its keys and the scope before."""
+        group = self.around if self.grouped is None else self
+        while group is not None:
+            if group.grouped is not None and group.ungrouped is not None:
+                yield group, group.grouped, group.ungrouped
+            group = group.around
+
+    def binds_within(self, name: Name, outer: Scope, *, or_there: bool = False) -> bool:
+        """Whether a variable of a query inside `outer` has this name, or one of `outer` itself."""
+        levels = self.levels[: len(self.levels) - len(outer.levels) + or_there]
+        return any(name.matches(each.name) for level in levels for each in level)
+
+    def is_hidden(self, name: Name) -> bool:
+        """Whether GROUP BY hides the variable that the name means."""
+        for group, _, before in self.groups():
+            if self.binds_within(name, group, or_there=True):
+                return False
+            if any(name.matches(each.name) for each in before.levels[0]):
+                return True
+        return False
+
+    def bound(self, *variables: Variable) -> Scope:
+        """The scope with more variables of the innermost query, in consecutive slots."""
+        inner, *outer = self.levels
+        return replace(
+            self, levels=((*inner, *variables), *outer), width=self.width + len(variables), in_from=False
+        )
+
+    def in_from_clause(self) -> Scope:
+        return replace(self, in_from=True)
+
+    def for_sibling(self) -> Scope:
+        """The scope for later sources in FROM.
+
+        They can name earlier variables, but their fields only with the variable.
+        """
+        inner, *outer = self.levels
+        return replace(self, levels=(tuple([replace(each, has_fields=False) for each in inner]), *outer))
+
+    def documents(self) -> tuple[tuple[Variable, ...], Scope | None]:
+        """The variables of the innermost query with documents, and the scope around that query.
+
+        After GROUP BY, they are those before it.
+        """
+        for number, level in enumerate(self.levels):
+            is_grouped = not number and self.ungrouped is not None
+            found = with_fields(self.ungrouped.levels[0] if self.ungrouped and is_grouped else level)
+            if found:
+                return found, self._around(number + 1)
+        return (), None
+
+    def _around(self, level: int) -> Scope | None:
+        """The scope of the enclosing query with this number."""
+        outer = self.levels[level:]
+        group = self.around
+        while group is not None and len(group.levels) > len(outer):
+            group = group.around
+        if group is not None and len(group.levels) == len(outer):
+            return group
+        return Scope(self.tables, outer, self.width, around=group) if outer else None
+
+    def documents_within(self, variable: Variable) -> list[Variable]:
+        """The variables with documents of the queries inside that of `variable`."""
+        found: list[Variable] = []
+        for level in self.levels:
+            if variable in level:
+                break
+            found += with_fields(level)
+        return found
+
+    def is_key(self, node: Node) -> bool:
+        """Whether an expression is the variable of a document's key."""
+        variable = self.variable(node)
+        return variable is not None and variable.is_key
+
+    def variable(self, name: Node) -> Variable | None:
+        if not isinstance(name, Name):
+            return None
+        for level in self.levels:
+            for each in reversed(level):
+                if each.is_named(name):
+                    return each
+        return None
+
+    def table(self, name: Node | None) -> str | None:
+        if not isinstance(name, Name) or name.scoped:
+            return None
+        if name.text in self.tables:
+            return name.text
+        return next((each for each in self.tables if name.matches(each)), None)
+
+
+def with_fields(level: Sequence[Variable]) -> tuple[Variable, ...]:
+    """The variables whose fields can be named alone."""
+    return tuple([each for each in level if each.has_fields and not each.is_scalar])
+
+
+def variables(node: Source, width: int) -> list[Variable]:
+    """The variables that a source binds, for rows of this width."""
+    name = node.name.text if node.name else name_of(node.expression)
+    items = node.expression.items if isinstance(node.expression, Collection) else ()
+    is_scalar = bool(items) and all(
+        isinstance(each, Literal_) and not isinstance(plain(each.value), dict) for each in items
+    )
+    found = [
+        Variable(
+            name or f"_{width}",
+            width,
+            is_exact=node.is_exact and node.name is None,
+            is_scalar=is_scalar,
+            is_implied=node.is_implied and not isinstance(node.expression, Path),
+            table=node.expression if isinstance(node.expression, Name) and not node.unpivot else None,
+            key=node.key.text if node.key else "",
+            key_slot=None if node.key is None else width + 1 + (node.place is not None),
+        )
+    ]
+    for extra in (node.place, node.key):
+        if extra is not None:
+            is_key = extra is node.key
+            found.append(Variable(extra.text, width + len(found), has_fields=False, is_key=is_key))
+    return found
+
+
+def bound(node: Source | Join, scope: Scope) -> Scope:
+    """The scope after a source or join."""
+    if isinstance(node, Source):
+        return scope.bound(*variables(node, scope.width))
+    left = bound(node.left, scope)
+    both = bound(node.right, left)
+    before, middle = len(scope.levels[0]), len(left.levels[0])
+    outer, own, others = both.levels[0][:before], both.levels[0][before:middle], both.levels[0][middle:]
+    if node.kind in ("right", "full"):
+        own = tuple([replace(each, may_be_unmatched=True) for each in own])
+    if node.kind in ("left", "full"):
+        others = tuple([replace(each, may_be_unmatched=True) for each in others])
+    return replace(both, levels=((*outer, *own, *others), *both.levels[1:]))
+
+
+def key_slot(node: Node, scope: Scope) -> int | None:
+    """The slot of an expression that GROUP BY has, in this query or for a path also in one around it."""
+    for group, keys, before in scope.groups():
+        if group is not scope:
+            root = node.root if isinstance(node, Path) else None
+            if not isinstance(root, Name) or scope.binds_within(root, group):
+                return None
+        slot = keys.get(normal(node, before, is_exact=True), keys.get(normal(node, before)))
+        if slot is not None:
+            return slot
+    return None
+
+
+def holders(scope: Scope) -> tuple[Variable, ...]:
+    """The variables whose fields can be named alone.
+
+    Those of the innermost query come first.
+    """
+    return tuple([each for level in scope.levels for each in with_fields(level)])
+
+
+def normal(node: Any, scope: Scope, *, is_exact: bool = False) -> Any:
+    """Replace fields by paths from their variable.
+
+    `a` and `t.a` are then equal in GROUP BY, and so are `a` and `"A"` unless `is_exact`.
+    """
+    simple = _exact if is_exact else _plain
+    if isinstance(node, tuple):
+        return tuple([normal(each, scope, is_exact=is_exact) for each in node])
+    if isinstance(node, Name):
+        variable = scope.variable(node)
+        if variable is not None:
+            return Name(variable.name, True, text=variable.name)
+        possible = holders(scope)
+        own = holders(replace(scope, levels=scope.levels[:1]))
+        # In a subquery, the field may also be that of an outer document.
+        if len(possible) == 1 or (len(own) == 1 and not is_exact):
+            return Path(Name(possible[0].name, True, text=possible[0].name), (Field(simple(node)),))
+        return simple(node)
+    if isinstance(node, Path):
+        root = normal(node.root, scope, is_exact=is_exact)
+        steps = tuple([Field(simple(each.name)) if isinstance(each, Field) else each for each in node.steps])
+        return Path(root.root, (*root.steps, *steps)) if isinstance(root, Path) else Path(root, steps)
+    if isinstance(node, (Operation, IsType, In, Like, Aggregate, Call, Cast, Case, Collection, Object)):
+        parts = {
+            each: normal(getattr(node, each), scope, is_exact=is_exact)
+            for each in node.__slots__
+            if each != "at"
+        }
+        return type(node)(**parts)
+    return node
+
+
+def _plain(name: Name) -> Name:
+    folded = fold(name.text)
+    return Name(folded, False, text=folded)
+
+
+def _exact(name: Name) -> Name:
+    return name if name.is_quoted else _plain(name)

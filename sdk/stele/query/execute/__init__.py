@@ -1,0 +1,1 @@
+"""Closures and algorithms that compute values from rows."""

@@ -1,0 +1,579 @@
+"""Compile expressions to closures: compiled once per plan, evaluated once per row."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from stele.query.bind import checks, overloads
+from stele.query.bind.binder import Alias, Binder, Contested, Meaning, Role, WholeTable
+from stele.query.bind.checks import NO_CONDITION, has_one_column
+from stele.query.bind.scope import Scope, Variable, key_slot, normal
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.resolution import (
+    FieldName,
+    contested_value,
+    converted,
+    each_element,
+    each_field,
+    field_read,
+    finder,
+    followed,
+    index_step,
+    table_prefix,
+    table_value,
+    through,
+)
+from stele.query.execute.run import Evaluate, Holds, Row, Run, Step, once_a_run
+from stele.query.execute.strict import Strict
+from stele.query.syntax.comparisons import is_row
+from stele.query.syntax.tree import (
+    Aggregate,
+    AsTime,
+    Call,
+    Case,
+    Cast,
+    Collection,
+    Each,
+    Field,
+    In,
+    Index,
+    IsType,
+    Like,
+    Literal_,
+    Name,
+    Node,
+    Object,
+    Operation,
+    Parameter,
+    Path,
+    Select,
+    SetOperation,
+    Window,
+    chain,
+)
+from stele.query.values import operators, types
+from stele.query.values.functions import aggregate
+from stele.query.values.model import (
+    MISSING,
+    Bag,
+    Value,
+    as_time,
+    is_known,
+    kind_of,
+    object_of,
+    plain,
+    shown,
+    unknown,
+)
+from stele.query.values.wrong_types import check_single, typed
+
+_FAILING = (Call, Case, Cast, In, Like, Object)
+"""Expressions whose evaluation can fail, besides operations."""
+
+
+class Uses(NamedTuple):
+    """Slots of a row that an expression reads, always or possibly.
+
+    A field named without a variable is looked up in the documents of several variables.
+    """
+
+    certain: set[int]
+    possible: set[int]
+
+    def add(self, other: Uses) -> None:
+        self.certain.update(other.certain)
+        self.possible.update(other.possible)
+
+
+def of_parts(parts: Sequence[Holds], *, is_any: bool = False) -> Holds:
+    """Whether a row meets all parts of a condition, or any of them.
+
+    A part that fails has no effect if another one decides the result. So the order of the parts does not
+    matter, nor whether an index leaves out rows.
+    """
+
+    def is_met(row: Row) -> bool:
+        failed: EvaluationFailed | None = None
+        for part in parts:
+            try:
+                if part(row) is is_any:
+                    return is_any
+            except EvaluationFailed as error:
+                failed = failed or error
+        if failed is not None:
+            raise failed
+        return not is_any
+
+    return is_met
+
+
+class Compiler:
+    """Emits the closures for the meanings that the binder finds. `subquery` plans a nested query."""
+
+    def __init__(self, binder: Binder, subquery: Callable[[Select | SetOperation, Scope], Evaluate]) -> None:
+        self.binder = binder
+        self.dialect = binder.dialect
+        self._subquery = subquery
+        self.uses = Uses(set(), set())
+        self.strict = Strict(binder) if self.dialect.refuses_missing else None
+        """The checks of strict mode; None in permissive mode."""
+
+        self._by_type: dict[type, Callable[[Any, Scope], Evaluate]] = {
+            Literal_: self.literal,
+            Parameter: self.parameter,
+            Path: self.path,
+            Collection: self.collection_of,
+            Object: self.object,
+            Operation: self.operation,
+            IsType: self.is_type,
+            Like: self.like,
+            In: self.is_in,
+            Case: self.case,
+            Cast: self.cast,
+            AsTime: self.as_time,
+            Call: self.call,
+            Aggregate: self.aggregate,
+            Window: self.window,
+            Select: self.one_value,
+            SetOperation: self.one_value,
+        }
+
+    def compile(self, node: Node, scope: Scope, role: Role = Role.VALUE) -> Evaluate:
+        """Raises QueryInvalid."""
+        slot = key_slot(node, scope)
+        if slot is not None:
+            return self._slot(slot)
+        if isinstance(node, Name):
+            return self._name(node, self.binder.resolve(node, scope, role))
+        found = self._by_type[type(node)](node, scope)
+        return self.located(found, node, scope) if isinstance(node, _FAILING) else found
+
+    def tracked(
+        self, node: Node, scope: Scope, compile_: Callable[[Any, Scope], Evaluate] | None = None
+    ) -> tuple[Evaluate, Uses]:
+        """As `compile`, and the slots that the expression uses.
+
+        These include the slots of its subqueries.
+        """
+        outer, self.uses = self.uses, Uses(set(), set())
+        try:
+            return (compile_ or self.compile)(node, scope), self.uses
+        finally:
+            outer.add(self.uses)
+            self.uses = outer
+
+    def located(self, evaluate: Evaluate, node: Node, scope: Scope) -> Evaluate:
+        """Add the position of `node` to errors of its evaluation that have none."""
+
+        def compute(row: Row) -> Value:
+            try:
+                return evaluate(row)
+            except EvaluationFailed as error:
+                raise self.placed(error, node, scope, row) from None
+
+        return compute
+
+    def placed(self, error: EvaluationFailed, node: Node, scope: Scope, row: Row) -> EvaluationFailed:
+        """The error of evaluating `node`, with its position and the document that it reads."""
+        if error.is_placed:
+            return error
+        return self.binder.failed(f"{field_read(node, scope, row)}{error}", node)
+
+    def _slot(self, slot: int) -> Evaluate:
+        self.uses.certain.add(slot)
+        self.uses.possible.add(slot)
+        return itemgetter(slot)
+
+    def operand(self, node: Node, scope: Scope) -> Evaluate:
+        """As `compile`, for operands."""
+        return self.unwrapped(self.single(node, scope))
+
+    def single(self, node: Node, scope: Scope) -> Evaluate:
+        """As `compile`, where a name is that of a field rather than of a whole document."""
+        checks.check_column(self.binder, node)
+        return self.compile(node, scope, Role.OPERAND)
+
+    def unwrapped(self, evaluate: Evaluate) -> Evaluate:
+        return (lambda row: plain(evaluate(row))) if self.dialect.is_ion else evaluate
+
+    def collection(self, node: Node, scope: Scope) -> Evaluate:
+        """As `compile`, but a query yields all its rows instead of a single value."""
+        if isinstance(node, (Select, SetOperation)):
+            return self._subquery(node, scope)
+        return self.compile(node, scope, Role.COLLECTION)
+
+    def candidates(self, node: Node, scope: Scope) -> Evaluate:
+        """As `collection`, for the right side of IN: a query with one column yields that column's values."""
+        checks.check_candidates(self.binder, node, scope)
+        found = self.collection(node, scope)
+        if not checks.is_one_column(self.binder, node):
+            return found
+        return lambda row: [next(iter(each.values()), MISSING) for each in found(row)]
+
+    def one_value(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+        """A query as a single value: NULL without rows, MISSING with several."""
+        found = self.collection(node, scope)
+        if not has_one_column(node):
+            return found
+
+        def only(row: Row) -> Value:
+            values = found(row)
+            if len(values) > 1:
+                if self.dialect.refuses_wrong_types:
+                    message = f"one value is needed here, and there are {len(values)} rows"
+                    raise self.binder.failed(message, node)
+                return MISSING
+            return next(iter(values[0].values()), MISSING) if values else None
+
+        return only
+
+    # Values.
+
+    def literal(self, node: Literal_, scope: Scope) -> Evaluate:
+        value = node.value
+        return lambda row: value
+
+    def parameter(self, node: Parameter, scope: Scope) -> Evaluate:
+        index = node.index
+        return lambda row: row[0].parameters[index]
+
+    def collection_of(self, node: Collection, scope: Scope) -> Evaluate:
+        for each in node.items:
+            checks.check_text(self.binder, each, scope)
+        items = [self.compile(each, scope) for each in node.items]
+        if node.is_bag:
+            return lambda row: Bag([item(row) for item in items])
+        return lambda row: [item(row) for item in items]
+
+    def object(self, node: Object, scope: Scope) -> Evaluate:
+        for _, each in node.pairs:
+            checks.check_text(self.binder, each, scope)
+        pairs = [(self.compile(name, scope), self.compile(value, scope)) for name, value in node.pairs]
+
+        def compute(row: Row) -> Value:
+            return self.object_of(((name(row), value(row)) for name, value in pairs), node)
+
+        return compute
+
+    def object_of(self, pairs: Iterable[tuple[Value, Value]], node: Node) -> dict[str, Value]:
+        """An object, without fields whose names are not strings."""
+        fields = []
+        for given, value in pairs:
+            name = self.dialect.stored(given)
+            if type(name) is str:
+                fields.append((name, value))
+            elif self.strict is not None:
+                raise self.strict.failed("the name of a field is a text", node)
+        return object_of(fields)
+
+    # Names and paths.
+
+    def _name(self, node: Name, meaning: Meaning) -> Evaluate:
+        match meaning:
+            case Variable():
+                return self._slot(meaning.slot)
+            case Contested():
+                self._slot(meaning.slot)
+                return contested_value(self.binder, node, meaning)
+            case WholeTable():
+                return table_value(self.binder, node, meaning)
+            case Alias():
+                return self.compile(meaning.expression, meaning.scope)
+        before, slots = self.uses, [each.slot for each in meaning.holders]
+        before.add(Uses({slots[0]}, {*slots}))
+        self.uses = Uses(set(), before.possible)  # The outer meaning is only a possible one.
+        outer = None if meaning.outer is None else self._name(node, meaning.outer)
+        self.uses = before
+        found = FieldName(self.binder, meaning, outer).evaluate()
+        return found if self.strict is None else self.strict.field(found, slots, node)
+
+    def path(self, node: Path, scope: Scope) -> Evaluate:
+        if isinstance(node.root, Name) and isinstance(node.steps[0], Field):
+            checks.check_field(self.binder, node.root, node.steps[0].name, scope)
+        root = self._root(node, scope)
+        variable = scope.variable(node.root)
+        if isinstance(node.root, Name):
+            checks.check_renamed(self.binder, node.root, scope)
+        absent = None if variable is not None and variable.may_be_unmatched else MISSING
+        if variable is not None and variable.is_implied and not scope.in_from:
+            root = table_prefix(self.binder, root, node, variable)
+        steps = [self._step(each, scope) for each in node.steps]
+        if self.strict is not None:
+            steps = [self.strict.step(step, tree) for step, tree in zip(steps, node.steps, strict=True)]
+        if self.dialect.is_ion:
+            steps = [through(each) for each in steps]
+        return followed(node, root, steps, absent)
+
+    def _root(self, node: Path, scope: Scope) -> Evaluate:
+        """In `FROM cars, cars.owners`, the second `cars` is the variable: a table has no fields."""
+        root = self.compile(node.root, scope, Role.PREFIX)
+        if not scope.in_from or not isinstance(node.root, Name) or not isinstance(node.steps[0], Field):
+            return root
+        table, variable = scope.table(node.root), scope.variable(node.root)
+        if table is None or variable is None:
+            return root
+        of_row = self._slot(variable.slot)
+        return lambda row: root(row) if type(plain(row[0].tables[table])) is dict else of_row(row)
+
+    def _step(self, node: Node, scope: Scope) -> Step:
+        if isinstance(node, Field):
+            find = finder(node.name)
+            return lambda value, row: find(value) if type(value) is dict else MISSING
+        if isinstance(node, Each):
+            return each_field if node.of_object else each_element
+        if not isinstance(node, Index):
+            raise TypeError(f"a path cannot have {type(node).__name__}")
+        return index_step(self.binder, node, self.compile(node.key, scope))
+
+    # Operators.
+
+    def operation(self, node: Operation, scope: Scope) -> Evaluate:
+        checks.check_comparison(self.binder, node, scope)
+        logic = self._logic_of(node, scope)
+        if logic is not None:
+            return self._logic(*logic, scope)
+        operands = [self.operand(each, scope) for each in node.operands]
+        if len(operands) == 1:
+            return self.located(converted(operands[0], overloads.unary(self.binder, node)), node, scope)
+        if node.operator == "BETWEEN":
+            return self.located(self._between(node, scope, *operands), node, scope)
+        left, right = operands
+        compute = overloads.binary(self.binder, node, scope)
+        if isinstance(node.operands[1], Literal_):
+            constant = plain(node.operands[1].value)
+
+            def with_constant(row: Row) -> Value:
+                try:
+                    return compute(left(row), constant)
+                except EvaluationFailed as error:
+                    raise self.placed(error, node, scope, row) from None
+
+            return with_constant
+
+        def with_both(row: Row) -> Value:
+            try:
+                return compute(left(row), right(row))
+            except EvaluationFailed as error:
+                raise self.placed(error, node, scope, row) from None
+
+        return with_both
+
+    def _between(
+        self, node: Operation, scope: Scope, value: Evaluate, low: Evaluate, high: Evaluate
+    ) -> Evaluate:
+        """BETWEEN. As with AND, a bound that fails has no effect if the other one is not met."""
+        _, least, most = node.operands
+        compare = [
+            (overloads.bound_of_between(self.binder, operator, side, node, scope), bound)
+            for operator, side, bound in ((">=", least, low), ("<=", most, high))
+        ]
+
+        def compute(row: Row) -> Value:
+            given = value(row)
+            found: Value = True
+            failed: EvaluationFailed | None = None
+            for is_within, bound in compare:
+                try:
+                    found = operators.both(found, is_within(given, bound(row)))
+                except EvaluationFailed as error:
+                    failed = failed or error
+            if failed is not None and found is True:
+                raise failed
+            return found
+
+        return compute
+
+    def _logic_of(self, node: Node, scope: Scope) -> tuple[str, Sequence[Node]] | None:
+        """The operator and the operands of AND and OR."""
+        if not isinstance(node, Operation) or node.operator not in ("AND", "OR"):
+            return None
+        # GROUP BY may have an expression that is the beginning of the chain.
+        return node.operator, node.operands if scope.grouped is not None else chain(node)
+
+    def _logic(self, operator: str, nodes: Sequence[Node], scope: Scope) -> Evaluate:
+        """AND and OR. An operand that fails has no effect if another one decides the result."""
+        operands = [(self._truth(each, scope), each) for each in nodes]
+        decided, combine = (False, operators.both) if operator == "AND" else (True, operators.either)
+        combine = self.dialect.checked(combine, f"{operator} does not take values of these types")
+        checks_all = self.dialect.refuses_ambiguity
+
+        def compute(row: Row) -> Value:
+            value: Value = not decided
+            failed: EvaluationFailed | None = None
+            for operand, node in operands:
+                found: Value = None
+                try:
+                    found = operand(row)
+                    value = combine(value, found)
+                except EvaluationFailed as error:
+                    failed = failed or self.placed(error, node, scope, row)
+                # In `SET a = a - 100 AND b = 1`, the comma is missing, although FALSE would decide.
+                if checks_all:
+                    self._check_truth(found, node, scope, row)
+                elif value is decided:
+                    return value
+            if failed is not None and value is not decided:
+                raise failed
+            return value
+
+        return compute
+
+    def _truth(self, node: Node, scope: Scope) -> Evaluate:
+        """An operand of AND and OR."""
+        checks.check_condition(self.binder, node, scope)
+        return self.operand(node, scope)
+
+    def _check_truth(self, value: Value, node: Node, scope: Scope, row: Row) -> None:
+        if not operators.is_truth(value):
+            error = EvaluationFailed(NO_CONDITION.format(f"{shown(value)} is {kind_of(value)}"))
+            raise self.placed(error, node, scope, row)
+
+    def condition(self, node: Node, scope: Scope) -> Holds:
+        """Whether a row meets a condition. It does not if the value is NULL or MISSING."""
+        logic = None if key_slot(node, scope) is not None else self._logic_of(node, scope)
+        if logic is None:
+            return self._part(node, scope)
+        operator, nodes = logic
+        return of_parts([self.condition(each, scope) for each in nodes], is_any=operator == "OR")
+
+    def _part(self, node: Node, scope: Scope) -> Holds:
+        """As `condition`, for a part without AND and OR."""
+        truth = self._truth(node, scope)
+        if not self.dialect.refuses_ambiguity:
+            return lambda row: truth(row) is True
+
+        def is_met(row: Row) -> bool:
+            value = truth(row)
+            self._check_truth(value, node, scope, row)
+            return value is True
+
+        return is_met
+
+    def is_type(self, node: IsType, scope: Scope) -> Evaluate:
+        checks.check_sides(self.binder, (node.operand,), scope)
+        has_type = types.has_type(node.type, node.arguments, is_ion=self.dialect.is_ion)
+        return converted(self.operand(node.operand, scope), has_type)
+
+    def like(self, node: Like, scope: Scope) -> Evaluate:
+        checks.check_comparison(self.binder, node, scope)
+        parts = [node.operand, node.pattern, *([node.escape] if node.escape else [])]
+        return _applied(overloads.matching(self.binder, node), [self.operand(each, scope) for each in parts])
+
+    def is_in(self, node: In, scope: Scope) -> Evaluate:
+        checks.check_comparison(self.binder, node, scope)
+        members_of, has = overloads.membership(self.binder, node)
+        operand = self.operand(node.operand, scope)
+        if isinstance(node.collection, Collection) and not is_row(node.operand):
+            values = [each.value for each in node.collection.items if isinstance(each, Literal_)]
+            if len(values) == len(node.collection.items):
+                constant = members_of(values)
+                return lambda row: has(constant, operand(row))
+        collection, uses = self.tracked(node.collection, scope, self.candidates)
+        if scope.width > 1 and not any(0 < slot < scope.width for slot in uses.certain):
+            collection = once_a_run(collection, scope.width)
+        of_no_collection = self.dialect.checked(
+            lambda value, found: None if found is None else unknown(found) or MISSING,
+            "IN needs a collection",
+        )
+
+        whole = (
+            ""
+            if is_row(node.operand)
+            else checks.instead_of_whole(self.binder, node.collection, scope, is_behind_in=True)
+        )
+        is_table = scope.table(node.collection) is not None
+
+        def is_among(row: Row) -> Value:
+            value, elements = operand(row), collection(row)
+            if not isinstance(elements, list):
+                return of_no_collection(value, elements)
+            if whole and (not is_table or type(elements) is Bag):  # A field has an array.
+                check_single(value, elements, whole)
+            run: Run = row[0]
+            members: Any = run.built.get(is_among)
+            if members is None or members.elements is not elements:
+                members = run.built[is_among] = members_of(elements)
+            return has(members, value)
+
+        return is_among
+
+    def case(self, node: Case, scope: Scope) -> Evaluate:
+        if node.subject is not None:
+            checks.check_keys(self.binder, (node.subject, *[when for when, _ in node.branches]), scope)
+        compile_ = self.condition if node.subject is None else self.single
+        branches = [(compile_(when, scope), self.compile(then, scope)) for when, then in node.branches]
+        otherwise = self.compile(node.otherwise, scope) if node.otherwise else lambda row: None
+        subject = None if node.subject is None else self.single(node.subject, scope)
+        equal = self.dialect.equality()
+
+        def compute(row: Row) -> Value:
+            value = None if subject is None else subject(row)
+            for when, then in branches:
+                holds = when(row) if subject is None else equal(value, when(row))
+                if holds is True:
+                    return then(row)
+            return otherwise(row)
+
+        return compute
+
+    def cast(self, node: Cast, scope: Scope) -> Evaluate:
+        convert = overloads.conversion(self.binder, node)
+        return converted(self.operand(node.operand, scope), convert)
+
+    def as_time(self, node: AsTime, scope: Scope) -> Evaluate:
+        return converted(self.single(node.operand, scope), as_time)
+
+    # Functions.
+
+    def call(self, node: Call, scope: Scope) -> Evaluate:
+        if node.function == "TXID" and not node.arguments:
+            return lambda row: row[0].context.transaction
+        function = overloads.function_of(self.binder, node)
+        overload = overloads.called(self.binder, node, function)
+        if function.defaults_to_now and not node.arguments:
+            return lambda row: overload.compute(row[0].context.now)
+        compile_ = self.collection if overloads.takes_query(node) else self.single
+        return _applied(overload, [compile_(each, scope) for each in node.arguments])
+
+    def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
+        """The argument `node` of an aggregate."""
+        if not self.dialect.refuses_wrong_types:
+            return argument
+        check = typed(
+            lambda value: aggregate(function, [value], distinct=False),
+            f"{function} does not take values of these types",
+        )
+
+        def compute(row: Row) -> Value:
+            value = argument(row)
+            if is_known(value):
+                check(value)
+            return value
+
+        return self.located(compute, node, scope)
+
+    def aggregate(self, node: Aggregate, scope: Scope) -> Evaluate:
+        slot = scope.aggregates.get(normal(node, scope.ungrouped or scope, is_exact=True))
+        if slot is None:
+            raise self.binder.wrong(
+                f"{node.function} stands in SELECT, HAVING and ORDER BY; of one collection it is "
+                f"COLL_{node.function}",
+                node,
+            )
+        return self._slot(slot)
+
+    def window(self, node: Window, scope: Scope) -> Evaluate:
+        slot = scope.windows.get(node)
+        if slot is None:
+            message = f"{node.function} with OVER stands in SELECT and ORDER BY; filter it in an outer query"
+            raise self.binder.wrong(message, node)
+        return self._slot(slot)
+
+
+def _applied(overload: overloads.Overload, given: Sequence[Evaluate]) -> Evaluate:
+    compute, arguments = overload.compute, [*map(converted, given, overload.conversions)]
+    if len(arguments) == 1:
+        return converted(arguments[0], compute)
+    return lambda row: compute(*[argument(row) for argument in arguments])

@@ -1,0 +1,299 @@
+"""Read the values of resolved names and of paths, and refuse those that a document makes ambiguous."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from operator import itemgetter
+
+from stele.query.bind.binder import BareField, Binder, Contested, WholeTable, two_prefixes
+from stele.query.bind.scope import Scope, Variable
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.run import UNBOUND, Evaluate, Row, Step, Table, Unbound
+from stele.query.syntax.schema import quoted
+from stele.query.syntax.tree import (
+    Cast,
+    Each,
+    Field,
+    Index,
+    Literal_,
+    Name,
+    Node,
+    Parameter,
+    Path,
+    own_references,
+)
+from stele.query.values.model import MISSING, Bag, Exact, Value, as_whole, is_known, plain
+from stele.query.values.names import fold, in_other_case
+from stele.query.values.order import order_key
+
+
+def finder(name: Name) -> Callable[[dict[str, Value]], Value]:
+    """Look up a field by exact name, then in another case unless the name is quoted."""
+    text, folded = name.text, fold(name.text)
+    if name.is_quoted:
+        return lambda value: value.get(text, MISSING)
+
+    def find(value: dict[str, Value]) -> Value:
+        found = value.get(text, MISSING)
+        return in_other_case(value, folded, MISSING) if found is MISSING else found
+
+    return find
+
+
+def has_field(name: Name, *, in_any_case: bool = False) -> Callable[[Value], bool]:
+    """Tells whether a value has a field, for names that could mean it, too.
+
+    A query looks only for the name as written and in lower case, because this runs for each document.
+    """
+    if in_any_case:
+        find = finder(name)
+        return lambda value: type(value) is dict and find(value) is not MISSING
+    text, folded = name.text, name.text if name.is_quoted else fold(name.text)
+    return lambda value: type(value) is dict and (text in value or folded in value)
+
+
+def table_value(binder: Binder, node: Name, meaning: WholeTable) -> Evaluate:
+    """A table as a value, which only a collection can be."""
+    table, is_collection = meaning
+
+    def compute(row: Row) -> Value:
+        # A value given by a test may also be a number.
+        if not is_collection and isinstance(row[0].tables[table], Table):
+            message = f"{quoted(table)} is a table, not a value: name a field, or write a subquery"
+            raise binder.failed(message, node)
+        return row[0].table(table)
+
+    return compute
+
+
+def contested_value(binder: Binder, node: Name, meaning: Contested) -> Evaluate:
+    own, rivals, may_agree = meaning
+    find, is_there = finder(node), has_field(node)
+
+    def compute(row: Row) -> Value:
+        found = row[own]
+        if found is UNBOUND and may_agree:
+            return found
+        for slot, message in rivals:
+            document = plain(row[slot]) if slot < len(row) else None
+            field = find(document) if type(document) is dict else MISSING
+            if field is not MISSING and (
+                order_key(field) != order_key(found) if may_agree else is_there(document)
+            ):
+                raise binder.failed(message, node)
+        return found
+
+    return compute
+
+
+class FieldName:
+    """Reads a field named without its table. `outer` evaluates its meaning in the enclosing query."""
+
+    def __init__(self, binder: Binder, field: BareField, outer: Evaluate | None) -> None:
+        self._binder = binder
+        self._node = field.name
+        self._holders = field.holders
+        self._outer = outer
+        self._document = field.document
+        self._otherwise = None if field.otherwise is None else _other_meaning(field.otherwise)
+        self._if_absent = field.if_absent
+        self._find = finder(field.name)
+        self._is_there = has_field(field.name)
+        self._has_meanings = len(field.holders) > 1 or field.otherwise is not None
+
+    def evaluate(self) -> Evaluate:
+        is_simple = not self._has_meanings and self._outer is None and self._document is None
+        evaluate = self._of_one() if is_simple else self._value
+
+        def certain(row: Row) -> Value:
+            found = evaluate(row)
+            if found is MISSING:
+                raise self._binder.failed(self._if_absent, self._node)
+            return found
+
+        return certain if self._if_absent else evaluate
+
+    def _of_one(self) -> Evaluate:
+        (holder,), find = self._holders, self._find
+        slot, may_be_unmatched = holder.slot, holder.may_be_unmatched
+
+        def of_one(row: Row) -> Value:
+            value = row[slot]
+            if type(value) is dict:
+                return find(value)
+            if type(value) is Exact and type(value.plain) is dict:
+                return find(value.plain)
+            if value is UNBOUND:
+                raise Unbound
+            return None if value is None and may_be_unmatched else MISSING
+
+        return of_one
+
+    def _value(self, row: Row) -> Value:
+        found, provider = MISSING, None
+        for holder in self._holders:
+            value = plain(row[holder.slot])
+            if value is UNBOUND:
+                if provider is not None:
+                    return found  # To find candidates. The condition is evaluated again with all documents.
+                raise Unbound
+            if provider is not None:
+                if self._is_there(value):
+                    raise self._ambiguous(provider, holder)
+            elif type(value) is dict and (field := self._find(value)) is not MISSING:
+                found, provider = field, holder
+        if provider is not None:
+            self._check_meaning(row, provider)
+            return found
+        if self._document is not None and type(plain(row[self._document.slot])) is not dict:
+            return row[self._document.slot]
+        if self._outer is not None:
+            found = self._outer(row)
+            if found is not MISSING:
+                return found
+        if self._otherwise is not None:
+            evaluate, meaning = self._otherwise
+            found = evaluate(row)
+            if found is not MISSING:
+                self._check_meaning(row, meaning)
+                return found
+        is_unmatched = any(each.may_be_unmatched and row[each.slot] is None for each in self._holders)
+        return None if is_unmatched else MISSING
+
+    def _check_meaning(self, row: Row, meaning: Variable | str) -> None:
+        """Raises EvaluationFailed if the name had another meaning for an earlier row."""
+        if self._has_meanings:
+            before = row[0].built.setdefault(self, meaning)
+            if before is not meaning:
+                raise self._ambiguous(before, meaning)
+
+    def _ambiguous(self, *meanings: Variable | str) -> EvaluationFailed:
+        one, other = [each if isinstance(each, str) else each.field(self._node) for each in meanings]
+        return self._binder.failed(
+            f"{quoted(self._node.text)} can mean {one} or {other}: write which", self._node
+        )
+
+
+def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
+    """The value of a name in documents without the field, and how to write that."""
+    if isinstance(meaning, Variable):
+        return itemgetter(meaning.slot), f"the document, x in FROM {quoted(meaning.name)} AS x"
+    table, is_collection = meaning
+
+    # A value given by a test may also be a number.
+    def of_table(row: Row) -> Value:
+        is_meant = is_collection or not isinstance(row[0].tables[table], Table)
+        return row[0].table(table) if is_meant else MISSING
+
+    return of_table, f"table {quoted(table)}"
+
+
+def table_prefix(binder: Binder, root: Evaluate, node: Path, variable: Variable) -> Evaluate:
+    """The document of a table whose name begins a path.
+
+    Refuses a name that can also mean a field of the document.
+    """
+    table, first = node.root, node.steps[0]
+    if not isinstance(table, Name) or not isinstance(first, Field) or variable.is_named(first.name):
+        return root
+    table = replace(table, is_quoted=table.is_quoted or variable.is_exact)
+    is_there, find = has_field(table, in_any_case=binder.dialect.refuses_ambiguity), finder(table)
+    has_part = has_field(first.name, in_any_case=binder.dialect.refuses_ambiguity)
+
+    def compute(row: Row) -> Value:
+        value = root(row)
+        document = plain(value)
+        if is_there(document) and has_part(plain(find(document))):
+            raise binder.failed(two_prefixes(table, first.name), node)
+        return value
+
+    return compute
+
+
+def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
+    # Any other expression is the place in an array, so that its type does not depend on the data.
+    names_field = isinstance(node.key, (Literal_, Parameter, Cast))
+    if not isinstance(node.key, Literal_):
+        key = converted(key, as_whole)
+
+    def at(value: Value, row: Row) -> Value:
+        place = key(row)
+        if type(value) is dict and type(place) is str and names_field:
+            return value.get(place, MISSING)
+        if type(value) is list and type(place) is int:
+            return value[place] if 0 <= place < len(value) else MISSING
+        if (
+            binder.dialect.refuses_ambiguity
+            and not names_field
+            and type(value) in (dict, list)
+            and is_known(place)
+        ):
+            message = "an array takes a whole number in […], an object a text: write [CAST(… AS STRING)]"
+            raise binder.failed(message, node)
+        return MISSING
+
+    return at
+
+
+def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -> Evaluate:
+    """The value of a path. It is `absent` if the root is null."""
+    first_each = next((n for n, each in enumerate(node.steps) if isinstance(each, Each)), len(steps))
+    before, behind = steps[:first_each], list(zip(node.steps, steps, strict=True))[first_each:]
+
+    def one(row: Row) -> Value:
+        value = root(row)
+        if value is None and before:
+            return absent
+        for step in before:
+            value = step(value, row)
+        return value
+
+    def many(row: Row) -> Value:
+        values = [one(row)]
+        for tree, step in behind:
+            if isinstance(tree, Each):
+                values = [inner for value in values for inner in step(value, row)]
+            else:
+                values = [step(value, row) for value in values]
+        return Bag(values)
+
+    return many if behind else one
+
+
+def through(step: Step) -> Step:
+    """A path step that also works on Exact collections."""
+    return lambda value, row: step(plain(value), row)
+
+
+def each_element(value: Value, row: Row) -> Value:
+    """`[*]`"""
+    return value if isinstance(value, list) else [value]
+
+
+def each_field(value: Value, row: Row) -> Value:
+    """`.*`"""
+    if type(value) is dict:
+        return value.values()
+    return [] if value is MISSING else [value]
+
+
+def field_read(node: Node, scope: Scope, row: Row) -> str:
+    """The first field that an expression reads, and the key of its document, for errors; empty if unknown."""
+    for each in () if scope.grouped is not None else own_references(node):
+        root, steps = (each.root, each.steps) if isinstance(each, Path) else (each, ())
+        variable = scope.variable(root)
+        if variable is None:
+            variable = next(iter(scope.documents()[0]), None)
+            steps = (Field(root), *steps) if isinstance(root, Name) else ()
+        if variable is None or variable.key_slot is None or not steps:
+            continue
+        key = row[variable.key_slot] if variable.key_slot < len(row) else UNBOUND
+        names = [quoted(step.name.text) if isinstance(step, Field) else "…" for step in steps]
+        if type(key) is str:
+            return f"document {key!r}, field {'.'.join(names)}: "
+    return ""
+
+
+def converted(evaluate: Evaluate, convert: Callable[[Value], Value] | None) -> Evaluate:
+    return evaluate if convert is None else lambda row: convert(evaluate(row))

@@ -1,0 +1,138 @@
+"""One execution of a plan, with its tables and parameters."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
+from time import time_ns
+from typing import Any, Final
+
+from stele.query.values.model import Bag, Value
+from stele.query.values.ranges import Range
+from stele.query.values.timestamps import Timestamp
+
+Row = tuple[Any, ...]
+Evaluate = Callable[[Row], Value]
+Holds = Callable[[Row], bool]
+Rows = Callable[[Row], Iterable[Row]]
+Values = Callable[[Row], Iterable[Value]]
+Step = Callable[[Value, Row], Value]
+"""A step of a path, from a value to a part of it."""
+
+Documents = Iterable[tuple[str, Value]]
+"""Keys and contents."""
+
+Find = Callable[[str | None, Sequence[Range], bool], Documents]
+"""Reads documents within ranges of an index (None: the table's keys), in ascending or descending order."""
+
+
+class Unbound(Exception):
+    """An expression needs a variable that is not bound yet."""
+
+
+UNBOUND: Final = object()
+"""The slot of a variable that is not bound yet."""
+
+
+class Table:
+    """The documents of a table, cached if a query needs them more than once."""
+
+    def __init__(
+        self,
+        read: Callable[[], Iterator[tuple[str, Value]]],
+        get: Callable[[str], Documents],
+        find: Find | None = None,
+        size: int = 0,
+        *,
+        is_counted: bool = False,
+    ) -> None:
+        """`read` returns all documents in key order, `get` the one with a key, if it exists.
+
+        Without `find`, ranges of keys need a full scan. `size` is the approximate number of documents,
+        or the exact one if `is_counted`.
+        """
+        self._read = read
+        self._get = get
+        self._find = find
+        self.size = size
+        self.is_counted = is_counted
+        self._kept: list[tuple[str, Value]] | None = None
+
+    def document(self, key: Value) -> Documents:
+        return self._get(key) if type(key) is str else ()
+
+    def within(self, index: str | None, ranges: Sequence[Range], *, descending: bool) -> Documents:
+        """The documents in these disjoint ranges, possibly with others.
+
+        `index` None: ranges of keys.
+        """
+        if self._find is not None:
+            return self._find(index, ranges[::-1] if descending else ranges, descending)
+        if index is None and all(each.equal for each in ranges):
+            return chain.from_iterable(self.document(each.equal[0]) for each in ranges)
+        return self.documents(keep=False)
+
+    def documents(self, *, keep: bool) -> Documents:
+        if self._kept is not None:
+            return self._kept
+        if not keep:
+            return self._read()
+        self._kept = list(self._read())
+        return self._kept
+
+
+class RunContext:
+    """The transaction of a run, its time, and its number of rows read.
+
+    Includes rows between joins. The time is that of the start, unless given.
+    """
+
+    __slots__ = ("now", "rows", "transaction")
+
+    def __init__(self, transaction: str | None = None, now: Timestamp | None = None) -> None:
+        self.transaction = transaction
+        self.now = Timestamp.at(time_ns() // 1_000) if now is None else now
+        self.rows = 0
+
+
+class Run:
+    """One run.
+
+    `tables` are values of any type by name: a database's tables, or values given by a test.
+    """
+
+    def __init__(
+        self, tables: Mapping[str, Value], parameters: Sequence[Value], context: RunContext | None = None
+    ) -> None:
+        self.tables = tables
+        self.context = context or RunContext()
+        self.parameters = parameters
+        self.built: dict[object, Any] = {}
+        """Cache of what is computed once per run, such as the hash table of a join."""
+
+    def table(self, name: str) -> Value:
+        """The value of a table used in an expression."""
+        found = self.tables[name]
+        if isinstance(found, Table):
+            return Bag(document for _, document in found.documents(keep=True))
+        return found
+
+
+def once_a_run(evaluate: Evaluate, width: int) -> Evaluate:
+    """Evaluate an expression only once per run, if possible.
+
+    It must not depend on outer rows, which have this width.
+    """
+
+    def compute(row: Row) -> Value:
+        run: Run = row[0]
+        found = run.built.get(compute)
+        if found is None:
+            try:
+                found = evaluate((run, *[UNBOUND] * (width - 1)))
+            except Unbound:
+                found = UNBOUND
+            run.built[compute] = found = (found,)
+        return evaluate(row) if found[0] is UNBOUND else found[0]
+
+    return compute

@@ -1,0 +1,235 @@
+"""Choose how to read a table's documents: all of them, by key, or by an index."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+from typing import NamedTuple, TypeVar
+
+from stele.query.bind.scope import Scope
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.run import Row, Unbound
+from stele.query.plan.terms import KEY, Term, Terms
+from stele.query.syntax.schema import Index, path_of, quoted
+from stele.query.syntax.tree import Sort
+from stele.query.values import ranges
+from stele.query.values.model import Value
+from stele.query.values.order import order_key
+from stele.query.values.ranges import Range
+
+RANGES_MAX = 1_000
+"""Ranges per access. Beyond that, it reads everything between the first and the last value."""
+
+_T = TypeVar("_T")
+
+Arms = Sequence[Sequence[Term]]
+"""The terms of each side of an OR."""
+
+
+class Ordered(NamedTuple):
+    """A field of ORDER BY."""
+
+    path: tuple[str, ...]
+    descending: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """A way to read a table. `index` is None for the documents' keys.
+
+    `ranges` are None for all documents; they may depend on `slots` of the row of earlier sources. `text`
+    describes the terms used, as in `year>?`. `is_ordered`: documents arrive in the required order.
+    """
+
+    index: Index | None = None
+    ranges: Callable[[Row], list[Range]] | None = None
+    slots: frozenset[int] = frozenset()
+    text: str = ""
+    fields: int = 0
+    """The number of index fields used, or 1 for the document's key."""
+
+    is_ordered: bool = False
+    descending: bool = False
+    arms: tuple[Access, ...] = ()
+    """For an OR, one access per side. The result is the union of their documents."""
+
+
+class Score(NamedTuple):
+    """How selective an access is. Compared field by field, the most important first."""
+
+    is_unique: bool = False
+    equal_fields: int = 0
+    has_range: bool = False
+    saves_sort: bool = False
+
+
+class Order(NamedTuple):
+    """`may_stop`: with documents in this order, a LIMIT can end the scan early.
+
+    `known`: for an implied order, the term that leaves out documents without a value.
+    """
+
+    fields: tuple[Ordered, ...] = ()
+    may_stop: bool = False
+    known: tuple[Term, ...] = ()
+
+
+def order_of(terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: bool) -> Order | None:
+    """The ORDER BY as fields, if an index of this source can provide it."""
+    found: list[Ordered] = []
+    known: list[Term] = []
+    for sort in sorts:
+        field = terms.field(sort.expression, scope)
+        if field is None or not field.is_exact or sort.nulls_first not in (None, sort.descending):
+            return None
+        found.append(Ordered(field.names, sort.descending))
+        known += [terms.known(field)] if sort.is_implied else []
+    return Order(tuple(found), may_stop, tuple(known)) if found else None
+
+
+def choose(
+    indexes: Sequence[Index],
+    terms: Sequence[Term],
+    order: Order | None = None,
+    alternatives: Sequence[Arms] = (),
+) -> tuple[Access, Score]:
+    """The most selective access, and its score.
+
+    `order` is None if no index can provide it.
+    """
+    found = [_access(index, terms, order) for index in (None, *indexes)]
+    found += [_any_of([choose(indexes, [*arm, *terms]) for arm in arms]) for arms in alternatives]
+    return max(found, key=lambda each: each[1])
+
+
+def _any_of(arms: Sequence[tuple[Access, Score]]) -> tuple[Access, Score]:
+    """The union of several accesses. Its score is that of the worst one."""
+    accesses = tuple([access for access, _ in arms])
+    slots = frozenset().union(*(each.slots for each in accesses))
+    fields = min(each.fields for each in accesses)
+    return Access(slots=slots, fields=fields, arms=accesses), min(score for _, score in arms)
+
+
+def wanted_index(
+    indexes: Sequence[Index],
+    terms: Sequence[Term],
+    order: Order | None,
+    access: Access,
+    alternatives: Sequence[Arms] = (),
+) -> tuple[str, ...]:
+    """The fields of an index that would avoid a full scan; empty if none would."""
+    if access.fields:
+        return ()
+    if order is not None and order.known:
+        order = None  # MIN and MAX may scan a large table, as other aggregates do.
+    found = _fields_wanted(terms, order, access)
+    for arms in [] if found else alternatives:
+        lacking = [arm for arm in arms if not choose(indexes, arm)[0].fields]
+        wanted = [_fields_wanted(arm, None, access) for arm in lacking]
+        if wanted and all(wanted):
+            return wanted[0]
+    return found
+
+
+def _fields_wanted(terms: Sequence[Term], order: Order | None, access: Access) -> tuple[str, ...]:
+    equal = list(dict.fromkeys(term.path for term in terms if term.values is not None))
+    others = [term.path for term in terms if term.path not in equal][:1]
+    if not others and order is not None and order.may_stop and (equal or not access.is_ordered):
+        others = [each.path for each in order.fields if each.path not in (KEY, *equal)]
+    return tuple([".".join(map(quoted, path)) for path in (*equal, *others)])
+
+
+def _access(index: Index | None, terms: Sequence[Term], order: Order | None) -> tuple[Access, Score]:
+    """The access by an index, or by the documents' keys."""
+    fields = [KEY] if index is None else [path_of(field) for field in index.fields]
+    found = [_equality(terms, field) for field in fields]
+    equal = [term for term in takewhile(lambda term: term is not None, found) if term is not None]
+    is_whole = len(equal) == len(fields)
+    spans = [] if is_whole else [term for term in terms if term.path == fields[len(equal)] and term.spans]
+    if order is not None and order.known:
+        # With other conditions, the first row that meets them all may be far away.
+        paths = [each.path for each in (*equal, *order.known)]
+        if is_whole or fields[len(equal)] != paths[-1] or any(each.path not in paths for each in terms):
+            order = None
+        elif index is not None:
+            spans += order.known
+    used = [*equal, *spans]
+    descending = None if order is None else _direction(fields, order.fields, equal)
+    if descending and index is None:
+        descending = None  # Keys can only be read in ascending order.
+    access = Access(
+        index,
+        _ranges(equal, spans) if used else None,
+        frozenset().union(*(term.slots for term in used)),
+        " AND ".join(term.text for term in used),
+        len(equal) + bool(spans),
+        descending is not None,
+        bool(descending),
+    )
+    is_unique = is_whole and (index is None or index.unique)
+    saves_sort = order is not None and access.is_ordered and (order.may_stop or index is None)
+    return access, Score(is_unique, len(equal), bool(spans), saves_sort)
+
+
+def _equality(terms: Sequence[Term], path: tuple[str, ...]) -> Term | None:
+    """The most selective equality term on a field."""
+    found = [term for term in terms if term.path == path and term.values is not None]
+    return max(found, key=lambda term: term.is_single, default=None)
+
+
+def _direction(
+    fields: Sequence[tuple[str, ...]], order: Sequence[Ordered], equal: Sequence[Term]
+) -> bool | None:
+    """Whether to read an index backwards for the order; None if it cannot provide it.
+
+    Fields with a single value are ignored. Documents with equal fields are sorted by key.
+    """
+    single = [term.path for term in equal if term.is_single]
+    has = [field for field in dict.fromkeys((*fields, KEY)) if field not in single]
+    wanted = [each for each in order if each.path not in single]
+    keys = [place for place, each in enumerate(wanted) if each.path == KEY]
+    wanted = wanted[: keys[0] + 1] if keys else wanted
+    if KEY in single or not wanted:
+        return False
+    directions = {each.descending for each in wanted}
+    is_there = [each.path for each in wanted] == has[: len(wanted)] and len(directions) == 1
+    return directions.pop() if is_there else None
+
+
+def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Callable[[Row], list[Range]]:
+    def find(row: Row) -> list[Range]:
+        beginnings: list[tuple[Value, ...]] = [()]
+        others: list[Range] = []
+        for term in equal:
+            values = _known(term.values, row)
+            if values is None:
+                return [*others, *map(Range, beginnings)]
+            others += [Range(each, span) for span in term.others(row) for each in beginnings]
+            distinct = sorted({order_key(each): each for each in values}.items(), key=lambda pair: pair[0])
+            if len(distinct) * len(beginnings) > RANGES_MAX:
+                around = ranges.hull([ranges.exactly(value) for _, value in distinct])
+                return [*others, *[Range(each, around) for each in beginnings]]
+            beginnings = [(*each, value) for each in beginnings for _, value in distinct]
+        within = [ranges.ANY]
+        for term in spans:
+            found = _known(term.spans, row)
+            if found is not None:
+                within = ranges.intersection(within, found)
+        return [*others, *[Range(each, span) for each in beginnings for span in within]]
+
+    return find
+
+
+def _known(find: Callable[[Row], list[_T]] | None, row: Row) -> list[_T] | None:
+    """The values of a term.
+
+    None if it cannot be evaluated before the documents are read, or fails. It is then evaluated on each
+    document that the other terms find.
+    """
+    if find is None:
+        return None
+    try:
+        return find(row)
+    except (EvaluationFailed, Unbound):
+        return None

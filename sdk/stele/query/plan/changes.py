@@ -1,0 +1,266 @@
+"""Compile INSERT, UPDATE and DELETE to functions that return changed documents.
+
+All expressions see the documents as they were before the statement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import NamedTuple
+
+from stele.query.bind import checks
+from stele.query.bind.scope import Scope, Variable
+from stele.query.errors import suggestion
+from stele.query.execute.edits import Editor
+from stele.query.execute.run import Evaluate, Row, Rows, Table
+from stele.query.execute.sorting import ROWS_MAX, ordered
+from stele.query.plan.sources import UNNAMED, SourcePlanner
+from stele.query.syntax.tree import (
+    Column,
+    Delete,
+    Insert,
+    Join,
+    Literal_,
+    Name,
+    Node,
+    Select,
+    Source,
+    Star,
+    Update,
+    terms_of,
+)
+from stele.query.values.model import MISSING, Exact, Value, as_whole, kind_of, plain
+from stele.query.values.names import COMMITTED
+from stele.query.values.order import order_key
+
+
+class Change(NamedTuple):
+    """A changed document: MISSING when deleted.
+
+    `key` is None for a new document without one. `returned` has the row of RETURNING, if there is one.
+    """
+
+    table: str
+    key: str | None
+    document: Value
+    returned: tuple[Value, ...] = ()
+
+
+Changes = Callable[[Row], Iterator[Change]]
+_Returned = Callable[[Row, Value, Value], tuple[Value, ...]]
+"""Returns the row of RETURNING for a document before and after the change."""
+
+
+class ChangeCompiler:
+    """Compiles statements that change the tables `targets`."""
+
+    def __init__(self, sources: SourcePlanner, targets: Iterable[str]) -> None:
+        self._sources = sources
+        self._compiler = sources.compiler
+        self.binder = sources.binder
+        self.dialect = sources.dialect
+        self._failed = sources.binder.failed
+        self._targets = tuple(targets)
+
+    def compile(self, node: Insert | Update | Delete, scope: Scope) -> Changes:
+        """Raises QueryInvalid."""
+        if isinstance(node, Insert):
+            return self._insert(node, scope)
+        return self._update(node, scope) if isinstance(node, Update) else self._delete(node, scope)
+
+    def target(self, name: Name, scope: Scope) -> str:
+        """The table to change. Raises QueryInvalid, also for a read-only one."""
+        self.binder.check_table(name, self._targets)
+        found = Scope(self._targets).table(name)
+        if found is not None:
+            return found
+        if scope.table(name) is not None:
+            raise self.binder.wrong(f"you may read table {name.text!r}, but not write it", name)
+        if name.text.startswith(COMMITTED):
+            message = f"{name.text} only shows documents: change {name.text.removeprefix(COMMITTED)}"
+            raise self.binder.wrong(message, name)
+        hint = suggestion(name.text, [*self._targets, *scope.tables])
+        hint = hint or f"; make it with CREATE TABLE {name.text}"
+        raise self.binder.wrong(f"there is no table {name.text!r}{hint}", name)
+
+    def _returned(
+        self, node: Insert | Update | Delete, inner: Scope, slot: int, key: Name | None = None
+    ) -> _Returned:
+        """`slot` is that of the document, whose key has the name `key`."""
+        returning = node.returning
+        if returning is None:
+            return lambda row, before, after: ()
+        columns = returning.columns
+        if isinstance(columns, Star):
+            variable = next(each.name for each in inner.levels[0] if each.slot == slot)
+            named = () if key is None else (Column(replace(key, scoped=True)),)
+            columns = (Column(Name(variable, is_quoted=True, text=variable), spread=True), *named)
+        query = self._compiler.collection(Select(columns, at=returning.at), inner)
+
+        def returned(row: Row, before: Value, after: Value) -> tuple[Value, ...]:
+            shown, other = (before, after) if returning.is_old else (after, before)
+            whole, fields = plain(shown), plain(other)
+            if returning.only_modified and isinstance(whole, dict) and isinstance(fields, dict):
+                shown = {
+                    name: value
+                    for name, value in whole.items()
+                    if name not in fields or order_key(fields[name]) != order_key(value)
+                }
+            return (query((*row[:slot], shown, *row[slot + 1 :]))[0],)
+
+        return returned
+
+    def _insert(self, node: Insert, scope: Scope) -> Changes:
+        table = self.target(node.table, scope)
+        if table not in scope.tables and node.on_conflict == "UPDATE" and node.returning is not None:
+            message = f"you may write table {table!r}, but not read it: leave out RETURNING"
+            raise self.binder.wrong(message, node.returning)
+        value = self._compiler.collection(node.value, scope)
+        key = None if node.key is None else self._compiler.compile(node.key, scope)
+        inner = scope.nested().bound(Variable(table, scope.width, is_implied=True))
+        returned = self._returned(node, inner, scope.width)
+
+        def changes(row: Row) -> Iterator[Change]:
+            for each in inserted(row):
+                yield each._replace(returned=returned((*row, None), MISSING, each.document))
+
+        def inserted(row: Row) -> Iterator[Change]:
+            found = value(row)
+            documents = plain(found) if isinstance(plain(found), list) else [found]
+            if key is not None:
+                if len(documents) != 1:
+                    raise self._failed(f"AT gives one document its key, and here are {len(documents)}", node)
+                given = self.dialect.stored(plain(key(row)))
+                yield from self._with_key(given, self._object(documents[0], node), table, row, node)
+                return
+            for each in documents:
+                yield Change(table, None, self._object(each, node))
+
+        return changes
+
+    def _with_key(self, key: Value, document: Value, table: str, row: Row, node: Insert) -> Iterator[Change]:
+        """Insert a document with this key, or resolve the conflict with the existing one."""
+        if not isinstance(key, str):
+            raise self._failed(f"a document's key is a text, and AT gives {kind_of(key)}", node.key or node)
+        found = row[0].tables[table]
+        existing = [each for _, each in found.document(key)] if isinstance(found, Table) else []
+        if existing and not node.on_conflict:
+            message = (
+                f"table {table!r} has a document {key!r} already; change it with UPDATE, or add "
+                "ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
+            )
+            raise self._failed(message, node.key or node)
+        if existing and node.on_conflict == "UPDATE":
+            if Exact in (type(existing[0]), type(document)):
+                raise self._failed(
+                    "a document with annotations or repeated names only changes as a whole", node
+                )
+            document = {**existing[0], **document}
+        if not existing or node.on_conflict != "NOTHING":
+            yield Change(table, key, document)
+
+    def _object(self, value: Value, node: Node) -> Value:
+        if isinstance(plain(value), dict):
+            return value
+        raise self._failed(f"a document is an object such as {{'a': 1}}, and this is {kind_of(value)}", node)
+
+    def _delete(self, node: Delete, scope: Scope) -> Changes:
+        table, rows, inner, _ = self._matching(node, scope)
+        slot, key = scope.width, scope.width + 1
+        returned = self._returned(node, inner, slot, node.source.key)
+
+        def changes(row: Row) -> Iterator[Change]:
+            # With other tables, there can be several rows per document.
+            for name, found in groupby(rows(row), itemgetter(key)):
+                each = next(found)
+                yield Change(table, name, MISSING, returned(each, each[slot], MISSING))
+
+        return changes
+
+    def _update(self, node: Update, scope: Scope) -> Changes:
+        table, rows, inner, editor = self._matching(node, scope)
+        edited = editor.compile(node, inner, scope.width)
+        slot, key = scope.width, scope.width + 1
+        returned = self._returned(node, inner, slot, node.source.key)
+
+        def changes(row: Row) -> Iterator[Change]:
+            # The join with nested collections or other tables yields several rows per document.
+            for name, found in groupby(rows(row), itemgetter(key)):
+                elements = [*found]
+                document = edited(name, elements)
+                yield Change(table, name, document, returned(elements[0], elements[0][slot], document))
+
+        return changes
+
+    def _matching(self, node: Update | Delete, scope: Scope) -> tuple[str, Rows, Scope, Editor]:
+        """The table, its matching documents, and the scope and editor for them.
+
+        The rows have the document's key appended.
+        """
+        source = node.source
+        if not isinstance(source.expression, Name):
+            raise TypeError("only documents of a table can change")
+        table = self.target(source.expression, scope)
+        if table not in scope.tables:
+            message = f"you may write table {table!r}, but not read it: only INSERT works without reading"
+            raise self.binder.wrong(message, source.expression)
+        keyed = replace(source, key=source.key or UNNAMED)
+        nested = node.nested if isinstance(node, Update) else ()
+        joined: Source | Join = keyed
+        for each in nested:
+            joined = Join("inner", joined, replace(each, place=each.place or UNNAMED), at=each.at)
+        if node.others is not None:
+            joined = Join("inner", joined, node.others, at=node.others.at)
+        limited = node.order if node.limit is not None else ()
+        for key in limited:
+            if isinstance(key.expression, Literal_):
+                message = "ORDER BY takes a field here: a constant would choose arbitrary documents"
+                raise self.binder.wrong(message, key.expression)
+        ranged, inner = self._sources.ordered_source(
+            joined,
+            scope.nested(),
+            terms_of(node.where),
+            limited,
+            may_stop=bool(limited),
+            is_fixed=node.others is not None,
+        )
+        rows = ranged.rows
+        editor = Editor(self._compiler, node, scope.width + 2, inner)
+        where = None if node.where is None else self._compiler.condition(node.where, inner)
+        checks.check_absent(self.binder, node, inner)
+        limit = None if node.limit is None else self._compiler.compile(node.limit, scope)
+        sorts = () if ranged.is_ordered else limited
+        keys = [self._compiler.compile(each.expression, inner) for each in sorts]
+
+        def matching(row: Row) -> Iterable[Row]:
+            found = rows(row) if where is None else filter(where, rows(row))
+            if limit is None:
+                return found
+            count = self._count(limit(row), node)
+            if node.others is not None:
+                documents = groupby(found, itemgetter(scope.width + 1))
+                return (each for _, rows_of_one in islice(documents, count) for each in rows_of_one)
+            if not keys or not limited:
+                return islice(found, count)
+            found = self._with_any(found, keys[0], limited[0].expression)
+            return ordered(found, lambda each: each, keys, limited, count)
+
+        return table, matching, inner, editor
+
+    def _with_any(self, rows: Iterable[Row], key: Evaluate, node: Node) -> Iterator[Row]:
+        """The rows. Fails if there are several and all lack the sort key, whose name may be misspelt."""
+        count, has_key = 0, False
+        for each in rows:
+            count, has_key = count + 1, has_key or key(each) is not MISSING
+            yield each
+        if count > 1 and not has_key and self.dialect.refuses_ambiguity:
+            raise self._failed("no matching document has a value for ORDER BY: check the field's name", node)
+
+    def _count(self, value: Value, node: Update | Delete) -> int:
+        value = as_whole(value)
+        if type(value) is int and value >= 0:
+            return min(value, ROWS_MAX)
+        raise self._failed(f"LIMIT takes a whole number, and gets {kind_of(value)}", node.limit or node)

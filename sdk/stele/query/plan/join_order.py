@@ -1,0 +1,97 @@
+"""Choose the order in which inner joins read their sources.
+
+The meaning of names does not change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from stele.query.bind.scope import Scope, Variable, variables
+from stele.query.plan.access_path import Score
+from stele.query.plan.terms import Condition
+from stele.query.syntax.tree import Join, Node, Source, terms_of
+
+SOURCES_MAX = 8
+"""Beyond that, sources are read as written: the time to choose grows with the square of their number."""
+
+
+class Chain(NamedTuple):
+    """The sources of `a JOIN b ON … JOIN c ON …`.
+
+    Each condition has the number of sources it can name.
+    """
+
+    sources: tuple[Source, ...]
+    conditions: tuple[tuple[Node, int], ...] = ()
+
+    def joined(self, order: Sequence[int]) -> Source | Join:
+        """The join in this order, without its conditions."""
+        first, *others = [self.sources[each] for each in order]
+        node: Source | Join = first
+        for each in others:
+            node = Join("inner", node, each, at=each.at)
+        return node
+
+    def scope(self, order: Sequence[int], before: Scope) -> Scope:
+        """The scope after the sources: names as written, slots in the order of reading."""
+        found: dict[int, list[Variable]] = {}
+        width = before.width
+        for place in order:
+            found[place] = variables(self.sources[place], width)
+            width += len(found[place])
+        inner, *outer = before.levels
+        own = [variable for place in sorted(order) for variable in found[place]]
+        return replace(before, levels=((*inner, *own), *outer), width=width, in_from=False)
+
+    def own(self, place: int, inner: Scope) -> Sequence[Variable]:
+        """The variables of one source, given the scope after all sources."""
+        behind = sum(len(variables(each, 0)) for each in self.sources[place:])
+        own = inner.levels[0][len(inner.levels[0]) - behind :]
+        return own[: len(variables(self.sources[place], 0))]
+
+    def conditions_within(self, inner: Scope, before: Scope) -> list[Condition]:
+        """The conditions of ON. Each can only name the sources up to its own."""
+        first, *outer = inner.levels
+        found = []
+        for node, count in self.conditions:
+            own = sum(len(variables(each, 0)) for each in self.sources[:count])
+            known = first[: len(before.levels[0]) + own]
+            found.append(Condition(node, replace(inner, levels=(known, *outer))))
+        return found
+
+
+def chain_of(node: Source | Join) -> Chain | None:
+    """The chain, or None if its sources cannot be reordered."""
+    if isinstance(node, Source):
+        return Chain((node,))
+    left = chain_of(node.left) if node.kind == "inner" and isinstance(node.right, Source) else None
+    if left is None or isinstance(node.right, Join) or len(left.sources) == SOURCES_MAX:
+        return None
+    sources = (*left.sources, node.right)
+    on = [(each, len(sources)) for each in terms_of(node.condition)]
+    return Chain(sources, (*left.conditions, *on))
+
+
+def best_order(count: int, score: Callable[[Sequence[int], int], Score]) -> list[int]:
+    """Greedy order: next is the source for which the conditions are most selective.
+
+    Ties are broken by how much a source helps to narrow down another one, then by the written order.
+    `score(read, place)` is the score of a source after others have been read.
+    """
+    order: list[int] = []
+    rest = list(range(count))
+    while len(rest) > 1:
+        scores = {place: score(order, place) for place in rest}
+        best = [place for place in rest if scores[place] == max(scores.values())]
+        if len(best) > 1:
+            helps = {
+                place: max(score([*order, place], other) for other in rest if other != place)
+                for place in best
+            }
+            best = [place for place in best if helps[place] == max(helps.values())]
+        order.append(best[0])
+        rest.remove(best[0])
+    return [*order, *rest]

@@ -1,0 +1,448 @@
+"""Plan SELECT with its clauses, PIVOT and the set operators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+
+from stele.query.bind import clauses, overloads
+from stele.query.bind.binder import Binder, Role
+from stele.query.bind.clauses import result_names, uses_let, with_column_name
+from stele.query.bind.scope import Scope, Variable, normal
+from stele.query.errors import QueryInvalid
+from stele.query.execute.columns import excluding, output
+from stele.query.execute.compiler import Compiler, Uses
+from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_run
+from stele.query.execute.sets import Grouping, alike_rows, combine
+from stele.query.execute.sorting import ROWS_MAX, ordered
+from stele.query.execute.windows import windowed
+from stele.query.plan.explain import Steps
+from stele.query.plan.sources import SourcePlanner, table_of
+from stele.query.syntax.schema import Index
+from stele.query.syntax.tree import (
+    Aggregate,
+    Binding,
+    Column,
+    Field,
+    GroupKey,
+    Literal_,
+    Name,
+    Node,
+    Parameter,
+    PastTable,
+    Path,
+    Pivot,
+    Select,
+    SetOperation,
+    Sort,
+    Window,
+    column_names,
+    names_in,
+    own_parts,
+    terms_of,
+)
+from stele.query.values.model import Bag, Value, as_whole, is_known, shown
+from stele.query.values.order import unique
+
+_Bounds = Callable[[Row], tuple[int, int | None]]
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """A compiled query. `is_ordered`: its values have an order."""
+
+    values: Values
+    is_ordered: bool
+
+
+def collected(query: Query) -> Evaluate:
+    collect, values = list if query.is_ordered else Bag, query.values
+    return lambda row: collect(values(row))
+
+
+class QueryPlanner:
+    def __init__(
+        self,
+        binder: Binder,
+        steps: Steps,
+        indexes: Mapping[str, Sequence[Index]],
+        past_tables: Mapping[str, PastTable],
+    ) -> None:
+        self.binder = binder
+        self.dialect = binder.dialect
+        self.steps = steps
+        self.compiler = Compiler(binder, self.subquery)
+        self.sources = SourcePlanner(self.compiler, steps, indexes, past_tables)
+        self._past_tables = past_tables
+        self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
+
+    def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+        """Compile a subquery only once, because conditions are also examined for terms."""
+        place = id(node), id(scope)
+        if place not in self._subqueries:
+            # The entry also holds node and scope, so that their ids cannot be reused.
+            evaluate, uses = self.compiler.tracked(node, scope, self._subquery)
+            self._subqueries[place] = (evaluate, uses, node, scope)
+        evaluate, uses, _, _ = self._subqueries[place]
+        self.compiler.uses.add(uses)
+        return evaluate
+
+    def _subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+        with self.steps.inside("SUBQUERY"):
+            query = self.query(node, scope)
+        if isinstance(node, Select) and isinstance(node.columns, Pivot):
+            pairs = query.values
+            found: Evaluate = lambda row: self.compiler.object_of(pairs(row), node)  # noqa: E731
+        else:
+            found = collected(query)
+        is_inside = any(0 < slot < scope.width for slot in self.compiler.uses.certain)
+        return found if is_inside or scope.width == 1 else once_a_run(found, scope.width)
+
+    def query(self, node: Select | SetOperation, scope: Scope) -> Query:
+        return self._select(node, scope) if isinstance(node, Select) else self._set_operation(node, scope)
+
+    # SELECT.
+
+    def _select(self, node: Select, scope: Scope) -> Query:
+        named = node.columns if isinstance(node.columns, tuple) else ()
+        columns = [] if any(each.spread for each in named) else [each.expression for each in named]
+        group = node.group and tuple([clauses.with_column(self.binder, each, columns) for each in node.group])
+        numbered = tuple([clauses.with_column(self.binder, each, columns) for each in node.order])
+        # A column found by its number may have the name of another one.
+        order = tuple(
+            [
+                with_column_name(each, node.columns) if each is given else each
+                for given, each in zip(node.order, numbered, strict=True)
+            ]
+        )
+        node = replace(node, group=group, order=numbered)
+        inner = scope.nested()
+        self.compiler.uses.possible.add(
+            scope.width
+        )  # A query's own rows begin here, whether it names them or not.
+        found = self._aggregates(node)
+        is_grouped = node.group is not None or node.group_name is not None or bool(found)
+        windows = tuple(own_parts((node.columns, order), Window))
+        rows: Rows = lambda row: [row]  # noqa: E731
+        is_ordered = False
+        extreme: tuple[Sort, ...] = ()
+        if node.source is not None:
+            # Before LET, its names would mean fields.
+            terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
+            extreme = _extreme(node, found)
+            ranged, inner = self.sources.ordered_source(
+                node.source,
+                inner,
+                terms,
+                extreme if is_grouped else () if uses_let(order, node.let) else order,
+                may_stop=bool(extreme) or (node.limit is not None and not windows),
+            )
+            rows, is_ordered = ranged.rows, ranged.is_ordered
+        if node.let:
+            rows, inner = self._with_bindings(node.let, rows, inner)
+        if node.where is not None:
+            rows = _filtered(rows, self.compiler.condition(node.where, inner))
+        if is_grouped:
+            if is_ordered and extreme:
+                rows = self._first_known(rows, node, scope, inner, extreme[0])
+            is_ordered = False
+            before = rows, inner
+            rows, inner = self._grouped(node, *before, found)
+            group = tuple([self._named_by_column(each, named, inner) for each in node.group or ()])
+            if group != (node.group or ()):
+                rows, inner = self._grouped(replace(node, group=group), *before, found)
+            counted = self._counted_table(node, scope, found)
+            rows = rows if counted is None else _counted(rows, counted, inner.width)
+        if node.having is not None:
+            rows = _filtered(rows, self.compiler.condition(node.having, replace(inner, columns=named)))
+        for each in dict.fromkeys(windows):
+            rows, inner = windowed(each, rows, inner, self.compiler)
+            if sorted_by := (*[Sort(key) for key in each.partition], *each.order):
+                self.steps.sort(sorted_by, keeps_all=True)
+        value = output(self.compiler, node.columns, inner)
+        if node.exclude:
+            value = excluding(self.compiler, node.exclude, value, inner)
+        bounds = self._bounds(node, scope)
+        sorts = [self.compiler.compile(each.expression, inner) for each in order]
+        if sorts and not is_ordered:
+            bounds_of_sort = None if node.distinct else bounds
+            values = _ordered(rows, value, sorts, order, bounds_of_sort)
+            self.steps.sort(node.order, keeps_all=node.limit is None or node.distinct)
+        else:
+            values = _valued(rows, value)
+        if node.distinct:
+            values = _distinct(values)
+        return Query(_between(values, bounds), bool(sorts))
+
+    def _with_bindings(self, let: Sequence[Binding], rows: Rows, scope: Scope) -> tuple[Rows, Scope]:
+        """Append the values of LET to each row. Each can use those before it."""
+        values: list[Evaluate] = []
+        for each in let:
+            values.append(self.compiler.compile(each.expression, scope))
+            scope = scope.bound(Variable(each.name.text, scope.width, has_fields=False, is_let=True))
+
+        def bound(row: Row) -> Iterator[Row]:
+            for found in rows(row):
+                for value in values:
+                    found = (*found, value(found))
+                yield found
+
+        return bound, scope
+
+    def _bounds(self, node: Select | SetOperation, scope: Scope) -> _Bounds | None:
+        """The numbers of values skipped by OFFSET, and at which LIMIT ends."""
+        if node.limit is None and node.offset is None:
+            return None
+        limit = None if node.limit is None else self.compiler.compile(node.limit, scope)
+        offset = None if node.offset is None else self.compiler.compile(node.offset, scope)
+
+        is_number = isinstance(node.offset, Literal_) and type(node.offset.value) is int
+        is_given = is_number or isinstance(node.offset, Parameter)
+        if offset is not None and self.compiler.strict is None and not is_given:
+            offset = _or_zero(offset)
+
+        def count(value: Value, clause: str, at: Node | None) -> int:
+            value = as_whole(value)
+            if type(value) is int and value >= 0:
+                return min(value, ROWS_MAX)
+            message = f"{clause} takes a whole number from 0 on, and got {shown(value)}"
+            raise self.binder.failed(message, at or node)
+
+        def bounds(row: Row) -> tuple[int, int | None]:
+            first = 0 if offset is None else count(offset(row), "OFFSET", node.offset)
+            return first, None if limit is None else first + count(limit(row), "LIMIT", node.limit)
+
+        return bounds
+
+    # GROUP BY and aggregates.
+
+    def _aggregates(self, node: Select) -> tuple[Aggregate, ...]:
+        if isinstance(node.columns, Pivot):
+            return ()
+        return tuple(own_parts((node.columns, node.having, node.order), Aggregate))
+
+    def _first_known(self, rows: Rows, node: Select, scope: Scope, inner: Scope, extreme: Sort) -> Rows:
+        """The row with the answer of MIN or MAX, from rows in this order.
+
+        Statements that write also read the other end, which shows whether the values have several types.
+        """
+        value = self.compiler.compile(extreme.expression, inner)
+        ends = [rows]
+        if self.dialect.refuses_mixed_types and node.source is not None:
+            order = (replace(extreme, descending=not extreme.descending),)
+            with self.steps.left_out():
+                found, _ = self.sources.ordered_source(
+                    node.source, scope.nested(), terms_of(node.where), order, may_stop=True
+                )
+            where = None if node.where is None else self.compiler.condition(node.where, inner)
+            ends.append(found.rows if where is None else _filtered(found.rows, where))
+
+        def first(row: Row) -> Iterator[Row]:
+            for end in ends:
+                yield from islice((each for each in end(row) if is_known(value(each))), 1)
+
+        return first
+
+    def _counted_table(self, node: Select, scope: Scope, found: tuple[Aggregate, ...]) -> str | None:
+        """The table of `SELECT COUNT(*) FROM table`, whose documents need not be read."""
+        if node.source is None or node.where or node.group or node.group_name or self.dialect.is_ion:
+            return None
+        table = table_of(node.source, scope)
+        is_count = bool(found) and all(each == Aggregate("COUNT", None) for each in found)
+        return table if is_count and table not in self._past_tables else None
+
+    def _grouped(
+        self, node: Select, rows: Rows, scope: Scope, found: tuple[Aggregate, ...]
+    ) -> tuple[Rows, Scope]:
+        """Rows with the group's keys, its aggregates, and the group itself if it is named."""
+        keys = node.group or ()
+        base = _width_before(scope)
+        names = column_names(tuple([Column(key.expression, key.name) for key in keys]))
+        variables = [Variable(name or "", base + n, has_fields=False) for n, name in enumerate(names)]
+        by_tree = {
+            normal(key.expression, scope, is_exact=is_exact): base + n
+            for is_exact in (False, True)
+            for n, key in enumerate(keys)
+        }
+        wanted = {normal(each, scope, is_exact=True): each for each in found}
+        found_once = wanted.values()
+        arguments = [
+            None
+            if each.argument is None
+            else self.compiler.aggregated(
+                each.function,
+                self.compiler.unwrapped(self.compiler.compile(each.argument, scope, Role.COLUMN)),
+                each.argument,
+                scope,
+            )
+            for each in found_once
+        ]
+        width = base + len(keys) + len(wanted)
+        members = [(each.name, each.slot) for each in scope.levels[0] if each.is_in_star]
+        if node.group_name is not None:
+            variables.append(Variable(node.group_name.text, width, has_fields=False))
+        outer = scope.levels[1:]
+        after = Scope(
+            scope.tables,
+            (tuple(variables), *outer),
+            width + (node.group_name is not None),
+            grouped=by_tree,
+            aggregates={each: base + len(keys) + n for n, each in enumerate(wanted)},
+            ungrouped=scope,
+            around=scope.around,
+        )
+        computing = [
+            overloads.aggregating(self.binder, each.function, each, distinct=each.distinct)
+            for each in found_once
+        ]
+        grouping = Grouping(
+            [self.compiler.compile(each.expression, scope) for each in keys],
+            list(zip(computing, arguments, strict=True)),
+            members if node.group_name is not None else None,
+        )
+        return lambda row: grouping.rows(row, rows(row)), after
+
+    def _named_by_column(self, key: GroupKey, columns: Sequence[Column], scope: Scope) -> GroupKey:
+        """Resolve a GROUP BY key that names a column of the result.
+
+        As in SQL, fields and variables of FROM come first. Documents have no schema, so a name means a field
+        unless its column would then be neither grouped nor aggregated. `scope` is that after GROUP BY.
+        """
+        wanted = key.expression
+        if not isinstance(wanted, Name) or any(
+            wanted.matches(each.text) for column in columns for each in names_in(column.expression)
+        ):
+            return key
+        for column in columns:
+            if column.name is None or not wanted.matches(column.name.text):
+                continue
+            parts = own_parts(column.expression, Aggregate), own_parts(column.expression, Window)
+            if any(map(any, parts)):
+                return key
+            own, *outer = scope.levels
+            fieldless = [tuple([replace(each, has_fields=False) for each in level]) for level in outer]
+            with self.steps.left_out():
+                try:
+                    self.compiler.compile(column.expression, replace(scope, levels=(own, *fieldless)))
+                except QueryInvalid:
+                    return replace(key, expression=column.expression, name=key.name or column.name)
+        return key
+
+    # Set operators.
+
+    def _set_operation(self, node: SetOperation, scope: Scope) -> Query:
+        sides = node.left, node.right
+        left, right = (self.compiler.collection(each, scope) for each in sides)
+        if self.compiler.strict is not None:
+            left, right = (
+                self.compiler.strict.collection(*each) for each in zip((left, right), sides, strict=True)
+            )
+        if not node.is_bag:
+            right = self._renamed(right, node)
+        names_of_columns = result_names(node) or ()
+        compared = names_of_columns if self.dialect.refuses_mixed_types and node.operator != "union" else ()
+
+        def combined(row: Row) -> Iterable[Value]:
+            lefts, rights = _listed(left(row)), _listed(right(row))
+            if not self.dialect.is_ion:
+                lefts, rights = alike_rows(lefts, rights)
+            for name in compared:
+                overloads.check_compared(self.binder, [each.get(name) for each in (*lefts, *rights)], node)
+            return combine(node.operator, lefts, rights, keep_all=node.keep_all)
+
+        inner = scope.nested().bound(Variable("_1", scope.width))
+        own = Name("_1", True, text="_1")
+        names = [Name(name, True, text=name) for name in names_of_columns]
+        columns = tuple([Column(Path(own, (Field(name),)), name) for name in names])
+        values_of = [each.expression for each in columns]
+        order = [
+            with_column_name(clauses.with_column(self.binder, each, values_of), columns)
+            for each in node.order
+        ]
+        sorts = [self.compiler.compile(each.expression, inner) for each in order]
+        rows: Rows = lambda row: ((*row, each) for each in combined(row))  # noqa: E731
+        slot = scope.width
+        bounds = self._bounds(node, scope)
+        values = _ordered(rows, lambda row: row[slot], sorts, node.order, bounds) if sorts else combined
+        if sorts:
+            self.steps.sort(node.order, keeps_all=node.limit is None)
+        return Query(_between(values, bounds), bool(sorts))
+
+    def _renamed(self, right: Evaluate, node: SetOperation) -> Evaluate:
+        """Rename the columns of the right side to those of the left one, as in SQL.
+
+        Raises QueryInvalid for another number of columns.
+        """
+        names, others = result_names(node.left), result_names(node.right)
+        if names is None or others is None:
+            return right
+        if len(names) != len(others):
+            raise self.binder.wrong(
+                f"{node.operator.upper()} joins queries with the same columns; these have {len(names)} and "
+                f"{len(others)} (OUTER {node.operator.upper()} takes any)",
+                node,
+            )
+        if names == others:
+            return right
+        pairs = list(zip(names, others, strict=True))
+        return lambda row: [
+            {name: each[other] for name, other in pairs if other in each} for each in right(row)
+        ]
+
+
+def _counted(rows: Rows, table: str, width: int) -> Rows:
+    """A row of this width with the number of documents if the table knows it, otherwise `rows`."""
+
+    def counted(row: Row) -> Iterable[Row]:
+        found = row[0].tables[table]
+        is_known = isinstance(found, Table) and found.is_counted
+        return [(*row, *[found.size] * (width - len(row)))] if is_known else rows(row)
+
+    return counted
+
+
+def _width_before(scope: Scope) -> int:
+    """The width of a row of the enclosing query."""
+    return min((each.slot for each in scope.levels[0]), default=scope.width)
+
+
+def _filtered(rows: Rows, condition: Callable[[Row], bool]) -> Rows:
+    return lambda row: filter(condition, rows(row))
+
+
+def _extreme(node: Select, found: Sequence[Aggregate]) -> tuple[Sort, ...]:
+    """For `SELECT MAX(a) FROM t`, the order in which the first row has the answer."""
+    first = found[0] if found and all(each == found[0] for each in found) else None
+    if first is None or first.argument is None or node.group or node.group_name or node.let:
+        return ()
+    is_extreme = first.function in ("MIN", "MAX")
+    return (Sort(first.argument, first.function == "MAX", is_implied=True),) if is_extreme else ()
+
+
+def _valued(rows: Rows, value: Evaluate) -> Values:
+    return lambda row: map(value, rows(row))
+
+
+def _distinct(values: Values) -> Values:
+    return lambda row: unique(values(row))
+
+
+def _between(values: Values, bounds: _Bounds | None) -> Values:
+    return values if bounds is None else lambda row: islice(values(row), *bounds(row))
+
+
+def _ordered(
+    rows: Rows, value: Evaluate, keys: Sequence[Evaluate], order: Sequence[Sort], bounds: _Bounds | None
+) -> Values:
+    """Sort in memory, keeping little more than the rows that `bounds` needs."""
+    return lambda row: ordered(rows(row), value, keys, order, None if bounds is None else bounds(row)[1])
+
+
+def _or_zero(offset: Evaluate) -> Evaluate:
+    """In permissive mode, a computed OFFSET that is no number of rows skips none."""
+    return lambda row: found if type(found := offset(row)) is int and found > 0 else 0
+
+
+def _listed(value: Value) -> list[Value]:
+    return value if isinstance(value, list) else [value]

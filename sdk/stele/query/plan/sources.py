@@ -1,0 +1,498 @@
+"""Plan FROM: sources and joins.
+
+Rows are tuples to which each source appends its variables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from stele.query.bind.scope import Scope, Variable, bound
+from stele.query.errors import EvaluationFailed
+from stele.query.execute import joins
+from stele.query.execute.compiler import Compiler, of_parts
+from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table
+from stele.query.plan.access_path import Access, Order, Score, choose, order_of, wanted_index
+from stele.query.plan.explain import Reading, Steps
+from stele.query.plan.join_order import Chain, best_order, chain_of
+from stele.query.plan.terms import Condition, Term, Terms
+from stele.query.syntax.schema import Index
+from stele.query.syntax.tree import (
+    Join,
+    Name,
+    Node,
+    Operation,
+    PastTable,
+    Sort,
+    Source,
+    has_query,
+    name_of,
+    terms_of,
+)
+from stele.query.values.model import MISSING, Bag, Value
+from stele.query.values.order import MIRRORED
+from stele.query.values.ranges import Range
+
+Element = tuple[Value, Value, Value]
+"""An element, its position, and its document key."""
+
+
+UNNAMED = Name("", is_quoted=True)
+"""The variable for a document's key in statements that do not name one."""
+
+
+class Wishes(NamedTuple):
+    """What the query needs of the rows.
+
+    These are conditions that they must finally meet, and their order. `may_stop`: if rows arrive in this
+    order, only the first ones are needed. `is_kept`: the rows must not depend on other sources. `is_for_all`:
+    they are read again for each row of a full scan.
+    """
+
+    where: tuple[Condition, ...] = ()
+    order: tuple[Sort, ...] = ()
+    may_stop: bool = False
+    is_kept: bool = False
+    is_for_all: bool = False
+
+
+class Found(NamedTuple):
+    """How a source is read. `slots`: the slots of earlier sources that it depends on.
+
+    `is_ordered`: the rows arrive in the required order. `is_all`: no condition filters them.
+    """
+
+    rows: Rows
+    slots: frozenset[int]
+    is_ordered: bool = False
+    is_all: bool = False
+
+
+class SourcePlanner:
+    def __init__(
+        self,
+        compiler: Compiler,
+        steps: Steps,
+        indexes: Mapping[str, Sequence[Index]],
+        past_tables: Mapping[str, PastTable],
+    ) -> None:
+        """`indexes` are those of each table."""
+        self.compiler = compiler
+        self.binder = compiler.binder
+        self.dialect = compiler.dialect
+        self.steps = steps
+        self._past_tables = past_tables
+        self._indexes = indexes
+        self._readings: dict[str, int] = {}
+        """By table: 1 if a run reads it only once, so that it need not be cached."""
+
+    def ordered_source(
+        self,
+        node: Source | Join,
+        scope: Scope,
+        where: tuple[Node, ...],
+        order: tuple[Sort, ...],
+        *,
+        may_stop: bool,
+        is_fixed: bool = False,
+    ) -> tuple[Found, Scope]:
+        """The rows for a row of the enclosing query, and the scope after FROM.
+
+        `where` are conditions that all rows must finally meet. They are used to find rows; the caller must
+        still evaluate them. Rows are sorted if an index allows it. `is_fixed`: the first source stays the
+        outer one.
+        """
+        node = self._keyed(node, scope) if self.dialect.refuses_mixed_types else node
+        chain = chain_of(node)
+        if is_fixed or chain is None or not all(table_of(each, scope) for each in chain.sources):
+            inner = bound(node, scope)
+            conditions = tuple([Condition(each, inner) for each in where])
+            found = self._found(node, scope, inner, Wishes(conditions, order, may_stop))
+            return self._counted(found, node), inner
+        places = self._order(chain, scope, where, order, may_stop=may_stop)
+        inner = chain.scope(places, scope)
+        on = chain.conditions_within(inner, scope)
+        wishes = Wishes((*[Condition(each, inner) for each in where], *on), order, may_stop)
+        joined = chain.joined(places)
+        found = self._counted(self._found(joined, scope, inner, wishes), joined)
+        if not on:
+            return found, inner
+        # In statements that write, a condition of ON that fails has no effect on rows that WHERE excludes.
+        parts = [
+            self.compiler.condition(*each)
+            for each in (wishes.where if self.dialect.refuses_mixed_types else on)
+        ]
+        is_met = of_parts(parts)
+        return found._replace(rows=lambda row: filter(is_met, found.rows(row))), inner
+
+    def _keyed(self, node: Source | Join, scope: Scope) -> Source | Join:
+        """Bind the key of each document, for errors."""
+        if isinstance(node, Join):
+            return replace(node, left=self._keyed(node.left, scope), right=self._keyed(node.right, scope))
+        is_keyed = node.key is not None or table_of(node, scope) is None
+        return node if is_keyed else replace(node, key=UNNAMED)
+
+    def _order(
+        self,
+        chain: Chain,
+        scope: Scope,
+        where: tuple[Node, ...],
+        order: tuple[Sort, ...],
+        *,
+        may_stop: bool,
+    ) -> list[int]:
+        """The order in which to read the sources of a join."""
+        if len(chain.sources) == 1:
+            return [0]
+
+        def score(read: Sequence[int], place: int) -> Score:
+            others = [each for each in range(len(chain.sources)) if each != place and each not in read]
+            inner = chain.scope([*read, place, *others], scope)
+            source = chain.sources[place]
+            table = table_of(source, scope) or ""
+            terms = self._terms(source, table, chain.own(place, inner))
+            on = [each for each in chain.conditions_within(inner, scope) if not has_query(each.node)]
+            conditions = [*[Condition(each, inner) for each in simple], *on]
+            fields = self._order_of(table, terms, () if read else order, inner, may_stop=may_stop)
+            return choose(self._indexes.get(table, ()), terms.of(conditions), fields)[1]
+
+        # Each score compiles the conditions again, which would take exponential time with nested queries.
+        simple = [each for each in where if not has_query(each)]
+        return best_order(len(chain.sources), score)
+
+    def _counted(self, found: Found, node: Source | Join) -> Found:
+        """Count the rows read, for QLDB's clients, which display it. Joins count their own."""
+        is_needed = self.dialect.is_ion and isinstance(node, Source)
+        return found._replace(rows=_counting(found.rows)) if is_needed else found
+
+    def _found(self, node: Source | Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        """Plan a source or join. `inner` is the scope after the whole FROM."""
+        if isinstance(node, Join):
+            return self._join(node, scope, inner, wishes)
+        found = self._source(node, scope, inner, wishes)
+        is_first_inside = len(scope.levels) > 1 and not scope.levels[0]
+        return self._matching_outer_row(found, node, scope, inner, wishes) if is_first_inside else found
+
+    def _matching_outer_row(
+        self, found: Found, node: Source, scope: Scope, inner: Scope, wishes: Wishes
+    ) -> Found:
+        """Join the first source of a subquery with the row of the outer query, if an equality allows it."""
+        both = bound(node, scope)
+        early = self._early(wishes.where, scope.width, both.width, scope.width)
+        places = 0, scope.width, both.width
+        has_sides = any(self._sides(each, *places) for each in wishes.where)
+        if not (has_sides or self._bounds_of(wishes.where, *places)) or (found.slots and found.is_ordered):
+            return found
+        rights = found._replace(rows=_only(found.rows, early))
+        matches = self._matches(node, rights, scope, both, inner, wishes.where, 0)
+        return found._replace(
+            rows=lambda row: ((*row, *each) for each in matches.of(row)),
+            slots=frozenset(range(scope.width)),
+            is_ordered=False,
+        )
+
+    def _source(self, node: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        table = table_of(node, scope)
+        if table is not None:
+            if isinstance(node.expression, Name):
+                self.binder.check_table(node.expression, scope.tables)
+            return self._table(node, table, scope, inner, wishes)
+        around = Scope(scope.tables, width=scope.width) if node.is_closed else scope.in_from_clause()
+        value, uses = self.compiler.tracked(node.expression, around, self.compiler.collection)
+        range_over = _unpivoted if node.unpivot else _ranged
+        slots = frozenset(slot for slot in uses.possible if slot < scope.width)
+        return Found(_binding(node, lambda row: range_over(self._checked_source(value(row), node))), slots)
+
+    def _checked_source(self, value: Value, node: Source) -> Value:
+        """Check a source's value. Raises EvaluationFailed in strict mode if FROM cannot iterate over it."""
+        if self.compiler.strict is not None:
+            self.compiler.strict.check_source(value, node)
+        return value
+
+    def _table(self, node: Source, table: str, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        own = bound(node, scope).levels[0][len(scope.levels[0]) :]
+        terms = self._terms(node, table, own)
+        found = _usable(terms.of(wishes.where), wishes.is_kept)
+        past = self._past_tables.get(table)
+        # The documents of several sides of an OR are merged by key, which is not unique in a history.
+        ors = [] if past is not None and past.is_history else terms.alternatives(wishes.where)
+        order = self._order_of(table, terms, wishes.order, inner, may_stop=wishes.may_stop)
+        indexes = self._indexes.get(table, ())
+        alternatives = [[_usable(arm, wishes.is_kept) for arm in arms] for arms in ors]
+        access, _ = choose(indexes, found, order, alternatives)
+        lacking = _usable(found, wishes.is_for_all)
+        ors = [[_usable(arm, wishes.is_for_all) for arm in arms] for arms in alternatives]
+        wanted = () if past is not None else wanted_index(indexes, lacking, order, access, ors)
+        conditions = " AND ".join([each.text for each in found])
+        if wanted and ors and not conditions:
+            conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
+        if access.arms:
+            with self.steps.inside("MULTI-INDEX OR"):
+                for arm in access.arms:
+                    self.steps.read(Reading(table, arm, arm.text, ()), own[0].name)
+        else:
+            self.steps.read(Reading(table, access, conditions, wanted), own[0].name)
+        documents = self._documents(
+            node, table, access, is_repeated=len(scope.levels) > 1 or any(scope.levels)
+        )
+        return Found(_binding(node, documents), access.slots, access.is_ordered, not found)
+
+    def _terms(self, node: Source, table: str, own: Sequence[Variable]) -> Terms:
+        """The terms of a source with these variables."""
+        past = self._past_tables.get(table)
+        of_revisions = past is not None and (past.is_history or past.is_committed)
+        return Terms(
+            self.compiler,
+            own[0].slot,
+            None if node.key is None else own[-1],
+            of_revisions=of_revisions,
+            past_tables=self._past_tables,
+        )
+
+    def _order_of(
+        self, table: str, terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: bool
+    ) -> Order | None:
+        past = self._past_tables.get(table)
+        # An index sorts Exact values differently, and a history has many revisions per key.
+        is_other = self.dialect.is_ion or (past is not None and past.is_history)
+        return None if is_other else order_of(terms, sorts, scope, may_stop=may_stop)
+
+    def _documents(
+        self, node: Source, table: str, access: Access, *, is_repeated: bool
+    ) -> Callable[[Row], Iterable[Element]]:
+        reads_all = access.index is None and access.ranges is None and not access.arms
+        if reads_all:
+            self._readings[table] = self._readings.get(table, 0) + 1 + is_repeated
+        readings = self._readings
+
+        def documents(row: Row) -> Iterable[Element]:
+            found = self._checked_source(row[0].tables[table], node)
+            if not isinstance(found, Table):
+                return _ranged(found)
+            if reads_all:
+                pairs = found.documents(keep=readings[table] > 1)
+            else:
+                pairs = _any_of(found, access.arms, row) if access.arms else _within(found, access, row)
+            return ((each, MISSING, key) for key, each in pairs)
+
+        return documents
+
+    def _join(self, node: Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        left = bound(node.left, scope)
+        both = bound(node.right, left)
+        on = tuple([Condition(each, both) for each in terms_of(node.condition)])
+        of_left, of_right = {
+            "inner": ((*wishes.where, *on), (*wishes.where, *on)),
+            "left": (wishes.where, on),
+            "right": (on, ()),
+            "full": ((), ()),
+        }[node.kind]
+        keeps_order = node.kind in ("inner", "left")
+        lefts = self._found(
+            node.left, scope, inner, wishes._replace(where=of_left) if keeps_order else Wishes(of_left)
+        )
+        lefts = self._counted(lefts, node.left)
+        rights = self._found(node.right, left.for_sibling(), inner, Wishes(of_right, is_for_all=lefts.is_all))
+        if node.kind in ("right", "full") and rights.slots:
+            raise self.binder.wrong(
+                f"the right side of a {node.kind} join cannot depend on its left side", node
+            )
+        # Sources after the first may be cached for all rows of the others, so they must not depend on them.
+        low = scope.width if scope.levels[0] else 0
+        if isinstance(node.left, Source):
+            early = self._early(of_left, scope.width, left.width, low)
+            lefts = lefts._replace(rows=_only(lefts.rows, early))
+        if isinstance(node.right, Source):
+            early = self._early(of_right, left.width, both.width, left.width)
+            rights = rights._replace(rows=_only(rights.rows, early))
+        matches = self._matches(node.right, rights, left, both, inner, of_right, low)
+        condition, used = None, lefts.slots | rights.slots
+        if node.condition is not None:
+            condition, uses = self.compiler.tracked(node.condition, both, self.compiler.condition)
+            used |= uses.possible
+        widths = left.width - scope.width, both.width - left.width
+        rows = joins.joined(node.kind, lefts.rows, matches, condition, widths)
+        if node.kind == "inner" and both.width < inner.width:
+            rows = _only(rows, self._early(wishes.where, left.width, both.width, low))
+        before = frozenset(slot for slot in used if slot < scope.width)
+        rows = _counting(rows) if self.dialect.is_ion else rows
+        return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all)
+
+    def _matches(
+        self,
+        node: Source | Join,
+        rights: Found,
+        left: Scope,
+        both: Scope,
+        inner: Scope,
+        where: tuple[Condition, ...],
+        low: int,
+    ) -> joins.Matches:
+        """Choose how to find the right rows for a left one. Join keys use no slot below `low`."""
+        possible = [self._sides(each, low, left.width, both.width) for each in where]
+        sides = [each for each in possible if each is not None]
+        kept = partial(joins.Kept, finds_other_types=self.dialect.refuses_mixed_types)
+        if not rights.slots:
+            if sides:
+                name = both.levels[0][len(left.levels[0])].name
+                fields = " AND ".join(f"{each.name}=?" for each in sides)
+                self.steps.add(f"SEARCH {name} USING HASH TABLE ({fields})")
+                return kept(rights.rows, sides)
+            bounds = self._bounds_of(where, low, left.width, both.width)
+            if bounds:
+                name = both.levels[0][len(left.levels[0])].name
+                fields = " AND ".join(f"{each.name}{each.operator}?" for each in bounds)
+                self.steps.add(f"SEARCH {name} USING SORTED COPY ({fields})")
+            return kept(rights.rows, (), bounds)
+        lookups = joins.Computed(rights.rows)
+        table = table_of(node, left)
+        if not sides or table is None or isinstance(node, Join):
+            return lookups
+        with self.steps.left_out():
+            whole = self._source(node, left.for_sibling(), inner, Wishes(where, is_kept=True))
+        return joins.LookedUp(lookups, kept(whole.rows, sides), table)
+
+    def _early(self, conditions: Sequence[Condition], start: int, end: int, low: int) -> list[Evaluate]:
+        """The conditions whose highest slot is in [start, end). They use no slot below `low`."""
+        found = [self.compiler.tracked(*each) for each in conditions]
+        return [
+            evaluate
+            for evaluate, uses in found
+            if uses.possible and start <= max(uses.possible) < end and min(uses.possible) >= low
+        ]
+
+    def _sides(self, condition: Condition, low: int, width: int, end: int) -> joins.Sides | None:
+        """The two sides of a join condition. None unless it is an equality between a left and a right row."""
+        node, scope = condition
+        if not isinstance(node, Operation) or node.operator != "=":
+            return None
+        for left, right in (node.operands, node.operands[::-1]):
+            found = self._compared(left, right, scope, (low, width, end))
+            if found is not None:
+                return joins.Sides(*found, name_of(right) or "…")
+        return None
+
+    def _bounds_of(
+        self, conditions: Sequence[Condition], low: int, width: int, end: int
+    ) -> list[joins.Bound]:
+        """The conditions that give a right value bounds by a left one; all for the same right value."""
+        bounds: list[joins.Bound] = []
+        bounded: Node | None = None
+        for node, scope in () if self.dialect.is_ion else conditions:
+            for operator, left, right in _bounds(node):
+                if bounded is not None and right != bounded:
+                    continue
+                found = self._compared(left, right, scope, (low, width, end))
+                if found is not None:
+                    bounded = right
+                    bounds.append(joins.Bound(operator, *found, name_of(right) or "…"))
+        return bounds
+
+    def _compared(
+        self, left: Node, right: Node, scope: Scope, slots: tuple[int, int, int]
+    ) -> tuple[Evaluate, Evaluate] | None:
+        """Both operands, if one is of a left row and the other one of a right row.
+
+        `slots` are the first of the left row, the first of the right one, and the first behind that.
+        """
+        low, width, end = slots
+        (of_left, uses_left), (of_right, uses_right) = (
+            self.compiler.tracked(each, scope, self.compiler.operand) for each in (left, right)
+        )
+        if not uses_left.possible or not uses_right.possible or min(uses_left.possible) < low:
+            return None
+        is_apart = max(uses_left.possible) < width <= min(uses_right.possible)
+        return (of_left, of_right) if is_apart and max(uses_right.possible) < end else None
+
+
+def _bounds(node: Node) -> Iterator[tuple[str, Node, Node]]:
+    """Each bound that a condition sets for an operand: the operator, the other operand and this one."""
+    match node:
+        case Operation(operator="BETWEEN", operands=(value, least, most)):
+            yield ">=", least, value
+            yield "<=", most, value
+        case Operation(operator="<" | ">" | "<=" | ">=" as operator, operands=(value, other)):
+            yield operator, other, value
+            yield MIRRORED[operator], value, other
+
+
+def table_of(node: Source | Join, scope: Scope) -> str | None:
+    """The table over whose documents the source ranges, if any."""
+    return None if isinstance(node, Join) or node.unpivot else scope.table(node.expression)
+
+
+def _usable(terms: Sequence[Term], is_alone: bool) -> list[Term]:
+    """The terms, without those that depend on other sources if `is_alone`."""
+    return [each for each in terms if not (is_alone and each.slots)]
+
+
+def _within(table: Table, access: Access, row: Row) -> Documents:
+    return table.within(
+        None if access.index is None else access.index.name,
+        [Range()] if access.ranges is None else access.ranges(row),
+        descending=access.descending,
+    )
+
+
+def _any_of(table: Table, arms: Sequence[Access], row: Row) -> Documents:
+    """The union of the documents that several accesses find."""
+    seen: set[str] = set()
+    for arm in arms:
+        for key, document in _within(table, arm, row):
+            if key not in seen:
+                seen.add(key)
+                yield key, document
+
+
+def _counting(rows: Rows) -> Rows:
+    def counted(row: Row) -> Iterator[Row]:
+        context = row[0].context
+        for each in rows(row):
+            context.rows += 1
+            yield each
+
+    return counted
+
+
+def _binding(node: Source, elements: Callable[[Row], Iterable[Element]]) -> Rows:
+    """Append the variables that the source names to its rows."""
+    parts = [0, *[part for part, name in ((1, node.place), (2, node.key)) if name is not None]]
+    if len(parts) == 1:
+        return lambda row: ((*row, each[0]) for each in elements(row))
+    return lambda row: ((*row, *[each[part] for part in parts]) for each in elements(row))
+
+
+def _only(rows: Rows, conditions: Sequence[Evaluate]) -> Rows:
+    """Drop rows that cannot meet the conditions.
+
+    A row for which a condition fails is kept: the condition is evaluated again at the end, unless another one
+    drops the row.
+    """
+    if not conditions:
+        return rows
+
+    def can_be(row: Row) -> bool:
+        try:
+            return all(condition(row) is True for condition in conditions)
+        except EvaluationFailed:
+            return True
+
+    return lambda row: filter(can_be, rows(row))
+
+
+def _ranged(value: Value) -> Iterable[Element]:
+    """Iterate in FROM over a collection, or over any other value as a single element."""
+    if type(value) is Bag:
+        return ((each, MISSING, MISSING) for each in value)
+    if isinstance(value, list):
+        return ((each, place, MISSING) for place, each in enumerate(value))
+    return [(value, MISSING, MISSING)]
+
+
+def _unpivoted(value: Value) -> Iterable[Element]:
+    """The fields of an object, with their names as positions."""
+    fields = value if type(value) is dict else {"_1": value}
+    return ((each, name, MISSING) for name, each in fields.items() if each is not MISSING)

@@ -1,0 +1,177 @@
+"""Plan a statement: the entry point of the package."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from msgspec import structs
+
+from stele.query.bind.binder import Binder
+from stele.query.bind.dialect import Dialect
+from stele.query.bind.scope import Scope
+from stele.query.errors import QueryError
+from stele.query.execute.run import Evaluate, Row, Run, RunContext
+from stele.query.plan.changes import Change, ChangeCompiler, Changes
+from stele.query.plan.explain import Reading, Steps
+from stele.query.plan.past import Past, past_of, with_committed
+from stele.query.plan.selection import Query, QueryPlanner, collected
+from stele.query.syntax.parser import parse
+from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
+from stele.query.syntax.tree import Define, Delete, Explain, Insert, Node, Pivot, Select, SetOperation, Update
+from stele.query.values.model import Literals, Value, may_equal_key, written
+
+Tables = Mapping[Any, Value]
+"""Tables by name; past states by their keys (stele.query.plan.past)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A compiled statement, which can be run repeatedly."""
+
+    parameters: int
+    evaluate: Evaluate
+    query: Query | None = None
+    """None for an expression, and for a statement that writes."""
+
+    past_tables: Mapping[str, Callable[[Row], Past]] = field(default_factory=dict)
+    """Past states to read, by their names in the plan."""
+
+    changes: Changes | None = None
+    schema_change: SchemaChange | None = None
+    readings: Sequence[Reading] = ()
+    """How the plan reads tables."""
+
+    collection_tables: frozenset[str] = frozenset()
+    """The tables whose names the statement has in FROM, or where else a collection can be."""
+
+    key_parameters: Mapping[int, bool] = field(default_factory=dict)
+    """The parameters that are compared with the key of a document; True for a list of keys."""
+
+    is_explained: bool = False
+    """EXPLAIN, which also runs without parameters."""
+
+    def check_parameters(self, count: int) -> None:
+        """Raises QueryError unless the plan takes this many."""
+        if count != self.parameters and not (self.is_explained and count == 0):
+            raise QueryError(f"the statement has {self.parameters} parameters, and {count} were given")
+
+    def check_keys(self, parameters: Sequence[Value]) -> None:
+        """Raises QueryError for a value that is compared with a key and is no text: no key would equal it."""
+        for index, is_list in sorted(self.key_parameters.items()):
+            given = parameters[index]
+            for each in given if is_list and isinstance(given, list) else (given,):
+                if not may_equal_key(each):
+                    text = written(each)
+                    raise QueryError(
+                        f'parameter {index + 1} is compared with a key, and keys are text: pass "{text}" in '
+                        f"quotes instead of {text}; in a shell, write '\"{text}\"'"
+                    )
+
+    def run(self, tables: Tables, parameters: Sequence[Value] = ()) -> Value:
+        """Run the plan and return the whole answer. Raises EvaluationFailed."""
+        return self.evaluate(self._begin(tables, parameters))
+
+    def rows(
+        self, tables: Tables, parameters: Sequence[Value] = (), context: RunContext | None = None
+    ) -> Iterable[Value]:
+        """Run the plan and yield its rows; an expression has one.
+
+        Raises EvaluationFailed at any time.
+        """
+        row = self._begin(tables, parameters, context)
+        return [self.evaluate(row)] if self.query is None else self.query.values(row)
+
+    def changed(
+        self, tables: Tables, parameters: Sequence[Value] = (), context: RunContext | None = None
+    ) -> Iterator[Change]:
+        """Run the plan and yield the changed documents; none for a query.
+
+        Raises EvaluationFailed at any time, so write nothing before all of them have arrived.
+        """
+        return iter(()) if self.changes is None else self.changes(self._begin(tables, parameters, context))
+
+    def _begin(self, tables: Tables, parameters: Sequence[Value], context: RunContext | None = None) -> Row:
+        self.check_keys(parameters)
+        past = {
+            name: tables[past((Run({}, parameters, context),))] for name, past in self.past_tables.items()
+        }
+        return (Run({**tables, **past} if past else tables, parameters, context),)
+
+
+def plan(
+    text: str,
+    tables: Iterable[str],
+    writable: Iterable[str] | None = None,
+    indexes: Mapping[str, Sequence[Index]] | None = None,
+    literals: Literals | None = None,
+    *,
+    dropped: Iterable[str] = (),
+    strict: bool = False,
+) -> Plan:
+    """Compile a statement for these tables. Raises QueryInvalid.
+
+    It may read only `tables`, and change only `writable`, by default all of them. `indexes` are those of each
+    table. `literals` defines the literals, by default those of JSON. `dropped` tables can be read as of the
+    past. `strict`: a wrong type or a missing field is an error.
+    """
+    tree, parameters, past_tables = parse(text, literals)
+    scope = Scope(tuple(tables))
+    statement = tree.statement if isinstance(tree, Explain) else tree
+    dialect = Dialect.of(literals, strict=strict, writes=isinstance(statement, (Insert, Update, Delete)))
+    binder, steps = Binder(text, dialect, frozenset(writable or ()).difference(scope.tables)), Steps()
+    past = {}
+    for name, each in past_tables.items():
+        # A moment chooses what to read, so it has the rules of a query also in a write.
+        reader = Binder(text, Dialect.of(literals, strict=strict), binder.unreadable)
+        past[name] = past_of(each, QueryPlanner(reader, steps, {}, {}).compiler, scope, dropped)
+        binder.collection_tables |= reader.collection_tables
+    planner = QueryPlanner(binder, steps, with_committed(indexes or {}, past_tables, scope), past_tables)
+    made = _plan(statement, parameters, planner, scope, past, writable)
+    if not isinstance(tree, Explain):
+        return replace(
+            made,
+            past_tables=past,
+            readings=steps.readings,
+            collection_tables=frozenset(binder.collection_tables),
+            key_parameters=binder.key_parameters,
+        )
+    rows = steps.rows()
+    return Plan(parameters, lambda row: rows, Query(lambda row: rows, True), is_explained=True)
+
+
+def _plan(
+    tree: Node,
+    parameters: int,
+    planner: QueryPlanner,
+    scope: Scope,
+    past: Iterable[str],
+    writable: Iterable[str] | None,
+) -> Plan:
+    changes = ChangeCompiler(planner.sources, scope.tables if writable is None else writable)
+    scope = Scope((*scope.tables, *past))
+    if isinstance(tree, Define):
+        change = tree.change
+        if isinstance(change, (CreateTable, DropTable)) and change.is_optional:
+            # Tables whose names differ only in case are different ones.
+            if isinstance(change, CreateTable):
+                is_done = change.table in scope.tables
+            else:
+                is_done = tree.table is None or scope.table(tree.table) is None
+            if is_done:
+                return Plan(parameters, lambda row: [], Query(lambda row: [], False))
+        if tree.table is not None:
+            change = structs.replace(change, table=changes.target(tree.table, scope))
+        return Plan(parameters, _changing, schema_change=change)
+    if isinstance(tree, (Insert, Update, Delete)):
+        return Plan(parameters, _changing, changes=changes.compile(tree, scope))
+    is_object = isinstance(tree, Select) and isinstance(tree.columns, Pivot)
+    if is_object or not isinstance(tree, (Select, SetOperation)):
+        return Plan(parameters, planner.compiler.collection(tree, scope))
+    query = planner.query(tree, scope)
+    return Plan(parameters, collected(query), query)
+
+
+def _changing(row: Row) -> Value:
+    raise TypeError("the statement has no answer of its own: it changes documents, tables or indexes")

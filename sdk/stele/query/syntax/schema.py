@@ -1,0 +1,106 @@
+"""Tables and indexes as seen by statements, and the statements that change them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from stele.format.limits import NAME_LENGTH_MAX
+from stele.query.syntax.tokens import RESERVED
+
+
+class Index(msgspec.Struct, frozen=True):
+    """An index. `fields` are paths in the document, such as `address.city`."""
+
+    name: str
+    fields: tuple[str, ...]
+    unique: bool = False
+
+
+def path_of(field: str) -> tuple[str, ...]:
+    """Parse a path such as `address.city` or `"a.b".city`."""
+    return tuple([plain or quoted.replace('""', '"') for quoted, plain in _NAME.findall(field)])
+
+
+_NAME = re.compile(r'"((?:[^"]|"")+)"|([^".]+)')
+
+
+def create_index(table: str, fields: Sequence[str]) -> str:
+    """The statement that creates an index. `fields` are paths such as `address.city`."""
+    paths = [".".join(map(quoted, path_of(each))) for each in fields]
+    return f"CREATE INDEX ON {quoted(table)} ({', '.join(paths)})"
+
+
+def quoted(text: str) -> str:
+    """Quote a name if necessary."""
+    return text if _PLAIN(text) and text.upper() not in RESERVED else '"' + text.replace('"', '""') + '"'
+
+
+_PLAIN = re.compile(r"[^\W\d]\w*").fullmatch
+
+
+class Table(msgspec.Struct, frozen=True):
+    """A table that the sender may read, write or both, and its indexes that are ready.
+
+    `documents` is the approximate number of documents, or the exact one if `is_counted`. A dropped table can
+    only be read as of the past.
+    """
+
+    name: str
+    indexes: tuple[Index, ...] = ()
+    may_read: bool = True
+    may_write: bool = True
+    documents: int = 0
+    is_counted: bool = False
+    is_dropped: bool = False
+
+
+def index_name(fields: Sequence[str]) -> str:
+    """The default name of an index.
+
+    Made from letters and digits of its fields, up to the maximum length. Others than ASCII's are replaced by
+    their code points.
+    """
+    text = "".join(each if each.isascii() else f"{ord(each):x}" for each in "_".join(("by", *fields)))
+    return "".join(each if each.isascii() and each.isalnum() else "_" for each in text)[:NAME_LENGTH_MAX]
+
+
+class CreateTable(msgspec.Struct, frozen=True, tag=True):
+    """`tags` are those given by clients of Amazon QLDB."""
+
+    table: str
+    tags: dict[str, str] = {}
+    is_optional: bool = False
+    """IF NOT EXISTS"""
+
+
+class DropTable(msgspec.Struct, frozen=True, tag=True):
+    table: str
+    is_optional: bool = False
+    """IF EXISTS"""
+
+
+class UndropTable(msgspec.Struct, frozen=True, tag=True):
+    """Restores a table.
+
+    `table_id` is as in the catalogue, because the name may be in use again.
+    """
+
+    table_id: str
+
+
+class CreateIndex(msgspec.Struct, frozen=True, tag=True):
+    table: str
+    name: str
+    fields: tuple[str, ...]
+    unique: bool = False
+
+
+class DropIndex(msgspec.Struct, frozen=True, tag=True):
+    table: str
+    index: str
+
+
+SchemaChange = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex

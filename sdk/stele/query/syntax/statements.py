@@ -1,0 +1,514 @@
+"""Parse queries: SELECT with its clauses, joins, and set operators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from difflib import get_close_matches
+from typing import Literal, NamedTuple, TypeVar
+
+from stele.query.errors import QueryInvalid
+from stele.query.syntax.expressions import MEANT, PREDICATE_POWER, WINDOW_FUNCTIONS, Parser
+from stele.query.syntax.tokens import Token
+from stele.query.syntax.tree import (
+    Aggregate,
+    Binding,
+    Call,
+    Collection,
+    Column,
+    Each,
+    Field,
+    Frame,
+    FrameBound,
+    GroupKey,
+    Index,
+    Join,
+    Literal_,
+    Name,
+    Node,
+    OnlyValue,
+    PastTable,
+    Path,
+    Pivot,
+    Select,
+    SetOperation,
+    Sort,
+    Source,
+    Star,
+    Window,
+)
+from stele.query.values.model import Literals
+from stele.query.values.names import COMMITTED, fold, words
+
+QUERIES_NAMED_MAX = 200
+"""Maximum number of queries after replacing the names of WITH, which may be nested."""
+
+
+_Item = TypeVar("_Item")
+
+
+class _NamedQuery(NamedTuple):
+    """A query of WITH. `size` is its number of queries, including those that it names.
+
+    `is_closed`: it belongs to the whole statement, and can name nothing of the query that uses it.
+    """
+
+    name: Name
+    query: Node
+    size: int
+    is_closed: bool
+
+
+class QueryParser(Parser):
+    def __init__(self, text: str, literals: Literals | None = None) -> None:
+        super().__init__(text, literals)
+        self.named_queries: list[_NamedQuery] = []
+        self.queries_named = 0
+        """The total size of the named queries inserted so far."""
+
+    def is_query(self, node: Node) -> bool:
+        return isinstance(node, (Select, SetOperation))
+
+    def unfinished(self) -> QueryInvalid:
+        """The error for text after a statement. It often follows a misspelt word."""
+        before = self.misspelt(self.tokens[self.place - 1])
+        return before or self.misspelt(self.tokens[0]) or self.wrong("the end of the statement")
+
+    def misspelt(self, token: Token) -> QueryInvalid | None:
+        near = get_close_matches(token.word, ("SELECT", *MEANT), 1, 0.75) if token.word.isalpha() else []
+        if not near or near[0] == token.word:
+            return None
+        message = f"{token.value!r} is no keyword; did you mean {near[0]}?"
+        return QueryInvalid(message, self.text, token.at)
+
+    def statement(self) -> Node:
+        """Parse a query or expression, or several joined by set operators."""
+        self.enter()
+        named_around = len(self.named_queries)
+        if self.next_is("WITH") and self.next_is("AS", ahead=2) and self.next_is("(", ahead=3):
+            self.common_tables()
+        terms = [self.query_term()]
+        joined: list[SetOperation] = []
+        """UNION and EXCEPT between the terms. INTERSECT binds more tightly, as in SQL."""
+        tail = None
+        while (operator := self.set_operator()) is not None:
+            kind, is_bag, at = operator
+            which = self.take("ALL", "DISTINCT")
+            keep_all = which is not None and which.word == "ALL"
+            is_open = self.next_is("SELECT")
+            right = self.query_term()
+            if is_open and isinstance(right, Select) and not self.next_is(*_SET_OPERATORS):
+                # As in SQL, ORDER BY, LIMIT and OFFSET at the end apply to the whole.
+                tail, right = right, replace(right, order=(), limit=None, offset=None)
+            found = SetOperation(kind, terms[-1], right, keep_all, is_bag, at=at)
+            if kind == "intersect":
+                terms[-1] = found
+            else:
+                terms.append(right)
+                joined.append(found)
+        left = terms[0]
+        for operation, right in zip(joined, terms[1:], strict=True):
+            left = replace(operation, left=left, right=right)
+        if tail is not None and isinstance(left, SetOperation):
+            left = replace(left, order=tail.order, limit=tail.limit, offset=tail.offset)
+        if isinstance(left, (Select, SetOperation)) and self.next_is("ORDER", "LIMIT", "OFFSET"):
+            if left.order or left.limit or left.offset:
+                raise self.wrong("the end of a query that has its order and its limits")
+            order, (limit, offset) = self.order(), self.bounds()
+            left = replace(left, order=order, limit=limit, offset=offset)
+        del self.named_queries[named_around:]  # The names of WITH are valid only in its own query.
+        self.depth -= 1
+        return left
+
+    def common_tables(self) -> None:
+        """Parse `WITH name AS (SELECT …), …`."""
+        self.need("WITH")
+        while True:
+            name = self.name("the name of a query")
+            self.need("AS")
+            self.need("(")
+            before = self.queries_named
+            query = self.statement()
+            self.need(")")
+            size = 1 + self.queries_named - before
+            self.named_queries.append(_NamedQuery(name, query, size, is_closed=self.depth <= 1))
+            if not self.take(","):
+                return
+
+    def primary(self) -> Node:
+        found = super().primary()
+        if isinstance(found, Name) and any(found.matches(each.name.text) for each in self.named_queries):
+            return replace(found, is_query=True)
+        return found
+
+    def named_query(self, expression: Node) -> _NamedQuery | None:
+        """The query of WITH that has this name."""
+        if isinstance(expression, Name) and not expression.scoped:
+            for each in reversed(self.named_queries):
+                if expression.matches(each.name.text):
+                    self.queries_named += each.size
+                    if self.queries_named > QUERIES_NAMED_MAX:
+                        detail = f"names of WITH stand for more than {QUERIES_NAMED_MAX} queries"
+                        raise QueryInvalid(detail, self.text, expression.at)
+                    return each
+        return None
+
+    def set_operator(self) -> tuple[Literal["union", "intersect", "except"], bool, int] | None:
+        is_bag = self.next_is("OUTER") and self.next_is(*_SET_OPERATORS[1:], ahead=1)
+        if is_bag:
+            self.place += 1
+        found = self.take(*_SET_OPERATORS[1:])
+        if found is None:
+            return None
+        return found.word.lower(), is_bag, found.at  # type: ignore[return-value]
+
+    def query_term(self) -> Node:
+        if self.next_is("SELECT", "PIVOT"):
+            return self.select()
+        if self.next_is("VALUES"):
+            return self.values()
+        if self.next_is("TABLE") and self.tokens[self.place + 1].kind in ("name", "quoted"):
+            at = self.need("TABLE").at
+            return Select(Star(at=at), Source(self.steps(self.name("the name of a table")), at=at), at=at)
+        return self.expression()
+
+    def values(self) -> Node:
+        """Parse `VALUES (1, 2), (3, 4)` as a bag of arrays."""
+        at = self.need("VALUES").at
+        rows = [self.expression()]
+        while self.take(","):
+            rows.append(self.expression())
+        return Collection(tuple(rows), is_bag=True, at=at)
+
+    def select(self) -> Select:
+        self.enter()
+        begin = self.need("SELECT", "PIVOT")
+        distinct = False
+        if begin.word == "PIVOT":
+            value = self.expression()
+            self.need("AT")
+            columns: tuple[Column, ...] | Star | OnlyValue | Pivot = Pivot(
+                value, self.expression(), at=begin.at
+            )
+        else:
+            found = self.take("DISTINCT", "ALL")
+            distinct = found is not None and found.word == "DISTINCT"
+            columns = self.columns()
+        exclude = self.listed(self.excluded) if self.take("EXCLUDE") else ()
+        source = self.sources() if self.take("FROM") else None
+        let = self.listed(self.binding) if self.take("LET") else ()
+        where = self.expression() if self.take("WHERE") else None
+        group, group_name = self.group()
+        having = self.expression() if self.take("HAVING") else None
+        order, (limit, offset) = self.order(), self.bounds()
+        self.depth -= 1
+        return Select(
+            columns,
+            source,
+            distinct,
+            where,
+            group,
+            group_name,
+            having,
+            order,
+            limit,
+            offset,
+            let,
+            exclude,
+            at=begin.at,
+        )
+
+    def listed(self, item: Callable[[], _Item]) -> tuple[_Item, ...]:
+        """Parse one or more items with commas between them."""
+        found = [item()]
+        while self.take(","):
+            found.append(item())
+        return tuple(found)
+
+    def excluded(self) -> Path:
+        path = self.steps(self.name("a variable of FROM"))
+        if not isinstance(path, Path):
+            raise self.wrong("the path of a field, as in t.a")
+        for each in path.steps:
+            if isinstance(each, Index) and not isinstance(each.key, Literal_):
+                raise QueryInvalid("EXCLUDE takes literals in brackets", self.text, each.at)
+        return path
+
+    def binding(self) -> Binding:
+        at = self.token.at
+        expression = self.expression()
+        self.need("AS")
+        return Binding(expression, self.name(), at=at)
+
+    def columns(self) -> tuple[Column, ...] | Star | OnlyValue:
+        token = self.token
+        if self.take("*"):
+            if self.next_is(","):
+                raise QueryInvalid("* stands alone: name the columns, or write x.*", self.text, token.at)
+            return Star(at=token.at)
+        if token.word == "VALUE" and self.begins_expression(self.tokens[self.place + 1]):
+            self.place += 1
+            return OnlyValue(self.expression(), at=token.at)
+        columns = [self.column()]
+        while self.take(","):
+            columns.append(self.column())
+        return tuple(columns)
+
+    def begins_expression(self, token: Token) -> bool:
+        """Whether the preceding VALUE is the keyword rather than the name of a field."""
+        if token.kind == "operator":
+            return token.word in ("(", "[", "{", "<<", "-", "+", "?", "@")
+        return token.kind != "end" and token.word not in ("FROM", "AS", "WHERE", *_CLAUSES - {"CASE", "NOT"})
+
+    def column(self) -> Column:
+        at = self.token.at
+        if self.next_is("*"):
+            raise QueryInvalid("* stands alone: name the columns, or write x.*", self.text, at)
+        if self.take_all("(", ")"):
+            raise QueryInvalid("a column cannot be empty", self.text, at)
+        expression = self.expression()
+        # A path ends with ")" only if the whole of it is in parentheses.
+        if (
+            not isinstance(expression, Path)
+            or self.tokens[self.place - 1].word == ")"
+            or not any(isinstance(each, Each) for each in expression.steps)
+        ):
+            return Column(expression, self.alias("AS"), at=at)
+        *steps, last = expression.steps
+        if last != Each(of_object=True) or not all(isinstance(each, Field) for each in steps):
+            detail = "a column with a wildcard in its path needs parentheses, (a[*].b); x.* has names only"
+            raise QueryInvalid(detail, self.text, at)
+        root = Path(expression.root, tuple(steps), at=at) if steps else expression.root
+        return Column(root, spread=True, at=at)
+
+    def alias(self, word: str) -> Name | None:
+        """Parse `AS name`, or the name alone."""
+        if self.take(word):
+            return self.name()
+        token = self.token
+        is_name = token.kind == "quoted" or (token.kind == "name" and token.word not in _CLAUSES)
+        return self.name() if is_name else None
+
+    def call(self, token: Token) -> Node:
+        found = super().call(token)
+        if self.next_is("OVER") and self.next_is("(", ahead=1):
+            return self.window(found)
+        if token.word in WINDOW_FUNCTIONS:
+            raise self.wrong(f"OVER (ORDER BY …) after {token.word}")
+        return found
+
+    def window(self, call: Node) -> Window:
+        """Parse `OVER (PARTITION BY … ORDER BY … ROWS …)`."""
+        self.place += 2
+        arguments: tuple[Node, ...]
+        if isinstance(call, Aggregate) and not call.distinct:
+            arguments = () if call.argument is None else (call.argument,)
+        elif isinstance(call, Call) and call.function in WINDOW_FUNCTIONS:
+            arguments = call.arguments
+        else:
+            names = ", ".join(sorted(WINDOW_FUNCTIONS))
+            message = f"OVER follows {names}, or an aggregate without DISTINCT"
+            raise QueryInvalid(message, self.text, call.at)
+        partition: tuple[Node, ...] = ()
+        if self.take("PARTITION"):
+            self.need("BY")
+            partition = self.listed(self.expression)
+        order = self.order()
+        frame = self.frame() if self.next_is("ROWS", "RANGE", "GROUPS") else None
+        self.need(")")
+        return Window(call.function, arguments, partition, order, frame, at=call.at)
+
+    def frame(self) -> Frame:
+        """Parse `ROWS BETWEEN … AND …`, or `ROWS …`, which ends at the current row."""
+        unit = self.need("ROWS", "RANGE", "GROUPS")
+        if not self.take("BETWEEN"):
+            end = FrameBound(Literal_(0), at=unit.at)
+            return Frame(unit.word, self.frame_bound(), end, at=unit.at)
+        start = self.frame_bound()
+        self.need("AND")
+        return Frame(unit.word, start, self.frame_bound(is_end=True), at=unit.at)
+
+    def frame_bound(self, *, is_end: bool = False) -> FrameBound:
+        at = self.token.at
+        if self.take_all("CURRENT", "ROW"):
+            return FrameBound(Literal_(0), at=at)
+        if self.take("UNBOUNDED"):
+            return FrameBound(
+                None, self.need("FOLLOWING" if is_end else "PRECEDING").word == "FOLLOWING", at=at
+            )
+        distance = self.expression(PREDICATE_POWER)
+        return FrameBound(distance, self.need("PRECEDING", "FOLLOWING").word == "FOLLOWING", at=at)
+
+    # FROM.
+
+    def sources(self) -> Source | Join:
+        left = self.joined()
+        while (comma := self.take(",")) is not None:
+            self.take("LATERAL")
+            left = Join("inner", left, self.joined(), at=comma.at)
+        return left
+
+    def joined(self) -> Source | Join:
+        left = self.source()
+        while True:
+            at = self.token.at
+            if self.take_all("CROSS", "JOIN"):
+                left = Join("inner", left, self.source(), at=at)
+                continue
+            place = self.place
+            found = self.take("INNER", "LEFT", "RIGHT", "FULL")
+            kind = "inner" if found is None else found.word.lower()
+            is_outer = kind != "inner" and self.take("OUTER") is not None
+            if kind != "inner" and self.take("CROSS"):
+                if kind == "right" and not is_outer:
+                    raise self.wrong("JOIN")
+                self.need("JOIN")
+                left = Join(kind, left, self.source(), at=at)  # type: ignore[arg-type]
+                continue
+            if self.take("JOIN"):
+                right = self.source()
+                if not self.take("ON"):
+                    raise self.wrong("ON and a condition, as in ON a.id = b.id")
+                left = Join(kind, left, right, self.expression(), at=at)  # type: ignore[arg-type]
+                continue
+            if self.place != place:
+                raise self.wrong("JOIN")
+            return left
+
+    def source(self) -> Source | Join:
+        at = self.token.at
+        self.take("LATERAL")
+        if self.next_is("(") and self.holds_join():
+            self.need("(")
+            self.enter()
+            inner = self.joined()
+            self.depth -= 1
+            self.need(")")
+            return inner
+        unpivot = self.take("UNPIVOT") is not None
+        source = self.expression()
+        named = self.named_query(source)
+        expression, own_name = self.table_of_past(source if named is None else named.query, at)
+        if expression is not source and isinstance(source, Name):
+            own_name = own_name or source
+        name = self.alias("AS")
+        place = self.name() if self.take("AT") else None
+        key = self.name() if self.take("BY") else None
+        return Source(
+            expression,
+            name or own_name,
+            place,
+            key,
+            unpivot,
+            is_exact=self.literals.are_exact,
+            is_implied=name is None,
+            is_closed=named is not None and named.is_closed,
+            at=at,
+        )
+
+    def table_of_past(self, expression: Node, at: int) -> tuple[Node, Name | None]:
+        """Parse an optional `AS OF`; return the source and its default name."""
+        found, name = None, None
+        match expression:
+            case Call(function="HISTORY", arguments=(table, *moments)) if len(moments) <= 2:
+                found = PastTable(table, tuple(moments), is_history=True, at=table.at)
+                name = table if isinstance(table, Name) else None
+            case Call(function="HISTORY"):
+                detail = (
+                    "history takes a table, and optionally a start and an end: history(t, '2026-12-22', 17)"
+                )
+                raise QueryInvalid(detail, self.text, expression.at)
+            case Path(
+                root=Name(folded="information_schema"), steps=(Field(name=Name(folded="user_tables")),)
+            ):
+                found = PastTable(None, at=at)
+                name = Name("user_tables", text="user_tables")
+            case Name(text=text) if text.startswith(COMMITTED):
+                table_name = text.removeprefix(COMMITTED)
+                table = Name(fold(table_name), text=table_name, at=at)
+                found, name = PastTable(table, is_committed=True, at=at), expression
+        if self.next_is("AS") and self.next_is("OF", ahead=1) and self.next_is("SEQ", "TIME", ahead=2):
+            if found is None and isinstance(expression, Name):
+                found, name = PastTable(expression, at=at), expression
+            if found is None or found.is_history:
+                raise self.wrong("the name of a table before AS OF", self.tokens[self.place - 1])
+            self.place += 3
+            found = replace(found, moments=(self.expression(),))
+        if found is None:
+            return expression, None
+        text = " ".join(self.text[at : self.token.at].split())
+        if self.past_tables.get(text, found) != found:
+            text = f"{text} {len(self.past_tables)}"
+        self.past_tables[text] = found
+        return Name(text, is_quoted=True, text=text, at=at), name
+
+    def holds_join(self) -> bool:
+        """Whether the parentheses at this position contain a join rather than a value."""
+        is_query: list[bool] = []
+        for token in self.tokens[self.place :]:
+            if token.word in ("(", "[", "{", "<<"):
+                is_query.append(False)
+            elif token.word in (")", "]", "}", ">>"):
+                is_query.pop()
+                if not is_query:
+                    return False
+            elif token.word in ("SELECT", "PIVOT"):
+                is_query[-1] = True
+            elif token.word == "JOIN" and not any(is_query):
+                return True
+        return False
+
+    # Clauses.
+
+    def group(self) -> tuple[tuple[GroupKey, ...] | None, Name | None]:
+        if not self.take("GROUP"):
+            return None, None
+        if self.take("ALL"):
+            return (), self.name() if self.take("AS") else None
+        self.take("PARTIAL")
+        self.need("BY")
+        keys = self.listed(self.group_key)
+        name = None
+        if self.take("GROUP"):
+            self.need("AS")
+            name = self.name()
+        return keys, name
+
+    def group_key(self) -> GroupKey:
+        at = self.token.at
+        expression = self.expression()
+        return GroupKey(expression, self.name() if self.take("AS") else None, at=at)
+
+    def order(self) -> tuple[Sort, ...]:
+        if not self.take("ORDER"):
+            return ()
+        self.need("BY")
+        return self.listed(self.sort)
+
+    def sort(self) -> Sort:
+        at = self.token.at
+        expression = self.expression()
+        direction = self.take("ASC", "DESC")
+        nulls = self.need("FIRST", "LAST").word == "FIRST" if self.take("NULLS") else None
+        return Sort(expression, direction is not None and direction.word == "DESC", nulls, at=at)
+
+    def bounds(self) -> tuple[Node | None, Node | None]:
+        limit = self.expression() if self.take("LIMIT") else None
+        if limit is not None and self.depth <= _DEPTH_OF_WHOLE and self.take(","):
+            return self.expression(), limit  # MySQL's LIMIT offset, count.
+        offset = self.expression() if self.take("OFFSET") else None
+        if offset is not None and limit is None and self.next_is("LIMIT"):
+            raise QueryInvalid("LIMIT stands before OFFSET", self.text, self.token.at)
+        return limit, offset
+
+
+_DEPTH_OF_WHOLE = 2
+"""The depth in the query of a whole statement. In others, a comma after LIMIT may precede another value."""
+
+_SET_OPERATORS = ("OUTER", "UNION", "INTERSECT", "EXCEPT")
+
+_CLAUSES = words(
+    "AS AT BY CROSS ELSE END EXCEPT EXCLUDE FROM FULL GROUP HAVING INNER INTERSECT JOIN LEFT LET LIMIT "
+    "OFFSET ON ORDER OUTER RIGHT THEN UNION WHEN WHERE AND OR NOT IN IS LIKE BETWEEN ASC DESC NULLS SET"
+)
+"""Words that end an expression where a name could follow."""

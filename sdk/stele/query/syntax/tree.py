@@ -1,0 +1,522 @@
+"""The syntax tree of a query.
+
+Nodes with the same meaning are equal, regardless of their positions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, fields
+from typing import Any, Literal, TypeVar
+
+from stele.query.syntax.schema import SchemaChange
+from stele.query.values.names import fold
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node:
+    """`at` is the node's position in the text."""
+
+    at: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Literal_(Node):
+    value: Any
+
+    def __hash__(self) -> int:
+        return hash(repr(self.value))
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter(Node):
+    """A question mark: the parameter with this number, from 0."""
+
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
+class Name(Node):
+    """An unquoted name matches in any case of A to Z (stele.query.values.names).
+
+    `scoped` (`@name`): a variable, never a table. `is_query`: WITH gives this name to a query.
+    """
+
+    folded: str
+    is_quoted: bool = False
+    scoped: bool = False
+    text: str = field(default="", compare=False)
+    is_query: bool = field(default=False, compare=False)
+
+    def matches(self, text: str) -> bool:
+        return text == self.text if self.is_quoted else fold(text) == self.folded
+
+
+@dataclass(frozen=True, slots=True)
+class Field(Node):
+    """`.name`"""
+
+    name: Name
+
+
+@dataclass(frozen=True, slots=True)
+class Index(Node):
+    """`[expression]`"""
+
+    key: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Each(Node):
+    """`[*]`, all elements, or `.*`, the values of all fields."""
+
+    of_object: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Path(Node):
+    root: Node
+    steps: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Collection(Node):
+    """`is_row`: written in parentheses, as in `(a, b) = (1, 2)`."""
+
+    items: tuple[Node, ...]
+    is_bag: bool = False
+    is_row: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Object(Node):
+    pairs: tuple[tuple[Node, Node], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Operation(Node):
+    """An operator with one or two operands; `NOT` and `-` may have one."""
+
+    operator: str
+    operands: tuple[Node, ...]
+
+
+def chain(node: Operation) -> list[Node]:
+    """The operands `a`, `b` and `c` of `a AND b AND c`.
+
+    Not recursive, because chains may be long.
+    """
+    found: list[Node] = []
+    left: Node = node
+    while isinstance(left, Operation) and left.operator == node.operator:
+        left, right = left.operands
+        found.append(right)
+    return [left, *reversed(found)]
+
+
+def terms_of(condition: Node | None) -> tuple[Node, ...]:
+    """Split a condition at AND."""
+    if isinstance(condition, Operation) and condition.operator == "AND":
+        return tuple([term for each in chain(condition) for term in terms_of(each)])
+    return () if condition is None else (condition,)
+
+
+@dataclass(frozen=True, slots=True)
+class IsType(Node):
+    operand: Node
+    type: str
+    arguments: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Like(Node):
+    operand: Node
+    pattern: Node
+    escape: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class In(Node):
+    operand: Node
+    collection: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Case(Node):
+    """`subject` is None if each branch has its own condition."""
+
+    subject: Node | None
+    branches: tuple[tuple[Node, Node], ...]
+    otherwise: Node | None
+
+
+@dataclass(frozen=True, slots=True)
+class Cast(Node):
+    operand: Node
+    type: str
+    arguments: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AsTime(Node):
+    """A text of a document as a time, if it is one. Other values are unchanged."""
+
+    operand: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Call(Node):
+    """A function call.
+
+    `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT.
+    """
+
+    function: str
+    arguments: tuple[Node, ...]
+    option: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Aggregate(Node):
+    """`argument` is None for COUNT(*)."""
+
+    function: str
+    argument: Node | None
+    distinct: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Source(Node):
+    """A source of FROM, and its variables.
+
+    They are bound to each element, its position, and its document key. Without a `name`, the first has that
+    of the expression; `is_exact`: only in the same case. `is_implied`: `name` is not given with AS.
+    `is_closed`: the expression can name nothing of the query around it.
+    """
+
+    expression: Node
+    name: Name | None = None
+    place: Name | None = None
+    key: Name | None = None
+    unpivot: bool = False
+    is_exact: bool = False
+    is_implied: bool = False
+    is_closed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PastTable(Node):
+    """A table as of a moment, or its history between two moments (stele.query.plan.past).
+
+    `table` is a name or an id, None for the table of tables.
+    """
+
+    table: Node | None
+    moments: tuple[Node, ...] = ()
+    is_committed: bool = False
+    is_history: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Join(Node):
+    kind: Literal["inner", "left", "right", "full"]
+    left: Source | Join
+    right: Source | Join
+    condition: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Column(Node):
+    """`expression.*` when `spread`."""
+
+    expression: Node
+    name: Name | None = None
+    spread: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Star(Node):
+    """`SELECT *`"""
+
+
+@dataclass(frozen=True, slots=True)
+class OnlyValue(Node):
+    """`SELECT VALUE expression`"""
+
+    expression: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Pivot(Node):
+    """`PIVOT value AT name`, which makes one object of all rows."""
+
+    value: Node
+    name: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Binding(Node):
+    """`LET expression AS name`"""
+
+    expression: Node
+    name: Name
+
+
+@dataclass(frozen=True, slots=True)
+class GroupKey(Node):
+    expression: Node
+    name: Name | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Sort(Node):
+    """`is_implied`: the query does not sort, but needs only the first row that has a value (MIN and MAX)."""
+
+    expression: Node
+    descending: bool = False
+    nulls_first: bool | None = None
+    is_implied: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class FrameBound(Node):
+    """`distance PRECEDING`, or FOLLOWING if `is_following`.
+
+    None is UNBOUNDED. A distance of 0 is CURRENT ROW.
+    """
+
+    distance: Node | None
+    is_following: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Frame(Node):
+    """`ROWS BETWEEN start AND end`, or RANGE or GROUPS."""
+
+    unit: str
+    start: FrameBound
+    end: FrameBound
+
+
+@dataclass(frozen=True, slots=True)
+class Window(Node):
+    """`function(arguments) OVER (PARTITION BY partition ORDER BY order frame)`"""
+
+    function: str
+    arguments: tuple[Node, ...] = ()
+    partition: tuple[Node, ...] = ()
+    order: tuple[Sort, ...] = ()
+    frame: Frame | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Select(Node):
+    columns: tuple[Column, ...] | Star | OnlyValue | Pivot
+    source: Source | Join | None = None
+    distinct: bool = False
+    where: Node | None = None
+    group: tuple[GroupKey, ...] | None = None
+    group_name: Name | None = None
+    having: Node | None = None
+    order: tuple[Sort, ...] = ()
+    limit: Node | None = None
+    offset: Node | None = None
+    let: tuple[Binding, ...] = ()
+    exclude: tuple[Path, ...] = ()
+    """Paths from variables of FROM that the columns do not see."""
+
+
+@dataclass(frozen=True, slots=True)
+class SetOperation(Node):
+    """A set operator.
+
+    `is_bag`: OUTER, which accepts any values; otherwise both sides are queries with columns.
+    """
+
+    operator: Literal["union", "intersect", "except"]
+    left: Node
+    right: Node
+    keep_all: bool = False
+    is_bag: bool = False
+    order: tuple[Sort, ...] = ()
+    limit: Node | None = None
+    offset: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Returning(Node):
+    """`RETURNING ALL NEW columns`: the rows of a statement that writes.
+
+    They show each document before the change if `is_old`, otherwise after it. `only_modified`: without the
+    fields that the statement has not changed.
+    """
+
+    columns: tuple[Column, ...] | Star | OnlyValue
+    is_old: bool
+    only_modified: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Insert(Node):
+    """`INSERT INTO table value [AT key]`: a document, or a collection of them.
+
+    `on_conflict`: what to do if the key exists. Empty: refuse.
+    """
+
+    table: Name
+    value: Node
+    key: Node | None = None
+    on_conflict: Literal["", "NOTHING", "REPLACE", "UPDATE"] = ""
+    returning: Returning | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Assign(Node):
+    """`SET target = value`"""
+
+    target: Name | Path
+    value: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Remove(Node):
+    """`REMOVE target`"""
+
+    target: Name | Path
+
+
+@dataclass(frozen=True, slots=True)
+class Put(Node):
+    """`INSERT INTO target VALUE value [AT place]`.
+
+    The target is an array or object in a document.
+    """
+
+    target: Name | Path
+    value: Node
+    place: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Update(Node):
+    """UPDATE, or FROM with edits.
+
+    These are applied to each document of `source` that meets `where`. `nested` are collections in the
+    document; their variables can be edited, too. `others` are tables that only select and give values.
+    """
+
+    source: Source
+    edits: tuple[Assign | Remove | Put, ...]
+    where: Node | None = None
+    limit: Node | None = None
+    nested: tuple[Source, ...] = ()
+    returning: Returning | None = None
+    order: tuple[Sort, ...] = ()
+    others: Source | Join | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Delete(Node):
+    source: Source
+    where: Node | None = None
+    limit: Node | None = None
+    returning: Returning | None = None
+    order: tuple[Sort, ...] = ()
+    others: Source | Join | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Define(Node):
+    """CREATE, DROP and UNDROP. `table` must exist if it is given."""
+
+    change: SchemaChange
+    table: Name | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Explain(Node):
+    """`EXPLAIN statement`"""
+
+    statement: Node
+
+
+_Part = TypeVar("_Part", Aggregate, Window)
+
+
+def names_in(node: object) -> Iterator[Name]:
+    """All names that may refer to variables or tables, including those in subqueries."""
+    if isinstance(node, Name):
+        yield node
+    elif isinstance(node, tuple):
+        for each in node:
+            yield from names_in(each)
+    elif isinstance(node, Node) and not isinstance(node, Field):
+        for each in fields(node):
+            yield from names_in(getattr(node, each.name))
+
+
+def own_references(node: object) -> Iterator[Name | Path]:
+    """The variables and fields that an expression names, without those in its subqueries."""
+    if isinstance(node, Name) or (isinstance(node, Path) and isinstance(node.root, Name)):
+        yield node
+    elif isinstance(node, tuple):
+        for each in node:
+            yield from own_references(each)
+    elif isinstance(node, Node) and not isinstance(node, (Field, Select, SetOperation)):
+        for each in fields(node):
+            yield from own_references(getattr(node, each.name))
+
+
+def name_of(node: Node) -> str | None:
+    """The default name of an expression's column or variable: the last name in it."""
+    match node:
+        case Name():
+            return node.text
+        case Path(steps=(*_, Field() as last)):
+            return last.name.text
+        case Path(steps=(*_, Index(key=Literal_(value=str() as text)))):
+            return text
+        case Cast():
+            return name_of(node.operand)
+    return None
+
+
+def column_names(columns: tuple[Column, ...]) -> list[str | None]:
+    """The names of columns in the result.
+
+    None for `x.*`, which has the names of its fields.
+    """
+    names: list[str | None] = []
+    unnamed = 0
+    for column in columns:
+        name = column.name.text if column.name else name_of(column.expression)
+        if name is None and not column.spread:
+            unnamed += 1
+            name = f"_{unnamed}"
+        names.append(None if column.spread else name)
+    return names
+
+
+def has_query(node: Node) -> bool:
+    rest: list[object] = [node]
+    while rest:
+        each = rest.pop()
+        if isinstance(each, (Select, SetOperation)):
+            return True
+        if isinstance(each, tuple):
+            rest += each
+        elif isinstance(each, Node):
+            rest += [getattr(each, part.name) for part in fields(each)]
+    return False
+
+
+def own_parts(node: object, kind: type[_Part]) -> Iterator[_Part]:
+    """The aggregates or windows of a query, without those in its subqueries."""
+    if isinstance(node, kind):
+        yield node
+    elif isinstance(node, tuple):
+        for each in node:
+            yield from own_parts(each, kind)
+    elif isinstance(node, Node) and not isinstance(node, (Select, SetOperation)):
+        for each in fields(node):
+            yield from own_parts(getattr(node, each.name), kind)

@@ -1,0 +1,309 @@
+"""The functions of PartiQL, with the types of their arguments.
+
+A wrong type gives MISSING.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Literal
+
+from stele.query.errors import EvaluationFailed
+from stele.query.values import time_formats
+from stele.query.values.arithmetic import average, number, rounded, sum_of, whole
+from stele.query.values.model import MISSING, Bag, Value, is_known, is_number, plain
+from stele.query.values.operators import BINARY, OF_JSON, TEXT_SIZE_MAX, text
+from stele.query.values.order import equals, order_key, unique
+from stele.query.values.timestamps import Timestamp
+
+Kind = Literal["text", "number", "whole", "time", "collection", "any"]
+
+_IS: dict[Kind, Callable[[Value], bool]] = {
+    "text": lambda value: type(value) is str,
+    "number": is_number,
+    "whole": lambda value: type(value) is int,
+    "time": lambda value: type(value) is Timestamp,
+    "collection": lambda value: isinstance(value, (list, dict)),
+    "any": lambda value: True,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Function:
+    """A function.
+
+    `kinds` are the types of its arguments, of which `least` are required. `any_number`: all arguments have
+    the first type. `takes_unknown`: it is also called with NULL and MISSING. `defaults_to_now`: without
+    arguments, it is called with the statement's time.
+    """
+
+    compute: Callable[..., Value]
+    kinds: tuple[Kind, ...]
+    least: int
+    any_number: bool = False
+    takes_unknown: bool = False
+    defaults_to_now: bool = False
+
+    def accepts(self, place: int, value: Value) -> bool:
+        """Whether a value has the type of the argument at this place, from 0."""
+        return value is None or value is MISSING or _IS[self.kind(place)](value)
+
+    @property
+    def takes_numbers(self) -> bool:
+        """Whether all arguments are numbers."""
+        return bool(self.kinds) and {"number", "whole"}.issuperset(self.kinds)
+
+    def kind(self, place: int) -> Kind:
+        """The type of the argument at this place, from 0."""
+        return self.kinds[0 if self.any_number else place]
+
+    def __call__(self, *arguments: Value) -> Value:
+        if self.takes_unknown:
+            return self.compute(*arguments)
+        is_null = False
+        kinds = self.kinds[:1] * len(arguments) if self.any_number else self.kinds
+        for value, kind in zip(arguments, kinds, strict=False):
+            if value is MISSING:
+                return MISSING
+            if value is None:
+                is_null = True
+            elif not _IS[kind](value):
+                return MISSING
+        # MISSING takes precedence over NULL, and may follow it.
+        return None if is_null else self.compute(*arguments)
+
+
+def _function(compute: Callable[..., Value], *kinds: Kind, least: int | None = None) -> Function:
+    return Function(compute, kinds, len(kinds) if least is None else least)
+
+
+def _trim(option: str) -> Callable[..., Value]:
+    strip = {"LEADING": str.lstrip, "TRAILING": str.rstrip}.get(option, str.strip)
+    return lambda value, characters=" ": strip(value, characters)
+
+
+def _substring(value: str, start: int, length: int | None = None) -> Value:
+    """Positions start at 1. Positions before the first character count toward the length."""
+    if length is None:
+        return value[max(start, 1) - 1 :]
+    if length < 0:
+        raise EvaluationFailed("SUBSTRING takes no negative length")
+    return value[max(start, 1) - 1 : max(start + length, 1) - 1]
+
+
+def _overlay(value: str, other: str, start: int, length: int | None = None) -> Value:
+    if start < 1 or (length is not None and length < 0):
+        raise EvaluationFailed("OVERLAY begins at 1 or later, and takes no negative length")
+    end = start - 1 + (len(other) if length is None else length)
+    return text(value[: start - 1] + other + value[end:])
+
+
+def _replace(value: str, part: str, other: str) -> Value:
+    if len(value) + value.count(part) * len(other) > TEXT_SIZE_MAX:
+        raise EvaluationFailed(f"TEXT_REPLACE makes a text of more than {TEXT_SIZE_MAX} characters")
+    return value.replace(part, other)
+
+
+def _distinct(values: Value) -> Value:
+    return MISSING if type(values) is dict else type(values)(unique(values))
+
+
+def _null_if(left: Value, right: Value) -> Value:
+    return None if equals(left, right) is True else left
+
+
+def _coalesce(*values: Value) -> Value:
+    return next((each for each in values if each is not None and each is not MISSING), None)
+
+
+def _extreme(choose: Callable[..., Value]) -> Callable[..., Value]:
+    """GREATEST and LEAST, which ignore unknown values."""
+
+    def compute(*values: Value) -> Value:
+        known = [each for each in values if each is not None and each is not MISSING]
+        return choose(known, key=order_key, default=None)
+
+    return compute
+
+
+def _tuple_union(*values: Value) -> Value:
+    joined: dict[str, Value] = {}
+    for each in values:
+        if type(each) is not dict:
+            return MISSING
+        joined |= each
+    return joined
+
+
+def _extract(option: str) -> Callable[[Timestamp], Value]:
+    def compute(moment: Timestamp) -> Value:
+        offset_min = moment.offset_min or 0
+        match option:
+            case "SECOND":
+                whole = moment.nanosecond == 0
+                return moment.second if whole else (moment.second * 10**9 + moment.nanosecond) / 10**9
+            case "TIMEZONE_HOUR":
+                return int(offset_min / 60)
+            case "TIMEZONE_MINUTE":
+                return int(math.fmod(offset_min, 60))
+        return getattr(moment, option.lower())
+
+    return compute
+
+
+def _date_add(option: str) -> Callable[[int, Timestamp], Value]:
+    def compute(count: int, moment: Timestamp) -> Value:
+        try:
+            return moment.plus(option.lower(), count)
+        except (ValueError, OverflowError) as error:
+            raise EvaluationFailed(f"DATE_ADD: {error}") from error
+
+    return compute
+
+
+def _to_timestamp(value: str, pattern: str | None = None) -> Value:
+    if pattern is not None:
+        return time_formats.read(value, pattern)
+    try:
+        return Timestamp.parse(value)
+    except ValueError as error:
+        raise EvaluationFailed(f"TO_TIMESTAMP: {error}") from error
+
+
+def _math(compute: Callable[..., float]) -> Callable[..., Value]:
+    """Wrap a function so that it raises EvaluationFailed outside of its domain."""
+
+    def checked(*values: float) -> Value:
+        try:
+            return number(compute(*map(float, values)))
+        except (ValueError, OverflowError) as error:
+            raise EvaluationFailed(f"a function has no result for {', '.join(map(str, values))}") from error
+
+    return checked
+
+
+def _seconds(moment: Timestamp) -> Value:
+    """Seconds since 1970."""
+    whole, rest = divmod(moment.instant_ns - _EPOCH.instant_ns, 10**9)
+    return whole if rest == 0 else whole + rest / 10**9
+
+
+def _time_of(seconds: Any) -> Value:
+    try:
+        found = datetime.fromtimestamp(float(seconds), UTC)
+    except (ValueError, OverflowError, OSError) as error:
+        raise EvaluationFailed(f"FROM_UNIXTIME: {seconds} is beyond the years 1 to 9999") from error
+    return Timestamp.of(found)
+
+
+_EPOCH = Timestamp.parse("1970-01-01T00:00:00Z")
+
+FUNCTIONS: dict[str, Function] = {
+    "ABS": _function(lambda value: value if value > 0 else BINARY["-"](0, value), "number"),
+    "BAG": Function(lambda *values: Bag(values), ("any",), 0, any_number=True, takes_unknown=True),
+    "BIT_LENGTH": _function(lambda value: 8 * len(value.encode("utf-8", "replace")), "text"),
+    "CARDINALITY": _function(len, "collection"),
+    "CEIL": _function(lambda value: number(whole(value, math.ceil)), "number"),
+    "CHAR_LENGTH": _function(len, "text"),
+    "CHARACTER_LENGTH": _function(len, "text"),
+    "COALESCE": Function(_coalesce, ("any",), 1, any_number=True, takes_unknown=True),
+    "CONCAT": Function(lambda *values: text("".join(values)), ("text",), 1, any_number=True),
+    "EXISTS": _function(lambda value: len(value) > 0, "collection"),
+    "EXP": _function(_math(math.exp), "number"),
+    "FILTER_DISTINCT": _function(_distinct, "collection"),
+    "FLOOR": _function(lambda value: number(whole(value, math.floor)), "number"),
+    "FROM_UNIXTIME": _function(_time_of, "number"),
+    "GREATEST": Function(_extreme(max), ("any",), 1, any_number=True, takes_unknown=True),
+    "LEAST": Function(_extreme(min), ("any",), 1, any_number=True, takes_unknown=True),
+    "LIST": Function(lambda *values: [*values], ("any",), 0, any_number=True, takes_unknown=True),
+    "LN": _function(_math(math.log), "number"),
+    "LOWER": _function(str.lower, "text"),
+    "MOD": _function(OF_JSON["%"], "number", "number"),
+    "NULLIF": Function(_null_if, ("any", "any"), 2, takes_unknown=True),
+    "OCTET_LENGTH": _function(lambda value: len(value.encode("utf-8", "replace")), "text"),
+    "OVERLAY": _function(_overlay, "text", "text", "whole", "whole", least=3),
+    "POSITION": _function(lambda part, value: value.find(part) + 1, "text", "text"),
+    "POWER": _function(_math(math.pow), "number", "number"),
+    "REPLACE": _function(
+        lambda value, part, other: _replace(value, part, other) if part else value, "text", "text", "text"
+    ),
+    "ROUND": _function(rounded, "number", "whole", least=1),
+    "SIZE": _function(len, "collection"),
+    "SQRT": _function(_math(math.sqrt), "number"),
+    "SUBSTRING": _function(_substring, "text", "whole", "whole", least=2),
+    "TEXT_REPLACE": _function(_replace, "text", "text", "text"),
+    "TO_STRING": _function(time_formats.written, "time", "text"),
+    "TO_TIMESTAMP": _function(_to_timestamp, "text", "text", least=1),
+    "TUPLEUNION": Function(_tuple_union, ("any",), 0, any_number=True, takes_unknown=True),
+    "UNIX_TIMESTAMP": Function(_seconds, ("time",), 0, defaults_to_now=True),
+    "UPPER": _function(str.upper, "text"),
+    "UTCNOW": Function(lambda now: now, (), 0, defaults_to_now=True),
+}
+
+FUNCTIONS |= {
+    other: FUNCTIONS[name]
+    for other, name in {
+        "CEILING": "CEIL",
+        "IFNULL": "COALESCE",
+        "LENGTH": "CHAR_LENGTH",
+        "NOW": "UTCNOW",
+        "POW": "POWER",
+        "SUBSTR": "SUBSTRING",
+    }.items()
+}
+"""Aliases from other databases."""
+
+OPTIONED: dict[str, Callable[[str], Function]] = {
+    "TRIM": lambda option: _function(_trim(option), "text", "text", least=1),
+    "EXTRACT": lambda option: _function(_extract(option), "time"),
+    "DATE_ADD": lambda option: _function(_date_add(option), "whole", "time"),
+    "DATE_DIFF": lambda option: _function(
+        lambda start, end: start.until(end, option.lower()), "time", "time"
+    ),
+}
+"""Functions with a keyword among their arguments. Called with the keyword, each returns the function."""
+
+
+# Aggregates, over the known values of a group or a collection.
+
+
+def _truth(of: Callable[[Sequence[bool]], bool]) -> Callable[[Sequence[Any]], Value]:
+    def compute(values: Sequence[Any]) -> Value:
+        values = [*map(plain, values)]
+        return of(values) if all(type(each) is bool for each in values) else MISSING
+
+    return compute
+
+
+_AGGREGATES: dict[str, Callable[[Sequence[Any]], Value]] = {
+    "SUM": sum_of,
+    "AVG": average,
+    "MIN": lambda values: min(values, key=order_key),
+    "MAX": lambda values: max(values, key=order_key),
+    "ANY": _truth(any),
+    "SOME": _truth(any),
+    "EVERY": _truth(all),
+}
+
+
+def aggregate(function: str, values: Sequence[Any], *, distinct: bool) -> Value:
+    """`values` must be known. Without any, COUNT is 0 and all others are NULL."""
+    if distinct:
+        values = list({order_key(each): each for each in values}.values())
+    if function == "COUNT":
+        return len(values)
+    return _AGGREGATES[function](values) if values else None
+
+
+def aggregate_function(aggregating: Callable[[list[Value]], Value]) -> Function:
+    """A function such as COLL_SUM, which aggregates the known values of one collection."""
+
+    def compute(collection: Value) -> Value:
+        if type(collection) is dict:
+            return MISSING
+        return aggregating([each for each in collection if is_known(each)])
+
+    return _function(compute, "collection")

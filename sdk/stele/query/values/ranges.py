@@ -1,0 +1,153 @@
+"""Ranges of values, in the order of an index or of a table's keys.
+
+A bound is a tuple comparable with `order_key`: `(kind,)` sorts before all values of a type, and a
+value's key with `True` appended sorts right after the value. A range of one type thus contains no other type.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from datetime import date
+from typing import Any, NamedTuple
+
+from stele.query.values.model import Value
+from stele.query.values.order import ABSENT, TEXT, order_key
+from stele.query.values.timestamps import DAY_NS, Timestamp
+
+Bound = tuple[Any, ...]
+
+
+class Span(NamedTuple):
+    """The values with `low <= order_key(value) < high`."""
+
+    low: Bound
+    high: Bound
+
+
+ANY = Span((), (ABSENT + 1,))
+KNOWN = Span((), (ABSENT,))
+"""The values other than null and missing."""
+
+
+class Range(NamedTuple):
+    """A range of an index.
+
+    The first fields of its entries equal `equal`, and the next field is in `span`. Document keys are treated
+    as an index with one field.
+    """
+
+    equal: tuple[Value, ...] = ()
+    span: Span = ANY
+
+
+def compared(operator: str, value: Value) -> Span:
+    """The values of the same type that are `<`, `<=`, `>` or `>=` this one."""
+    key = order_key(value)
+    bound = (*key, True) if operator in ("<=", ">") else key
+    return Span(key[:1], bound) if operator[0] == "<" else Span(bound, (key[0] + 1,))
+
+
+def above(value: Value, *, inclusive: bool) -> Span:
+    """The values of the same type greater than this boolean, number or string."""
+    value, is_exact = _rounded(value)
+    return compared(">=" if inclusive or not is_exact else ">", value)
+
+
+def below(value: Value, *, inclusive: bool) -> Span:
+    value, is_exact = _rounded(value)
+    return compared("<=" if inclusive or not is_exact else "<", value)
+
+
+def _rounded(value: Value) -> tuple[Value, bool]:
+    """Indexes store numbers as floats. Returns the nearest one, and whether it is equal."""
+    if type(value) is not int:
+        return value, True
+    try:
+        inexact = float(value)
+    except OverflowError:
+        return (math.inf if value > 0 else -math.inf), False
+    return (value, True) if inexact == value else (inexact, False)
+
+
+def others(values: Iterable[Value]) -> list[Span]:
+    """The known values of other types than one of these."""
+    kinds = {order_key(each)[0] for each in values} - {ABSENT}
+    if len(kinds) > 1:
+        return [KNOWN]
+    return [span for kind in kinds for span in (Span((), (kind,)), Span((kind + 1,), (ABSENT,)))]
+
+
+def like_type(value: Value) -> Span:
+    """The values of the same type."""
+    kind = order_key(value)[0]
+    return Span((kind,), (kind + 1,))
+
+
+def no_times() -> list[Span]:
+    """The known values that are no times, as far as their type or first character shows."""
+    return [*others([""]), compared("<", "0"), compared(">=", ":")]
+
+
+def beginning_with(prefix: str) -> Span:
+    """The strings with this prefix."""
+    low = order_key(prefix)
+    for place in reversed(range(len(prefix))):
+        code = ord(prefix[place]) + 1
+        if code <= 0x10FFFF:
+            # Skip surrogates, which UTF-8 does not have.
+            following = chr(0xE000 if code == 0xD800 else code)
+            return Span(low, order_key(prefix[:place] + following))
+    return Span(low, (low[0] + 1,))
+
+
+def times(value: Timestamp, *, later: bool) -> list[Span]:
+    """Spans that contain all strings for a time later or earlier than this one.
+
+    Strings begin with a date, which may differ from that in UTC, or only with a month or year.
+    """
+    ordinal = value.instant_ns // DAY_NS
+    day, before, after = (
+        date.fromordinal(min(max(each, 1), date.max.toordinal()))
+        for each in (ordinal, ordinal - 1, ordinal + 1)
+    )
+    if later:
+        return [above(before.isoformat(), inclusive=True)]
+    until = Span((TEXT,), beginning_with(after.isoformat()).high)
+    return [until, *(beginning_with(day.isoformat()[:length] + "T") for length in (4, 7))]
+
+
+def same_time(value: Timestamp) -> list[Span]:
+    """Spans that contain all strings for this time."""
+    return intersection(*[times(value, later=later) for later in (True, False)])
+
+
+def exactly(value: Value) -> Span:
+    """The span of one value; for an array, an object or null, that of the whole type."""
+    key = order_key(value)
+    if value is None or isinstance(value, (list, dict)):
+        return Span((key[0],), (key[0] + 1,))
+    return Span(key, (*key, True))
+
+
+def hull(spans: Sequence[Span]) -> Span:
+    """The smallest span that contains several sorted ones."""
+    return Span(spans[0].low, max(each.high for each in spans)) if spans else Span((), ())
+
+
+def union(spans: Iterable[Span]) -> list[Span]:
+    """Merge spans into sorted ones that do not overlap."""
+    found: list[Span] = []
+    for each in sorted(spans):
+        if each.low >= each.high:
+            continue
+        if found and each.low <= found[-1].high:
+            found[-1] = Span(found[-1].low, max(found[-1].high, each.high))
+        else:
+            found.append(each)
+    return found
+
+
+def intersection(left: Sequence[Span], right: Sequence[Span]) -> list[Span]:
+    """The values contained in both."""
+    return union(Span(max(a.low, b.low), min(a.high, b.high)) for a in left for b in right)

@@ -1,0 +1,93 @@
+"""Comparisons of rows such as `(a, b)` in three-valued logic, as in SQL. Rows are lists of values.
+
+Unlike in arrays, a null is not equal to another. `equal` compares two values.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from stele.query.errors import EvaluationFailed
+from stele.query.values.model import MISSING, Binary, Value, as_time, is_known, unknown
+from stele.query.values.operators import OF_JSON, both, either, negate
+from stele.query.values.order import order_key
+
+_Equal = Binary
+
+
+def comparison(operator: str, equal: _Equal) -> Binary:
+    """`=`, `<>`, `<`, `>`, `<=` or `>=`. Raises EvaluationFailed for other values than rows of one length."""
+
+    def same(left: list[Any], right: list[Any]) -> Value:
+        found: Value = True
+        for each in zip(left, right, strict=True):
+            found = both(found, equal(*each))
+        return found
+
+    def order(left: list[Any], right: list[Any]) -> Value:
+        for each in zip(left, right, strict=True):
+            is_same = equal(*each)
+            if is_same is not True:
+                return OF_JSON[operator[0]](*each) if is_same is False else is_same
+        return operator[1:] == "="
+
+    def differ(left: list[Any], right: list[Any]) -> Value:
+        return negate(same(left, right))
+
+    compute = {"=": same, "<>": differ}.get(operator, order)
+
+    def compare(left: Value, right: Value) -> Value:
+        if left is None or right is None or left is MISSING or right is MISSING:
+            return unknown(left, right)
+        if not isinstance(left, list) or not isinstance(right, list) or len(left) != len(right):
+            raise EvaluationFailed(f"{operator} needs rows of the same length")
+        return compute(left, right)
+
+    return compare
+
+
+def _are_rows(values: list[Value]) -> bool:
+    return bool(values) and all(isinstance(each, list) for each in values)
+
+
+def _key(row: list[Value]) -> object:
+    """The same for rows that are equal. A text may be compared with a time."""
+    return order_key([*map(as_time, row)])
+
+
+class RowMembers:
+    """The rows of a collection, for IN."""
+
+    def __init__(self, elements: list[Value]) -> None:
+        self.elements = elements
+        if len(elements) == 1 and isinstance(elements[0], list) and _are_rows(elements[0]):
+            (elements,) = elements  # `(a, b) IN (?)` with a list
+        # `(a, b) IN (?, ?)` may have two rows, or the values of one.
+        self._rows = elements if not elements or _are_rows(elements) else [elements]
+        self._unclear = [each for each in self._rows if not all(map(is_known, each))]
+        self._known: dict[object, list[Any]] = {}
+        for each in self._rows:
+            if all(map(is_known, each)):
+                self._known.setdefault(_key(each), []).append(each)
+        self._lengths = set(map(len, self._rows))
+        self._kinds = {tuple(map(type, each)): each for each in self._rows}
+
+    def has(self, row: list[Value], equal: _Equal) -> Value:
+        """Whether the row is among them. Compares it with few of them, if possible.
+
+        Raises EvaluationFailed if one has another length.
+        """
+        if self._lengths - {len(row)}:
+            raise EvaluationFailed(f"IN needs rows of {len(row)} values")
+        same = comparison("=", equal)
+        for each in self._kinds.values():
+            same(row, each)  # It may refuse these types.
+        rows = self._rows
+        if all(map(is_known, row)):
+            rows = [*self._known.get(_key(row), ()), *self._unclear]
+        found: Value = False
+        for each in rows:
+            found = either(found, same(row, each))
+            if found is True:
+                break
+        return found
