@@ -20,7 +20,7 @@ from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Table
 from stele.query.values import ranges
 from stele.query.values.model import Value
-from stele.query.values.order import order_key
+from stele.query.values.order import TEXT, order_key
 from stele.query.values.ranges import Bound, Range
 from storage.index import encoding
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
@@ -215,8 +215,7 @@ class Keys(NamedTuple):
 def keys_of(wanted: Range) -> Keys | None:
     """Document keys that cover a range, possibly more; None if there are none."""
     low, high = wanted.span
-    text = order_key("")[0]
-    if low >= (text + 1,) or high <= (text,):
+    if low >= (TEXT + 1,) or high <= (TEXT,):
         return None
     first = (_text(low) or "")[:DOCUMENT_KEY_SIZE_BYTES_MAX]  # No key is longer.
     # The whole prefix enters the transaction's read set, so the longest one causes the fewest conflicts.
@@ -226,7 +225,7 @@ def keys_of(wanted: Range) -> Keys | None:
 
 
 def _text(bound: Bound) -> str | None:
-    return bound[1] if len(bound) > 1 and bound[0] == order_key("")[0] else None
+    return bound[1] if len(bound) > 1 and bound[0] == TEXT else None
 
 
 def _disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:

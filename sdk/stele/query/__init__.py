@@ -13,7 +13,7 @@ for _layer, _names in {
     "values": "answers ion_types like names ranges rows time_formats timestamps types wrong_types",
     "syntax": "comparisons expressions ion other_databases parser schema statements tree",
     "bind": "scope",
-    "execute": "frames run sorting windows",
+    "execute": "frames joins run sorting strict windows",
     "plan": "access_path advice changes explain past terms",
 }.items():
     for _name in _names.split():
@@ -23,12 +23,10 @@ for _name, _homes in {
     "exclude": "execute.columns",
     "functions": "values.functions values.arithmetic",
     "join_order": "plan.join_order bind.scope",
-    "joins": "execute.joins execute.run",
     "operators": "values.operators values.arithmetic values.model values.order",
-    "resolution": "execute.resolution bind.binder execute.run",
-    "selection": "plan.selection execute.run plan.statement",
-    "sources": "plan.sources bind.scope execute.run",
-    "strict": "execute.strict execute.run",
+    "resolution": "execute.resolution bind.binder",
+    "selection": "plan.selection plan.statement",
+    "sources": "plan.sources bind.scope",
     "tokens": "syntax.tokens values.names",
 }.items():
     moved(f"{__name__}.{_name}", *[f"{__name__}.{each}" for each in _homes.split()])

@@ -89,6 +89,8 @@ class Binder:
         self.dialect = dialect
         self.unreadable = unreadable
         self.collection_tables: set[str] = set()
+        """As in `Plan`."""
+
         self.fields_like_tables: set[int] = set()
         """The variables whose name an operator uses for the field of that name."""
 

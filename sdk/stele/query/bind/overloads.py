@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 from stele.query.bind import checks
 from stele.query.bind.binder import Binder
-from stele.query.bind.checks import COMPARISONS
 from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed, suggestion
 from stele.query.syntax.comparisons import COMPARING, is_row
@@ -71,7 +70,7 @@ def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value
         for each in node.operands:
             if isinstance(each, Literal_) and (type(each.value) is bool or is_number(each.value)):
                 raise binder.wrong("|| takes texts: write the whole in quotes", each)
-    if operator in COMPARISONS and any(
+    if operator in checks.COMPARISONS and any(
         wholes := [checks.instead_of_whole(binder, each, scope) for each in node.operands]
     ):
         return _of_values(_operator(binder, operators.OF_JSON[operator], node), max(wholes))
@@ -191,31 +190,28 @@ def aggregating(
     if binder.dialect.is_ion and function == "AVG":
         return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
     if function in ("SUM", "AVG") and not binder.dialect.refuses_wrong_types:
-        return lambda values: _certain(binder, compute(values), values, node)
+
+        def certain(values: list[Value]) -> Value:
+            found = compute(values)
+            if found is MISSING:  # It must not be so because numbers are stored as text.
+                check_at(binder, node, refuse_numeric, values)
+            return found
+
+        return certain
     if not binder.dialect.refuses_mixed_types or function not in ("MIN", "MAX"):
         return compute
 
     def compare(values: list[Value]) -> Value:
-        check_compared(binder, values, node)
+        check_at(binder, node, check_one_type, values)
         return compute(values)
 
     return compare
 
 
-def _certain(binder: Binder, found: Value, values: list[Value], node: Node) -> Value:
-    """The result of a sum, which must not be missing because numbers are stored as text."""
-    if found is MISSING:
-        try:
-            refuse_numeric(values)
-        except EvaluationFailed as error:
-            raise binder.failed(str(error), node) from None
-    return found
-
-
-def check_compared(binder: Binder, values: Iterable[Value], node: Node) -> None:
-    """Raise EvaluationFailed for known values of several types. `node` compares them."""
+def check_at(binder: Binder, node: Node, check: Callable[[list[Value]], None], values: list[Value]) -> None:
+    """Run a check of values, and give its error the position of `node`."""
     try:
-        check_one_type(values)
+        check(values)
     except EvaluationFailed as error:
         raise binder.failed(str(error), node) from None
 

@@ -301,7 +301,7 @@ class Compiler:
             root = table_prefix(self.binder, root, node, variable)
         steps = [self._step(each, scope) for each in node.steps]
         if self.strict is not None:
-            steps = [self.strict.step(step, tree) for step, tree in zip(steps, node.steps, strict=True)]
+            steps = [self.strict.step(*each) for each in zip(steps, node.steps, strict=True)]
         if self.dialect.is_ion:
             steps = [through(each) for each in steps]
         return followed(node, root, steps, absent)

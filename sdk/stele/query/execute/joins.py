@@ -33,16 +33,8 @@ class _Hashed(NamedTuple):
     have_times: bool
 
 
-class Sides(NamedTuple):
-    """The two sides of an equality condition; `name` is the name of the right one."""
-
-    left: Evaluate
-    right: Evaluate
-    name: str
-
-
 class Bound(NamedTuple):
-    """A condition such as `right < left`. `name` is the name of the right side."""
+    """A condition such as `right = left` or `right < left`. `name` is the name of the right side."""
 
     operator: str
     left: Evaluate
@@ -84,7 +76,7 @@ class Kept:
     """
 
     def __init__(
-        self, rights: Rows, sides: Sequence[Sides], bounds: Sequence[Bound] = (), *, finds_other_types: bool
+        self, rights: Rows, sides: Sequence[Bound], bounds: Sequence[Bound] = (), *, finds_other_types: bool
     ) -> None:
         self._rights = rights
         self._sides = sides
@@ -100,14 +92,16 @@ class Kept:
         return found
 
     def of(self, left: Row) -> Iterable[Row]:
-        if not self._sides:
-            return self._within(left) if self._bounds else self.all(left)
+        if not self._sides and not self._bounds:
+            return self.all(left)
         try:
-            values = [side.left(left) for side in self._sides]
+            values = [side.left(left) for side in self._sides or self._bounds]
         except EvaluationFailed:
             return self.all(left)
         if not all(map(is_known, values)):
             return ()
+        if not self._sides:
+            return self._within(left, values)
         hashed = self._hashed(left)
         if hashed.have_times or any(type(each) is Timestamp for each in values):
             values = [*map(as_time, values)]
@@ -117,13 +111,7 @@ class Kept:
         found = hashed.rows.get(keys, ())
         return chain(found, *others) if others else found
 
-    def _within(self, left: Row) -> Iterable[Row]:
-        try:
-            values = [bound.left(left) for bound in self._bounds]
-        except EvaluationFailed:
-            return self.all(left)
-        if not all(map(is_known, values)):
-            return ()
+    def _within(self, left: Row, values: Sequence[Value]) -> Iterable[Row]:
         keys, rows, failed, have_times = self._sorted(left)
         kinds = {order_key(each)[0] for each in values}
         # A time is compared with texts.

@@ -251,8 +251,8 @@ def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -
 
     def many(row: Row) -> Value:
         values = [one(row)]
-        for tree, step in behind:
-            if isinstance(tree, Each):
+        for each, step in behind:
+            if isinstance(each, Each):
                 values = [inner for value in values for inner in step(value, row)]
             else:
                 values = [step(value, row) for value in values]

@@ -44,6 +44,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import Bag, Value, as_whole, is_known, shown
 from stele.query.values.order import unique
+from stele.query.values.wrong_types import check_one_type
 
 _Bounds = Callable[[Row], tuple[int, int | None]]
 
@@ -348,7 +349,8 @@ class QueryPlanner:
             if not self.dialect.is_ion:
                 lefts, rights = alike_rows(lefts, rights)
             for name in compared:
-                overloads.check_compared(self.binder, [each.get(name) for each in (*lefts, *rights)], node)
+                column = [each.get(name) for each in (*lefts, *rights)]
+                overloads.check_at(self.binder, node, check_one_type, column)
             return combine(node.operator, lefts, rights, keep_all=node.keep_all)
 
         inner = scope.nested().bound(Variable("_1", scope.width))

@@ -336,17 +336,12 @@ class SourcePlanner:
         sides = [each for each in possible if each is not None]
         kept = partial(joins.Kept, finds_other_types=self.dialect.refuses_mixed_types)
         if not rights.slots:
-            if sides:
+            bounds = [] if sides else self._bounds_of(where, low, left.width, both.width)
+            if sides or bounds:
                 name = both.levels[0][len(left.levels[0])].name
-                fields = " AND ".join(f"{each.name}=?" for each in sides)
-                self.steps.add(f"SEARCH {name} USING HASH TABLE ({fields})")
-                return kept(rights.rows, sides)
-            bounds = self._bounds_of(where, low, left.width, both.width)
-            if bounds:
-                name = both.levels[0][len(left.levels[0])].name
-                fields = " AND ".join(f"{each.name}{each.operator}?" for each in bounds)
-                self.steps.add(f"SEARCH {name} USING SORTED COPY ({fields})")
-            return kept(rights.rows, (), bounds)
+                fields = " AND ".join(f"{each.name}{each.operator}?" for each in sides or bounds)
+                self.steps.add(f"SEARCH {name} USING {'HASH TABLE' if sides else 'SORTED COPY'} ({fields})")
+            return kept(rights.rows, sides, bounds)
         lookups = joins.Computed(rights.rows)
         table = table_of(node, left)
         if not sides or table is None or isinstance(node, Join):
@@ -364,7 +359,7 @@ class SourcePlanner:
             if uses.possible and start <= max(uses.possible) < end and min(uses.possible) >= low
         ]
 
-    def _sides(self, condition: Condition, low: int, width: int, end: int) -> joins.Sides | None:
+    def _sides(self, condition: Condition, low: int, width: int, end: int) -> joins.Bound | None:
         """The two sides of a join condition. None unless it is an equality between a left and a right row."""
         node, scope = condition
         if not isinstance(node, Operation) or node.operator != "=":
@@ -372,7 +367,7 @@ class SourcePlanner:
         for left, right in (node.operands, node.operands[::-1]):
             found = self._compared(left, right, scope, (low, width, end))
             if found is not None:
-                return joins.Sides(*found, name_of(right) or "…")
+                return joins.Bound("=", *found, name_of(right) or "…")
         return None
 
     def _bounds_of(

@@ -176,7 +176,7 @@ class Parser:
             case "IS":
                 return self.is_type(left, at)
             case "IN":
-                return self.among(left, self.collection_operand(), at)
+                return self.compared("IN", left, self.collection_operand(), at)
             case "LIKE" | "ILIKE":
                 pattern = self.expression(PREDICATE_POWER)
                 escape = self.expression(PREDICATE_POWER) if self.take("ESCAPE") else None
@@ -217,27 +217,13 @@ class Parser:
         return Operation(operator, (left, right), at=at)
 
     def compared(self, operator: str, left: Node, right: Node, at: int) -> Node:
-        """A comparison."""
+        """A comparison, IN or IS DISTINCT FROM."""
         if self.literals.are_exact:
-            return Operation(operator, (left, right), at=at)
+            return In(left, right, at=at) if operator == "IN" else Operation(operator, (left, right), at=at)
         try:
-            return comparisons.compared(operator, left, right, at)
-        except ValueError as error:
-            raise QueryInvalid(str(error), self.text, at) from None
-
-    def distinct(self, left: Node, right: Node, at: int) -> Node:
-        if self.literals.are_exact:
-            return Operation("IS DISTINCT FROM", (left, right), at=at)
-        try:
-            return comparisons.distinct(left, right, at)
-        except ValueError as error:
-            raise QueryInvalid(str(error), self.text, at) from None
-
-    def among(self, element: Node, collection: Node, at: int) -> Node:
-        if self.literals.are_exact:
-            return In(element, collection, at=at)
-        try:
-            return comparisons.among(element, collection, at)
+            if operator in _COMPARISONS:
+                return comparisons.compared(operator, left, right, at)
+            return (comparisons.among if operator == "IN" else comparisons.distinct)(left, right, at)
         except ValueError as error:
             raise QueryInvalid(str(error), self.text, at) from None
 
@@ -272,19 +258,15 @@ class Parser:
         """Parse the right side of IN: `(x)` is a list with one element."""
         begin = self.token
         operand = self.expression(PREDICATE_POWER)
-        is_list = begin.word == "(" and not isinstance(operand, Collection) and not self.is_query(operand)
+        is_list = begin.word == "(" and not isinstance(operand, (Collection, Select, SetOperation))
         return Collection((operand,), at=begin.at) if is_list else operand
-
-    def is_query(self, node: Node) -> bool:
-        """Whether a node is a SELECT or a set operation."""
-        return False
 
     def is_type(self, left: Node, at: int) -> Node:
         negated = self.take("NOT")
         token = self.token
         if self.take_all("DISTINCT", "FROM"):
             other = self.expression(PREDICATE_POWER)
-            differs = self.distinct(left, other, at)
+            differs = self.compared("IS DISTINCT FROM", left, other, at)
             return Operation("NOT", (differs,), at=at) if negated else differs
         if token.word not in TYPES | TRUTHS:
             raise self.wrong("a type such as NULL, MISSING or INT")
@@ -665,10 +647,7 @@ class Parser:
         if part not in _DATE_PARTS or not self.next_is(",", ahead=1) or self.next_is("INTERVAL", ahead=2):
             return self.date_with_interval(token)
         self.place += 1
-        arguments = []
-        while self.take(","):
-            arguments.append(self.expression())
-        self.need(")")
+        arguments = self.rest_of_items(")")
         return Call(token.word, tuple(arguments), part, at=token.at)
 
     def date_with_interval(self, token: Token) -> Node:

@@ -342,15 +342,11 @@ class _StatementParser(QueryParser):
         self.need("ON")
         table = self.name("the name of a table")
         self.need("(")
-        fields = [self.field_path()]
-        while self.take(","):
-            fields.append(self.field_path())
+        fields = self.listed(self.field_path)
         if self.next_is("ASC", "DESC"):
             raise QueryInvalid("an index has no direction: queries read it in both", self.text, self.token.at)
         self.need(")")
-        return Define(
-            CreateIndex(table.text, name or index_name(fields), tuple(fields), unique), table, at=at
-        )
+        return Define(CreateIndex(table.text, name or index_name(fields), fields, unique), table, at=at)
 
     def tags(self) -> dict[str, str]:
         """Parse ``WITH (aws_tags = `{'team': 'a'}`)``, which QLDB's clients send."""

@@ -66,9 +66,6 @@ class QueryParser(Parser):
         self.queries_named = 0
         """The total size of the named queries inserted so far."""
 
-    def is_query(self, node: Node) -> bool:
-        return isinstance(node, (Select, SetOperation))
-
     def unfinished(self) -> QueryInvalid:
         """The error for text after a statement. It often follows a misspelt word."""
         before = self.misspelt(self.tokens[self.place - 1])
@@ -175,10 +172,7 @@ class QueryParser(Parser):
     def values(self) -> Node:
         """Parse `VALUES (1, 2), (3, 4)` as a bag of arrays."""
         at = self.need("VALUES").at
-        rows = [self.expression()]
-        while self.take(","):
-            rows.append(self.expression())
-        return Collection(tuple(rows), is_bag=True, at=at)
+        return Collection(self.listed(self.expression), is_bag=True, at=at)
 
     def select(self) -> Select:
         self.enter()
@@ -249,10 +243,7 @@ class QueryParser(Parser):
         if token.word == "VALUE" and self.begins_expression(self.tokens[self.place + 1]):
             self.place += 1
             return OnlyValue(self.expression(), at=token.at)
-        columns = [self.column()]
-        while self.take(","):
-            columns.append(self.column())
-        return tuple(columns)
+        return self.listed(self.column)
 
     def begins_expression(self, token: Token) -> bool:
         """Whether the preceding VALUE is the keyword rather than the name of a field."""

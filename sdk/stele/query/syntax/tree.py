@@ -443,28 +443,31 @@ class Explain(Node):
 _Part = TypeVar("_Part", Aggregate, Window)
 
 
+def outermost(node: object, kinds: type | tuple[type, ...]) -> Iterator[Any]:
+    """The nodes of these kinds in a tree, from the left, without those inside them."""
+    rest = [node]
+    while rest:
+        each = rest.pop()
+        if isinstance(each, kinds):
+            yield each
+        elif isinstance(each, tuple):
+            rest += reversed(each)
+        elif isinstance(each, Node) and not isinstance(each, Field):
+            rest += [getattr(each, part.name) for part in reversed(fields(each))]
+
+
 def names_in(node: object) -> Iterator[Name]:
     """All names that may refer to variables or tables, including those in subqueries."""
-    if isinstance(node, Name):
-        yield node
-    elif isinstance(node, tuple):
-        for each in node:
-            yield from names_in(each)
-    elif isinstance(node, Node) and not isinstance(node, Field):
-        for each in fields(node):
-            yield from names_in(getattr(node, each.name))
+    return outermost(node, Name)
 
 
 def own_references(node: object) -> Iterator[Name | Path]:
     """The variables and fields that an expression names, without those in its subqueries."""
-    if isinstance(node, Name) or (isinstance(node, Path) and isinstance(node.root, Name)):
-        yield node
-    elif isinstance(node, tuple):
-        for each in node:
-            yield from own_references(each)
-    elif isinstance(node, Node) and not isinstance(node, (Field, Select, SetOperation)):
-        for each in fields(node):
-            yield from own_references(getattr(node, each.name))
+    for each in outermost(node, (Name, Path, Select, SetOperation)):
+        if isinstance(each, Path) and not isinstance(each.root, Name):
+            yield from own_references((each.root, each.steps))
+        elif isinstance(each, (Name, Path)):
+            yield each
 
 
 def name_of(node: Node) -> str | None:
@@ -498,25 +501,9 @@ def column_names(columns: tuple[Column, ...]) -> list[str | None]:
 
 
 def has_query(node: Node) -> bool:
-    rest: list[object] = [node]
-    while rest:
-        each = rest.pop()
-        if isinstance(each, (Select, SetOperation)):
-            return True
-        if isinstance(each, tuple):
-            rest += each
-        elif isinstance(each, Node):
-            rest += [getattr(each, part.name) for part in fields(each)]
-    return False
+    return any(outermost(node, (Select, SetOperation)))
 
 
 def own_parts(node: object, kind: type[_Part]) -> Iterator[_Part]:
     """The aggregates or windows of a query, without those in its subqueries."""
-    if isinstance(node, kind):
-        yield node
-    elif isinstance(node, tuple):
-        for each in node:
-            yield from own_parts(each, kind)
-    elif isinstance(node, Node) and not isinstance(node, (Select, SetOperation)):
-        for each in fields(node):
-            yield from own_parts(getattr(node, each.name), kind)
+    return (each for each in outermost(node, (kind, Select, SetOperation)) if isinstance(each, kind))

@@ -59,11 +59,15 @@ def whole(value: Any, to_whole: Callable[[Any], int] = int) -> int:
     return to_whole(value)
 
 
-def _arithmetic(operate: Callable[[float, float], float], exactly: Callable[[Any, Any], Decimal]) -> Binary:
+def _arithmetic(
+    operate: Callable[[float, float], float], exactly: Callable[[Any, Any], Decimal], *, divides: bool = False
+) -> Binary:
     """An operator. `exactly` computes it for decimals."""
 
     def compute(left: Value, right: Value) -> Value:
         if is_number(left) and is_number(right):
+            if divides and right == 0:
+                raise EvaluationFailed(_BY_ZERO)
             try:
                 if isinstance(left, Decimal) or isinstance(right, Decimal):
                     return _with_decimals(operate, exactly, left, right)
@@ -92,8 +96,6 @@ def _with_decimals(
 
 def _divide(left: float, right: float) -> float:
     """Divide. Two integers give an integer, as in SQL."""
-    if right == 0:
-        raise EvaluationFailed(_BY_ZERO)
     if type(left) is int and type(right) is int:
         quotient = abs(left) // abs(right)
         return quotient if (left < 0) == (right < 0) else -quotient
@@ -101,8 +103,6 @@ def _divide(left: float, right: float) -> float:
 
 
 def divide_decimals(left: Decimal | int, right: Decimal | int) -> Decimal:
-    if right == 0:
-        raise EvaluationFailed(_BY_ZERO)
     digits = len(Decimal(left).as_tuple().digits)
     context = Context(prec=digits + QUOTIENT_DIGITS, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[InvalidOperation])
     quotient = context.divide(left, right)
@@ -112,16 +112,8 @@ def divide_decimals(left: Decimal | int, right: Decimal | int) -> Decimal:
     return quotient
 
 
-def _decimal_remainder(left: Decimal | int, right: Decimal | int) -> Decimal:
-    if right == 0:
-        raise EvaluationFailed(_BY_ZERO)
-    return EXACT.remainder(left, right)
-
-
 def remainder(left: Any, right: Any) -> Any:
     """The remainder, with the sign of the dividend."""
-    if right == 0:
-        raise EvaluationFailed(_BY_ZERO)
     if type(left) is int and type(right) is int:
         rest = abs(left) % abs(right)
         return -rest if left < 0 else rest
@@ -177,34 +169,24 @@ def _with_dates(operator: str, compute: Binary) -> Binary:
 
 def _divide_fields(left: float, right: float) -> float:
     """Divide numbers of documents, where 5 may be 5.0: decimals are not cut off."""
-    if right == 0:
-        raise EvaluationFailed(_BY_ZERO)
     if type(left) is int and type(right) is int:
         return _divide(left, right) if left % right == 0 else left / right
     return float(_DIGITS.divide(Decimal(repr(left)), Decimal(repr(right))))
-
-
-def _remainder_of_fields(left: float, right: float) -> float:
-    """The remainder of decimal digits, so that 0.3 % 0.1 is 0."""
-    if right == 0 or (type(left) is int and type(right) is int):
-        found: float = remainder(left, right)
-        return found
-    return float(_DIGITS.remainder(Decimal(repr(left)), Decimal(repr(right))))
 
 
 ION_ARITHMETIC = {
     "+": _arithmetic(add, EXACT.add),
     "-": _arithmetic(sub, EXACT.subtract),
     "*": _arithmetic(mul, EXACT.multiply),
-    "/": _arithmetic(_divide, divide_decimals),
-    "%": _arithmetic(remainder, _decimal_remainder),
+    "/": _arithmetic(_divide, divide_decimals, divides=True),
+    "%": _arithmetic(remainder, EXACT.remainder, divides=True),
 }
 JSON_ARITHMETIC = {
     "+": _with_dates("+", _arithmetic(_in_decimals(add, _DIGITS.add), EXACT.add)),
     "-": _with_dates("-", _arithmetic(_in_decimals(sub, _DIGITS.subtract), EXACT.subtract)),
     "*": _arithmetic(_in_decimals(mul, _DIGITS.multiply), EXACT.multiply),
-    "/": _arithmetic(_divide_fields, divide_decimals),
-    "%": _arithmetic(_remainder_of_fields, _decimal_remainder),
+    "/": _arithmetic(_divide_fields, divide_decimals, divides=True),
+    "%": _arithmetic(_in_decimals(remainder, _DIGITS.remainder), EXACT.remainder, divides=True),
 }
 
 

@@ -121,12 +121,7 @@ def _coalesce(*values: Value) -> Value:
 
 def _extreme(choose: Callable[..., Value]) -> Callable[..., Value]:
     """GREATEST and LEAST, which ignore unknown values."""
-
-    def compute(*values: Value) -> Value:
-        known = [each for each in values if each is not None and each is not MISSING]
-        return choose(known, key=order_key, default=None)
-
-    return compute
+    return lambda *values: choose(filter(is_known, values), key=order_key, default=None)
 
 
 def _tuple_union(*values: Value) -> Value:

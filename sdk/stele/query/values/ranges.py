@@ -126,7 +126,7 @@ def exactly(value: Value) -> Span:
     """The span of one value; for an array, an object or null, that of the whole type."""
     key = order_key(value)
     if value is None or isinstance(value, (list, dict)):
-        return Span((key[0],), (key[0] + 1,))
+        return like_type(value)
     return Span(key, (*key, True))
 
 

@@ -40,14 +40,12 @@ def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) ->
     """The predicate of `IS`."""
     if type_ == "MISSING":
         return lambda value: value is MISSING
-    if type_ == "NULL":
+    if type_ in ("NULL", "UNKNOWN"):
         return lambda value: value is None or value is MISSING
     if type_ == "ANY":
         return lambda value: value is not MISSING
     if type_ in ("TRUE", "FALSE"):
         return lambda value: value is (type_ == "TRUE")
-    if type_ == "UNKNOWN":
-        return lambda value: value is None or value is MISSING
     if type_ in _WHOLE:
         if is_ion and type_ in _UNBOUNDED_IN_ION:
             return lambda value: type(value) is int
