@@ -44,7 +44,6 @@ from node.api.edge.server import CANCEL_TIMEOUT_S, Dispatcher, HttpServer, Parts
 from node.api.edge.starting import Opening
 from node.api.edge.tls_site import TlsSite
 from node.api.v1.operations import Health, OpenApiDocument
-from node.api.v1.query_workers import QueryWorkers
 from node.api.v1.restarts import majority_lost_without
 from node.api.v1.routes import ROUTES
 from node.api.v1.streams import ChangeStreams
@@ -63,6 +62,7 @@ from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
 from node.ledger.sessions import Sessions
 from node.qldb.routes import ROUTES as QLDB_ROUTES
+from node.service.query_workers import QueryWorkers
 from node.stamps import Stamps
 from node.stderr_queue import drain_stderr
 from node.telemetry import (

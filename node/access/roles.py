@@ -9,6 +9,7 @@ from typing import Literal, get_args
 import msgspec
 
 from node.ledger.own_ledgers import ACCESS_LEDGER, SYSTEM_LEDGER
+from node.problems import Problem
 
 Permission = Literal[
     "public",
@@ -132,3 +133,28 @@ RESERVED = frozenset((ANONYMOUS.name, NODE.name, ROOT.name))
 def role_with(permission: Permission) -> Role:
     """The narrowest role that has the permission."""
     return min((role for role in ROLES if permission in ROLES[role]), key=lambda role: len(ROLES[role]))
+
+
+def require(
+    principal: Principal,
+    permission: Permission,
+    ledger: str | None = None,
+    table: str | None = None,
+    *,
+    partly: bool = False,
+) -> None:
+    """Raise Problem (forbidden) unless the principal has the permission.
+
+    Call this before looking up the ledger, so that the answer does not reveal whether it exists.
+    """
+    if principal.may(permission, ledger, table, partly=partly):
+        return
+    where = "the cluster" if ledger is None else f"ledger {ledger!r}"
+    if table is not None:
+        where = f"table {table!r} of {where}"
+    raise Problem(
+        "forbidden",
+        f"{principal.name!r} lacks the permission {permission!r} on {where}, which the role "
+        f"{role_with(permission)!r} has",
+        permission=permission,
+    )

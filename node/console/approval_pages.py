@@ -10,11 +10,12 @@ from msgspec import UNSET, UnsetType
 
 from node import limits
 from node.api.edge.bodies import Bodies
-from node.api.edge.problems import CONTENT_TYPE, Problem
+from node.api.edge.problems import CONTENT_TYPE, problem_response
 from node.api.edge.route import JSON, Call, Content, Routes
 from node.console.contents import Changes, compare, laid_out
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import HEADERS, HTML, ROOT, check_own_form, page, show, show_of_ledger
+from node.problems import Problem
 
 ROUTES = Routes("console", ROOT)
 
@@ -198,7 +199,7 @@ async def _passed_on(call: Call, api: OwnApi, bodies: Bodies, what: str) -> web.
     except Refused as refused:
         status, kind, body = refused.status, CONTENT_TYPE, refused.body
     except Problem as problem:
-        answer = problem.response(call.request_id)
+        answer = problem_response(problem, call.request_id)
         answer.headers.update(HEADERS)
         return answer
     headers = {**HEADERS, "Content-Type": kind, "Cache-Control": "no-store"}

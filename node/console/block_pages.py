@@ -8,11 +8,11 @@ from msgspec import UnsetType
 
 from node import limits
 from node.api.edge.parameters import Query, Seq
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
 from node.console.contents import preview
 from node.console.own_api import OwnApi
 from node.console.pages import HTML, ROOT, page, show_of_ledger
+from node.problems import Problem
 from stele.verify.shape import Header, Information, Leaf, Revision
 
 ROUTES = Routes("console", ROOT)

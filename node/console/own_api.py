@@ -22,9 +22,9 @@ from node import limits
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY
-from node.api.edge.problems import TYPE_PREFIX, Problem
 from node.api.edge.route import Call
 from node.config import Config
+from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.route import is_downgrade
 

@@ -14,10 +14,10 @@ from aiohttp import web
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from node import limits
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Content
 from node.background import on_thread
 from node.console.own_api import OwnApi, Refused
+from node.problems import Problem
 from stele.format.visible import escape, make_visible
 
 ROOT = "/console"

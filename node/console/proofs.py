@@ -9,10 +9,11 @@ from aiohttp import web
 from msgspec import UNSET, UnsetType
 
 from node.api.edge.parameters import Cosigners, Query, Seq, Version
-from node.api.edge.problems import CONTENT_TYPE, Problem
+from node.api.edge.problems import CONTENT_TYPE, problem_response
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HEADERS, ROOT
+from node.problems import Problem
 
 ROUTES = Routes("console", ROOT)
 
@@ -89,7 +90,7 @@ async def _passed_on(call: Call, api: OwnApi, *path: str, kind: str = JSON, **qu
         status = 200 if "proof" in refused.members else refused.status
         kind, body = CONTENT_TYPE, refused.body
     except Problem as problem:
-        answer = problem.response(call.request_id)
+        answer = problem_response(problem, call.request_id)
         answer.headers.update(HEADERS)
         return answer
     headers = {**HEADERS, "Content-Type": kind, "Cache-Control": "no-store"}

@@ -9,10 +9,10 @@ from aiohttp import web
 from node import limits
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import Query
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
 from node.console.own_api import COOKIE, OwnApi, Refused
 from node.console.pages import FORM, HTML, ROOT, SIGN_IN, check_own_form, page, redirect, render
+from node.problems import Problem
 
 ROUTES = Routes("console", ROOT)
 

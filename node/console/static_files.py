@@ -8,9 +8,9 @@ from pathlib import PurePath
 
 from aiohttp import web
 
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Content, Routes
 from node.console.pages import HEADERS, ROOT
+from node.problems import Problem
 
 ROUTES = Routes("console", f"{ROOT}/assets")
 

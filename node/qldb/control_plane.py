@@ -15,11 +15,10 @@ from msgspec import Meta
 from node import limits
 from node.access.aws_signature import parse_signature
 from node.access.deletions import Deletions
+from node.access.roles import require
 from node.api.edge.answers import Response, WholeAnswer
-from node.api.edge.gate import require
 from node.api.edge.parameters import RawQuery
 from node.api.edge.route import FORWARDED_REGION, JSON, Call, Routes
-from node.api.v1.writes import Writer
 from node.ledger.reads import Reads
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
@@ -27,6 +26,7 @@ from node.qldb.front import Front
 from node.qldb.properties import LedgerProperties, Mode, key_of
 from node.qldb.strand import Strand, Strands
 from node.query.qldb_blocks import ProvedRevision, ShowBlock, ShowRevision
+from node.service.writer import Writer
 from stele.format.names import OWN_LEDGERS
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion import IonValue, read_text, write_text
@@ -94,6 +94,7 @@ class Ledgers:
     All raise QldbError, NotLeader, and errors that have a Problem (node.api.edge.failures).
     """
 
+    front: Front
     reads: Reads
     writer: Writer
     deletions: Deletions
@@ -246,7 +247,7 @@ class Ledgers:
         strand = await self.strand(call, name)
         require(call.principal, "read", name)
         number = _number(strand, asked.block_address, "BlockAddress")
-        block = await self.conversions.execute(call, ShowBlock(strand.block(number)))
+        block = await self.conversions.execute(self.front.sender(call), ShowBlock(strand.block(number)))
         answer = {"Block": {"IonText": block.decode()}}
         if asked.digest_tip_address is not None:
             answer["Proof"] = _text(_path(strand, number, asked.digest_tip_address))
@@ -256,7 +257,9 @@ class Ledgers:
         strand = await self.strand(call, name)
         require(call.principal, "read", name)
         number = _number(strand, asked.block_address, "BlockAddress")
-        shown = await self.conversions.execute(call, ShowRevision(strand.block(number), asked.document_id))
+        shown = await self.conversions.execute(
+            self.front.sender(call), ShowRevision(strand.block(number), asked.document_id)
+        )
         if not shown:
             raise QldbError(
                 "InvalidParameterException",

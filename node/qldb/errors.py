@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from node.api.edge.answers import WholeAnswer
-from node.api.edge.problems import Problem
+from node.problems import Problem
 
 STATUSES: Mapping[str, int] = {
     "BadRequestException": 400,

@@ -16,7 +16,6 @@ from consensus.replica import Replica
 from node.access.aws_credentials import AwsCredentials, UnknownKey, WrongSignature
 from node.access.aws_signature import ALGORITHM
 from node.access.roles import NOBODY
-from node.api.edge import problems
 from node.api.edge.answers import Response, WholeAnswer
 from node.api.edge.bodies import Bodies
 from node.api.edge.connection import Connection
@@ -24,10 +23,13 @@ from node.api.edge.denials import Denials
 from node.api.edge.failures import problem_of
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
-from node.api.edge.problems import Problem, ProblemDocument
+from node.api.edge.problems import CONTENT_TYPE
 from node.api.edge.route import FORWARDED, Call
+from node.api.edge.sender import HttpSender
 from node.api.edge.tracebacks import drop_tracebacks
+from node.problems import TYPE_PREFIX, Problem, ProblemDocument
 from node.qldb.errors import DENIALS, QldbError, error_of
+from node.service.writer import Writer
 
 LEADER_POLL_S = 0.05
 
@@ -55,6 +57,10 @@ class Front:
     replica: Replica
     forwarder: Forwarder
     denials: Denials
+    writer: Writer
+
+    def sender(self, call: Call) -> HttpSender:
+        return HttpSender(call, self.writer, self.check_again)
 
     async def answer(self, call: Call, media_type: str, work: Work, patience: Patience = _NONE) -> Response:
         """Run `work` on the leader with the request's body, and convert errors.
@@ -162,7 +168,7 @@ def _is_signed(call: Call) -> bool:
 
 def _checked(response: Response) -> Response:
     """Return the leader's answer. Raises Problem if it is a problem of Stele's API."""
-    if isinstance(response, WholeAnswer) and response.headers.get("Content-Type") == problems.CONTENT_TYPE:
+    if isinstance(response, WholeAnswer) and response.headers.get("Content-Type") == CONTENT_TYPE:
         found = msgspec.json.decode(response.body, type=ProblemDocument)
-        raise Problem(found.kind.removeprefix(problems.TYPE_PREFIX), found.detail)
+        raise Problem(found.kind.removeprefix(TYPE_PREFIX), found.detail)
     return response

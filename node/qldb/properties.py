@@ -11,9 +11,9 @@ from typing import Literal
 
 import msgspec
 
-from node.api.v1.writes import Writer
 from node.ledger.own_ledgers import ACCESS_LEDGER, make_table
 from node.qldb.errors import QldbError
+from node.service.writer import Writer
 from stele.format.canonical import canonicalize
 from storage.commands import Condition, Operation, Transact
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 import msgspec
 
 from node import limits
-from node.api.v1.statement_reads import StatementReads, former_tables_of, tables_of
 from node.qldb.strand import Strand, Strands
 from node.query import qldb_blocks
 from node.query.reading import Page, Wanted
+from node.service.statement_reads import StatementReads, former_tables_of, tables_of
 from stele.qldb.document import to_json
 from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue

@@ -11,12 +11,9 @@ from typing import Any
 import msgspec
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import Response
-from node.api.edge.failures import refusal
-from node.api.edge.gate import require
 from node.api.edge.route import Call, Routes
-from node.api.v1.statements import check_permissions
-from node.api.v1.writes import Writer
 from node.ledger.committer import CommitUnknown
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
@@ -29,6 +26,7 @@ from node.qldb.properties import LedgerProperties, key_of
 from node.qldb.sessions import DriverSessions, Open, Redaction, Session, ledger_of
 from node.qldb.statements import DriverStatements, check_definition
 from node.query.qldb_blocks import HashStatement, Statement
+from node.service.writer import Writer, check_permissions, refusal
 from stele.format.names import OWN_LEDGERS
 from stele.qldb.errors import InvalidId, InvalidIon
 from stele.qldb.ids import id_bytes, id_text
@@ -174,9 +172,10 @@ class SessionCommands:
 
     async def _execute(self, call: Call, session: Session, asked: commands.ExecuteStatement) -> _Members:
         found = self._current(session, asked.transaction_id)
+        sender = self.front.sender(call)
         parameters = [each.ion() for each in asked.parameters or ()]
         try:
-            digest = await self.conversions.execute(call, HashStatement(asked.statement, parameters))
+            digest = await self.conversions.execute(sender, HashStatement(asked.statement, parameters))
         except InvalidIon as error:
             raise QldbError("BadRequestException", f"a parameter cannot be read: {error}") from error
         # A failed statement is part of the digest, too, because the driver has hashed it.
@@ -186,10 +185,10 @@ class SessionCommands:
             async with self.transactions.using(found.id, session.ledger, session.principal) as transaction:
                 transaction.grow(len(kept))
                 rows, documents = await self.statements.run(
-                    call, transaction, found, asked.statement, parameters
+                    sender, transaction, found, asked.statement, parameters
                 )
                 await self.front.check_again(call)
-                check_permissions(call, transaction)
+                check_permissions(call.principal, transaction)
         except (SessionUnknown, SessionExpired) as error:
             self._close(session)
             raise _ended(asked.transaction_id, error) from error
@@ -219,13 +218,8 @@ class SessionCommands:
     # Committing.
 
     async def _commit(self, call: Call, session: Session, asked: commands.CommitTransaction) -> _Members:
-        answer = {
-            "TransactionId": asked.transaction_id,
-            "CommitDigest": asked.commit_digest,
-            "ConsumedIOs": _consumed(0),
-        }
         if session.committed == (asked.transaction_id, asked.commit_digest):
-            return answer  # The driver did not receive the first answer.
+            return _committed(asked)  # The driver did not receive the first answer.
         if session.begun_commit == asked.transaction_id:
             return await self._settled(call, session.token, asked)
         found = self._current(session, asked.transaction_id)
@@ -241,18 +235,18 @@ class SessionCommands:
         finally:
             self._close(session)
         session.committed = asked.transaction_id, asked.commit_digest
-        return answer
+        return _committed(asked)
 
     async def _write(self, call: Call, transaction: Transaction, found: Open) -> None:
         (ledger,) = call.names
-        check_permissions(call, transaction)
+        check_permissions(call.principal, transaction)
         for _, change in found.definitions:
-            check_definition(call, change)
-        stamps, by = self.writer.stamps, call.principal.name
+            check_definition(call.principal, ledger, change)
+        stamps, by, sender = self.writer.stamps, call.principal.name, self.front.sender(call)
         command = transaction.command(found.id, stamps.now_us(), by, stamps)
         is_block = bool(found.definitions) or not transaction.only_reads
         if is_block:
-            information = await self.statements.information(call, transaction, found, command)
+            information = await self.statements.information(sender, transaction, found, command)
             command = msgspec.structs.replace(command, information=information)
         if transaction.only_reads or found.definitions:
             # In QLDB, read-only transactions can conflict, too. Schema changes cannot be undone later, so
@@ -269,9 +263,12 @@ class SessionCommands:
                 key = key_of(transaction.view.ledger_id, id_text(tx))
                 await self.properties.change(key, by, tags=change.tags)
             await self.front.check_again(call)
-            check_definition(call, change)
-            made = self.statements.command(call, tx, change, transaction.view.ledger_id)
-            submitted = self.writer.erase(made) if isinstance(made, Erase) else self.writer.define(call, made)
+            check_definition(call.principal, ledger, change)
+            made = self.statements.command(transaction.view, by, tx, change)
+            if isinstance(made, Erase):
+                submitted = self.writer.erase(made)
+            else:
+                submitted = self.writer.define(made, call.principal, sender.import_id())
             outcome = await self._outcome(ledger, tx, by, submitted)
             # An earlier attempt may have committed the erasure without the other changes.
             if not (has_several and isinstance(outcome, Refused) and outcome.reason == "already-erased"):
@@ -280,7 +277,7 @@ class SessionCommands:
             conditions = tuple([each for each in command.conditions if each.table != CATALOGUE_TABLE])
             command = msgspec.structs.replace(command, conditions=conditions)
         await self.front.check_again(call)
-        check_permissions(call, transaction)
+        check_permissions(call.principal, transaction)
         _check(await self._outcome(ledger, found.id, by, self.writer.committer.submit(command)))
 
     async def _outcome(self, ledger: str, tx: bytes, by: str, submitted: Any) -> Outcome | None:
@@ -305,11 +302,15 @@ class SessionCommands:
         except (InvalidId, LedgerUnknown, SessionUnknown) as error:
             raise QldbError("InvalidSessionException", "No such session") from error
         _check(outcome)
-        return {
-            "TransactionId": asked.transaction_id,
-            "CommitDigest": asked.commit_digest,
-            "ConsumedIOs": _consumed(0),
-        }
+        return _committed(asked)
+
+
+def _committed(asked: commands.CommitTransaction) -> _Members:
+    return {
+        "TransactionId": asked.transaction_id,
+        "CommitDigest": asked.commit_digest,
+        "ConsumedIOs": _consumed(0),
+    }
 
 
 def _check_rows(call: Call, found: Open) -> None:

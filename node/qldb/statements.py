@@ -4,19 +4,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import assert_never
 
 from msgspec.structs import replace
 
 from node import limits
-from node.api.edge.connection import unless_client_leaves
-from node.api.edge.gate import require
-from node.api.edge.route import Call
-from node.api.v1.query_workers import QueryWorkers
-from node.api.v1.statements import check_name
-from node.api.v1.views import Views
-from node.api.v1.writes import Definition as SchemaCommand
-from node.api.v1.writes import Writer
+from node.access.roles import Principal, require
 from node.ledger.transaction import Transaction
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
@@ -27,13 +19,17 @@ from node.qldb.strand import Strands
 from node.query.ion_codec import row_of
 from node.query.qldb_blocks import MakeInformation, Written, parameter
 from node.query.worker import Ask
+from node.service.sender import Sender
+from node.service.statements import Statements, check_name, command_of
+from node.service.views import Views
+from node.service.writer import Definition as SchemaCommand
+from node.service.writer import Writer
 from stele.format.names import check_table_name
 from stele.qldb.ids import id_text
 from stele.query.schema import (
     CreateIndex,
     CreateTable,
     DropIndex,
-    DropTable,
     SchemaChange,
     Table,
     UndropTable,
@@ -41,7 +37,6 @@ from stele.query.schema import (
 from storage import commands
 from storage.index.definition import check as check_index
 from storage.journal.blocks import decode_leaf
-from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.view import View
 
 # A block's address as a parameter or an Ion literal, and the ids of a table and a document.
@@ -51,22 +46,22 @@ _redaction = re.compile(
 ).fullmatch
 
 
-def check_definition(call: Call, change: Definition) -> None:
+def check_definition(principal: Principal, ledger: str, change: Definition) -> None:
     """Raise Problem (forbidden) if the sender may not make this schema change or erasure."""
     table = (change.table_id if isinstance(change, UndropTable) else change.table).partition("@")[0]
-    require(call.principal, "erase" if isinstance(change, Redaction) else "define", call.names[0], table)
+    require(principal, "erase" if isinstance(change, Redaction) else "define", ledger, table)
 
 
 @dataclass
 class DriverStatements:
     views: Views
     writer: Writer
-    workers: QueryWorkers
+    statements: Statements
     strands: Strands
     conversions: Conversions
 
     async def run(
-        self, call: Call, transaction: Transaction, open_: Open, text: str, parameters: list[bytes | str]
+        self, sender: Sender, transaction: Transaction, open_: Open, text: str, parameters: list[bytes | str]
     ) -> tuple[list[bytes], int]:
         """Run a statement; return its rows (binary Ion in base64) and the documents read.
 
@@ -74,35 +69,19 @@ class DriverStatements:
         """
         redaction = _redaction(text)
         if redaction is not None and redaction.groups().count(None) == len(parameters):
-            return [await self._redact(call, transaction.view, open_, redaction, parameters)], 1
-        reads = DriverReads(call, self.views, transaction.view, transaction, strands=self.strands)
-        pieces: list[bytes] = []
-
-        async def take(lines: bytes) -> None:
-            pieces.append(lines)
-
+            return [await self._redact(sender, transaction.view, open_, redaction, parameters)], 1
+        reads = DriverReads(sender, self.views, transaction.view, transaction, strands=self.strands)
+        size_bytes_max = limits.QLDB_UNREAD_SIZE_BYTES_MAX
+        ask = Ask(text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text)
         with reads.tables() as tables:
-            ask = Ask(
-                text,
-                list(parameters),
-                [*(each for each in tables if each.name not in open_.created), *map(Table, open_.created)],
-                None,
-                limits.QLDB_UNREAD_SIZE_BYTES_MAX,
-                OPERATIONS_PER_TRANSACTION_MAX,
-                limits.TRANSACTION_SIZE_BYTES_MAX,
-                "ion",
-                ledger_id=transaction.view.ledger_id,
-                transaction=open_.text,
-            )
-            async with unless_client_leaves(call):
-                found = await self.workers.answer(ask, reads.page, take)
+            known = [*(each for each in tables if each.name not in open_.created), *map(Table, open_.created)]
+            found = await self.statements.evaluate(reads, known, ask)
         open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
         if found.schema_change is not None:
+            row = self._define(sender, transaction.view, open_, found.schema_change)
             if isinstance(found.schema_change, CreateTable):
-                row = self._define(call, transaction.view, open_, found.schema_change)
                 transaction.create_table(found.schema_change.table)
-                return [row], 1
-            return [self._define(call, transaction.view, open_, found.schema_change)], 1
+            return [row], 1
         place = len(open_.statements) - 1
         for each in found.writes:
             transaction.write(each.table, each.key, each.document)
@@ -110,10 +89,10 @@ class DriverStatements:
             if place not in writers:
                 writers.append(place)
             open_.hashes[each.table, each.key] = each.hash
-        return b"".join(pieces).splitlines(), found.documents_read
+        return found.lines.splitlines(), found.documents_read
 
     async def information(
-        self, call: Call, transaction: Transaction, open_: Open, command: commands.Transact
+        self, sender: Sender, transaction: Transaction, open_: Open, command: commands.Transact
     ) -> bytes:
         """Build the information of the transaction's block, with QLDB's hashes."""
         view, created = transaction.view, open_.created
@@ -137,10 +116,10 @@ class DriverStatements:
                 )
             )
         made = MakeInformation(open_.text, command.at, open_.statements, written)
-        return await self.conversions.execute(call, made)
+        return await self.conversions.execute(sender, made)
 
     async def _redact(
-        self, call: Call, view: View, open_: Open, redaction: re.Match[str], parameters: list[bytes | str]
+        self, sender: Sender, view: View, open_: Open, redaction: re.Match[str], parameters: list[bytes | str]
     ) -> bytes:
         """Add an erasure, executed at the commit. Returns a row that describes it."""
         if max(map(len, [redaction[0], *parameters])) > limits.QLDB_CONVERTED_AT_ONCE_SIZE_BYTES_MAX:
@@ -155,7 +134,7 @@ class DriverStatements:
         table = self.strands.table_of(view.ledger, table_id)
         if number is None or table is None:
             raise QldbError("BadRequestException", "there is no such block, or no such table")
-        require(call.principal, "erase", view.ledger, table.partition("@")[0])
+        require(sender.principal, "erase", view.ledger, table.partition("@")[0])
         leaves = map(decode_leaf, self.writer.store.journal(view.ledger).block(strand.seq(number)).leaves)
         version = next((leaf.version for leaf in leaves if (leaf.table, leaf.key) == (table, document)), None)
         if version is None:
@@ -174,7 +153,7 @@ class DriverStatements:
             }
         )
 
-    def _define(self, call: Call, view: View, open_: Open, change: SchemaChange) -> bytes:
+    def _define(self, sender: Sender, view: View, open_: Open, change: SchemaChange) -> bytes:
         """Add a schema change, executed at the commit.
 
         Returns a row with the table's id.
@@ -184,10 +163,10 @@ class DriverStatements:
             found_id = self.strands.table_of(view.ledger, change.table_id)
             if found_id is None:
                 raise QldbError("BadRequestException", f"No table with id {change.table_id}")
-            require(call.principal, "define", view.ledger, found_id.partition("@")[0])
+            require(sender.principal, "define", view.ledger, found_id.partition("@")[0])
             open_.definitions.append((tx, UndropTable(found_id)))
             return row_of({"tableId": change.table_id})
-        require(call.principal, "define", view.ledger, change.table)
+        require(sender.principal, "define", view.ledger, change.table)
         found = view.table(change.table)
         exists = found is not None and found.state == "active"
         if isinstance(change, CreateTable):
@@ -225,38 +204,16 @@ class DriverStatements:
         open_.definitions.append((tx, change))
         return row_of({"tableId": table_id})
 
-    def command(
-        self, call: Call, tx: bytes, change: Definition, ledger_id: bytes
-    ) -> SchemaCommand | commands.Erase:
+    def command(self, view: View, by: str, tx: bytes, change: Definition) -> SchemaCommand | commands.Erase:
         """The command that executes a schema change or erasure at the commit.
 
-        `ledger_id` is that of the transaction's ledger. Another one may have its name by then.
+        It has the id of the ledger in `view`, because another one may have its name by then.
         """
-        (ledger,) = call.names
-        stamps, by = self.writer.stamps, call.principal.name
-        made = tx, stamps.now_us(), by, stamps.salt(), ledger_id
-        match change:
-            case CreateTable(table=table):
-                return commands.CreateTable(ledger, table, *made)
-            case DropTable(table=table):
-                return commands.DropTable(ledger, table, *made)
-            case CreateIndex(table=table, fields=fields, unique=unique, name=name):
-                return commands.CreateIndex(ledger, table, name, fields, unique, *made)
-            case DropIndex(table=table, index=index):
-                return commands.DropIndex(ledger, table, index, *made)
-            case UndropTable(table_id):
-                return commands.UndropTable(ledger, table_id.partition("@")[0], table_id, *made)
-            case Redaction(table, key, version):
-                reason = "redacted by a client of QLDB"
-                return commands.Erase(
-                    ledger,
-                    table,
-                    key,
-                    (version,),
-                    reason,
-                    *made[:3],
-                    ledger_id=ledger_id,
-                    ignores_deletions=True,
-                )
-            case _:
-                assert_never(change)
+        stamps = self.writer.stamps
+        made = tx, stamps.now_us(), by, stamps.salt(), view.ledger_id
+        if not isinstance(change, Redaction):
+            return command_of(view.ledger, change, made)
+        erased = change.table, change.key, (change.version,), "redacted by a client of QLDB"
+        return commands.Erase(
+            view.ledger, *erased, *made[:3], ledger_id=view.ledger_id, ignores_deletions=True
+        )

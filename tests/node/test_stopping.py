@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from node import certificates, limits
-from node.api.v1.views import Views
 from node.certificates import credential_files
+from node.service.views import Views
 from node.trust.keys.signing_keys import create_log_key
 from storage.engine import Engine
 from storage.errors import InvariantBroken

@@ -13,8 +13,9 @@ from aiohttp import HttpVersion11, web
 
 from node import limits
 from node.api.edge.connection import PART_SIZE_BYTES, Connection
-from node.api.edge.problems import SERVER, Problem
+from node.api.edge.problems import SERVER
 from node.api.edge.route import JSON, NDJSON, Call
+from node.problems import Problem
 from stele.format.times import format_time
 from storage.view import Revision
 

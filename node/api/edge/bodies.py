@@ -17,8 +17,8 @@ from node import limits
 from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.connection import check_client
 from node.api.edge.parameters import field_problem
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call
+from node.problems import Problem
 from stele.format.errors import CanonicalError
 
 _SLUGS = {

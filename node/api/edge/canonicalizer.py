@@ -15,9 +15,9 @@ from typing import BinaryIO, cast
 from node import limits
 from node.api.edge.canonical_process import ask, canonical_parts
 from node.api.edge.connection import check_client
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call
 from node.background import on_thread
+from node.problems import Problem
 from stele.child_process import module_command, module_environment
 
 

@@ -16,10 +16,11 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from node import limits
 from node.api.edge.heads import BoundedHeads
-from node.api.edge.problems import SERVER, Problem
+from node.api.edge.problems import SERVER, problem_response
 from node.api.edge.route import Call
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
+from node.problems import Problem
 
 _log = structlog.get_logger("node.http")
 
@@ -364,7 +365,7 @@ class Connection(BoundedHeads):
         else:
             _log.error("a connection failed", exc_info=exc)
             problem = Problem("internal-error", "the server failed")
-        response = problem.response("")
+        response = problem_response(problem, "")
         response.headers["Server"] = SERVER
         response.force_close()
         return response

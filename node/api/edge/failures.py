@@ -19,18 +19,19 @@ from node.access.approvers import ApproversRefused
 from node.access.deletions import MembersBehind
 from node.access.erasure_switch import ErasureNotAllowed
 from node.access.registry import AccessRefused
-from node.api.edge.problems import Problem
 from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, ShuttingDown, StreamInterrupted
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.reads import NotCaughtUp
 from node.ledger.sessions import SessionExpired, SessionUnknown, TooManySessions
+from node.problems import Problem
 from node.trust.checkpoints import LogKeyMissing
 from node.upkeep.clocks import ClockUntrusted
 from node.upkeep.disk_space import DiskReserveReached
 from node.upkeep.membership import ChangeInProgress
 from node.upkeep.quotas import QuotaExceeded
 from node.upkeep.upgrading import UpgradeIncomplete
+from stele.format.deprecation import moved
 from stele.format.times import format_time
 from storage.errors import (
     BlockUnknown,
@@ -42,7 +43,6 @@ from storage.errors import (
     TableDropped,
     TableUnknown,
 )
-from storage.outcomes import Refused
 
 _SLUGS: dict[type[Exception], str] = {
     LedgerUnknown: "ledger-unknown",
@@ -79,23 +79,6 @@ _SLUGS: dict[type[Exception], str] = {
     TooManySessions: "session-limit",
 }
 
-# Replicas store the text of a refusal, so it cannot be reworded in the state machine.
-_KEY_FORGOTTEN = (
-    "the ledger has forgotten idempotency keys with this expiry date, so a request with this key may have "
-    "been carried out: look, and use a new key if there was none; if the key is new, correct the client's "
-    "clock, or, if the nodes' clocks were ahead, give a key that does not expire"
-)
-_REFUSALS = {
-    "document-missing": "not-found",
-    "table-exists": "condition-failed",
-    "revision-unknown": "not-found",
-    "index-invalid": "invalid-field",
-    "malformed": "invalid-field",
-    "transaction-id-used": "invalid-header",
-}
-"""Refusals whose problem has a different name."""
-
-
 _MEMBERSHIP_REFUSALS = {"not-caught-up": "member-not-caught-up", "not-ready": "leader-not-ready"}
 """Refusals of a membership change whose problem has a different name."""
 
@@ -124,18 +107,4 @@ def problem_of(error: Exception) -> Problem | None:
     return None
 
 
-def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
-    """The problem for a command that the state machine refused.
-
-    `tx` is its transaction id, if its outcome can be looked up.
-    """
-    slug = _REFUSALS.get(refused.reason, refused.reason)
-    if refused.reason == "document-missing" and refused.current_version is not None:
-        slug = "gone"
-    return Problem(
-        slug,
-        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else refused.detail,
-        tx=UNSET if tx is None else tx.hex(),
-        condition=UNSET if refused.condition is None else refused.condition,
-        current_version=UNSET if refused.current_version is None else refused.current_version,
-    )
+moved(__name__, "node.service.writer")

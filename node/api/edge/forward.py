@@ -35,7 +35,7 @@ from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
 from node.api.edge.connection import Connection, check_client, unless_client_leaves
 from node.api.edge.problems import CONTENT_TYPE as PROBLEM_TYPE
-from node.api.edge.problems import SERVER, TYPE_PREFIX, Problem
+from node.api.edge.problems import SERVER
 from node.api.edge.route import (
     FORWARDED,
     FORWARDED_EXPIRY,
@@ -44,6 +44,7 @@ from node.api.edge.route import (
     FORWARDED_REGION,
     Call,
 )
+from node.problems import TYPE_PREFIX, Problem
 from stele.client.connections import impatient_socket
 from stele.client.limits import HANDSHAKE_TIMEOUT_S
 

@@ -29,15 +29,15 @@ from node.access.roles import (
     Grant,
     Permission,
     Principal,
-    role_with,
+    require,
 )
 from node.access.shares import Shares
 from node.api.edge.connection import Connection
 from node.api.edge.forward import Forwarder
-from node.api.edge.problems import Problem
 from node.api.edge.route import FORWARDED_EXPIRY, FORWARDED_KEY, Call
 from node.config import Config
 from node.ledger.reads import Reads
+from node.problems import Problem
 from node.upkeep.open_files import connections_max
 
 _log = structlog.get_logger("node.access")
@@ -324,28 +324,3 @@ def _sender(body: bytes) -> _Sender:
     except msgspec.DecodeError as error:
         _log.error("the leader's answer about a principal cannot be read", reason=str(error))
         raise Problem("no-leader", "the leader cannot check these credentials yet") from error
-
-
-def require(
-    principal: Principal,
-    permission: Permission,
-    ledger: str | None = None,
-    table: str | None = None,
-    *,
-    partly: bool = False,
-) -> None:
-    """Raise Problem (forbidden) unless the principal has the permission.
-
-    Call this before looking up the ledger, so that the answer does not reveal whether it exists.
-    """
-    if principal.may(permission, ledger, table, partly=partly):
-        return
-    where = "the cluster" if ledger is None else f"ledger {ledger!r}"
-    if table is not None:
-        where = f"table {table!r} of {where}"
-    raise Problem(
-        "forbidden",
-        f"{principal.name!r} lacks the permission {permission!r} on {where}, which the role "
-        f"{role_with(permission)!r} has",
-        permission=permission,
-    )

@@ -10,8 +10,9 @@ import msgspec
 
 from node.access.roles import PRINCIPAL, ROLES
 from node.api.edge.parameters import NUMBER_MAX
-from node.api.edge.problems import CATALOGUE, CONTENT_TYPE, ProblemDocument
+from node.api.edge.problems import CONTENT_TYPE
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, JSON, Content, Route
+from node.problems import CATALOGUE, ProblemDocument
 from stele.format.api_token import KEY_ID_PATTERN
 from stele.format.tiles import TILE_LEVEL_MAX
 

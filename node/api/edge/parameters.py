@@ -13,9 +13,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
-from node.api.edge.problems import Problem
-from stele.format.errors import InvalidTime
-from stele.format.times import parse_time
+from node.problems import Problem
 from storage.errors import TableUnknown
 
 NUMBER_MAX = (1 << 53) - 1
@@ -132,6 +130,11 @@ class ViewQuery(ReadQuery, kw_only=True, frozen=True):
     ) = UNSET
     as_of: Time | UnsetType = UNSET
 
+    @property
+    def as_of_time(self) -> str | None:
+        # An unescaped plus sign in a query string is decoded as a space (WHATWG URL, section 5.1).
+        return None if self.as_of is UNSET else _OFFSET.sub(r"\1+\2", self.as_of)
+
 
 def table_of(name: str, table_id: str | UnsetType) -> str:
     """The table that a request means: the id, if given, of a table that has or had this name.
@@ -184,16 +187,6 @@ def parse_query(kind: type[QueryType], text: str) -> QueryType:
         return msgspec.convert(values, kind, strict=False)
     except msgspec.ValidationError as error:
         raise parameter_problem(error, kind) from error
-
-
-def parse_moment(field: str, text: str) -> int:
-    """Parse an RFC 3339 time to microseconds since the epoch. Raises Problem."""
-    # An unescaped plus sign in a query string is decoded as a space (WHATWG URL, section 5.1).
-    text = _OFFSET.sub(r"\1+\2", text)
-    try:
-        return parse_time(text)
-    except InvalidTime as error:
-        raise Problem("invalid-parameter", str(error), field=field) from error
 
 
 def _check_text(field: msgspec.structs.FieldInfo, text: str) -> None:

@@ -6,8 +6,8 @@ import hashlib
 import re
 
 from node import limits
-from node.api.edge.problems import Problem
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, IMPORT, Call
+from node.problems import Problem, idempotency_key_refused
 from storage.commands import Condition
 
 _IF_MATCH = re.compile(IF_MATCH.pattern)
@@ -35,15 +35,6 @@ def refuse_if_ignored(call: Call) -> None:
                 "named in its conditions"
             )
             raise Problem("bad-precondition", detail, field=name)
-
-
-def idempotency_key_refused(what: str) -> Problem:
-    """The error for an Idempotency-Key that would not prevent a second execution."""
-    detail = (
-        f"{what} does not support an Idempotency-Key, and nothing was done: send the request without it, and "
-        "if the answer is lost, look at what exists before you repeat it"
-    )
-    return Problem("invalid-header", detail, field=IDEMPOTENCY_KEY.name)
 
 
 def import_named(call: Call) -> bytes | None:

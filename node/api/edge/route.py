@@ -6,21 +6,22 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_type_hints
+from typing import Any, Literal, TypeVar, get_type_hints
 
 import msgspec
 from aiohttp import web
+from msgspec import UNSET
 
 from node import limits
 from node.access.roles import ANONYMOUS, Permission
-from node.api.edge.parameters import Query
-
-if TYPE_CHECKING:
-    from node.api.edge.answers import Response
+from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, ViewQuery
+from node.service.views import Reading
 
 JSON = "application/json"
 NDJSON = "application/x-ndjson"
 TEXT = "text/plain"
+
+REPLAYED = "Idempotent-Replayed"
 
 FORWARDED = "X-Stele-Forwarded"
 """Request header with the id of the node that forwarded the request."""
@@ -96,6 +97,17 @@ class Call:
         self.ledger_id = ledger_id
         self.read_seq = read_seq
 
+    def reading(self, query: LedgerQuery) -> Reading:
+        """The requested state of the ledger in the path. The answer's headers will name its block."""
+        reading = Reading(self.names[0], query.wanted_ledger, self.shows)
+        if isinstance(query, ReadQuery):
+            reading.is_strong = query.consistency == "strong"
+            reading.min_seq = None if query.min_seq is UNSET else query.min_seq
+        if isinstance(query, ViewQuery):
+            reading.as_of_seq = None if query.as_of_seq is UNSET else query.as_of_seq
+            reading.as_of = query.as_of_time
+        return reading
+
     def shown_headers(self) -> dict[str, str]:
         """Response headers that name the ledger and block that the answer shows."""
         headers = {} if self.ledger_id is None else {"Stele-Ledger-Id": self.ledger_id.hex()}
@@ -121,7 +133,7 @@ class Call:
         return self.request.headers.get(name)
 
 
-Handler = Callable[..., Awaitable["Response"]]
+Handler = Callable[..., Awaitable[Any]]
 HandlerType = TypeVar("HandlerType", bound=Handler)
 
 

@@ -13,9 +13,9 @@ from urllib.parse import unquote_to_bytes
 
 from node.access.roles import PRINCIPAL, PRINCIPAL_RULE, RESERVED, ROLES
 from node.api.edge.parameters import NUMBER_MAX
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Route
 from node.config import ConfigInvalid, check_identifier
+from node.problems import Problem
 from stele.format.api_token import KEY_ID_PATTERN
 from stele.format.errors import InvalidName, InvalidTile
 from stele.format.names import check_document_key, check_index_name, check_ledger_name, check_table_name

@@ -32,7 +32,7 @@ from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query, parse_query
 from node.api.edge.preconditions import refuse_if_ignored
-from node.api.edge.problems import SERVER, Problem
+from node.api.edge.problems import SERVER, problem_response_to
 from node.api.edge.route import FORWARDED, Call, Route
 from node.api.edge.router import Router
 from node.api.edge.tracebacks import drop_tracebacks
@@ -40,6 +40,7 @@ from node.api.edge.unread import UnreadAnswers
 from node.api.edge.web_pages import WebPages
 from node.config import Config
 from node.ledger.reads import Reads
+from node.problems import Problem
 from node.telemetry import Metrics
 from node.upkeep.open_files import connections_max
 from stele.format.names import OWN_LEDGERS
@@ -267,7 +268,7 @@ class Dispatcher:
         if problem.slug == "outcome-unknown" and call.tx is not None:
             problem.members["tx"] = call.tx.hex()
         page = self._problem_page(call, problem)
-        return problem.response_to(call.request, call.request_id) if page is None else page
+        return problem_response_to(problem, call.request, call.request_id) if page is None else page
 
 
 def _lacks_leader(outcome: Response | NotLeader | Problem) -> bool:

@@ -13,7 +13,8 @@ from collections.abc import Callable
 import structlog
 from aiohttp import web
 
-from node.api.edge.problems import Problem
+from node.api.edge.problems import problem_response_to
+from node.problems import Problem
 
 _log = structlog.get_logger("node")
 
@@ -53,4 +54,5 @@ class Opening:
         """Answer /livez, and 503 `starting` to all other requests."""
         if request.path == "/livez":
             return web.json_response({"status": "ok"})
-        return Problem("starting", f"the node is {self._doing}; retry in a moment").response_to(request, "")
+        problem = Problem("starting", f"the node is {self._doing}; retry in a moment")
+        return problem_response_to(problem, request, "")

@@ -10,9 +10,9 @@ import ipaddress
 from urllib.parse import urlsplit
 
 from node.api.edge.gate import Gate
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call
 from node.config import Config, is_loopback
+from node.problems import Problem
 
 
 class WebPages:

@@ -15,10 +15,10 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
-from node.api.edge.problems import Problem
 from node.api.edge.route import FORWARDED, Call, Routes
 from node.api.v1.schemas import Moment, Name, Strict
 from node.ledger.reads import Reads
+from node.problems import Problem
 from stele.format.api_token import HASH_PATTERN, key_id_of, token_hash
 from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time

@@ -12,9 +12,10 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery
 from node.api.edge.route import Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.service.views import Views
+from node.service.writer import Writer
 from stele.format.limits import SIGNATURES_PER_WRITE_MAX, VERIFIER_KEY_LENGTH_MAX
 from stele.format.signed_write import ApprovalRule
 from storage.commands import ChangeApprovals
@@ -72,7 +73,7 @@ async def get_approval_rules(call: Call, query: ReadQuery, views: Views) -> Whol
 
     A rule says how many signatures of which approvers an operation on documents requires.
     """
-    await views.fresh(call.names[0], query)
+    await views.fresh(call.reading(query))
     return answer_struct(_described(call, views.store.table_rules(*call.names)))
 
 
@@ -94,7 +95,7 @@ async def put_approval_rules(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RulesBody)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     rules = tuple([ApprovalRule(each.operation, each.required, each.approvers) for each in wanted.rules])
     signed = None if isinstance(wanted.signed, UnsetType) else wanted.signed.signed()
     by, salt = call.principal.name, writer.stamps.salt()

@@ -10,17 +10,18 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Raw, UnsetType
 
 from node import limits
-from node.access.roles import Permission
+from node.access.roles import Permission, require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies, document_too_large
-from node.api.edge.gate import Gate, require
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery, ReadQuery
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.approval_rules import Rules, Since, described_rules, replaced
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.problems import Problem
+from node.service.views import Views
+from node.service.writer import Writer
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidName
@@ -168,7 +169,7 @@ async def post_approval(
     """
     (ledger,) = call.names
     body, _ = await bodies.parse(call, ApprovalBody)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     command = _command(call, writer, body.wanted, tx, at)
     expires_at = at + body.wanted.expires_in_s * 1_000_000
     try:
@@ -223,7 +224,7 @@ async def list_approvals(
 ) -> WholeAnswer[Approvals]:
     """List requests that wait for approvals, for tables that the sender may read."""
     (ledger,) = call.names
-    await views.fresh(ledger, query)
+    await views.fresh(call.reading(query))
     found, size_bytes = [], 0
     for tx in writer.store.approval_requests(ledger):
         async with views.reads.turn():
@@ -248,7 +249,7 @@ async def get_approval(call: Call, query: ReadQuery, views: Views, writer: Write
     Afterwards, GET …/transactions/{tx} returns its outcome.
     """
     ledger, tx = call.names
-    await views.fresh(ledger, query)
+    await views.fresh(call.reading(query))
     request = _waiting(writer, ledger, bytes.fromhex(tx))
     require(call.principal, "read", ledger, table_of(request.wanted))
     return answer_struct(_described(writer, ledger, request))

@@ -18,12 +18,12 @@ from node.api.edge.answers import begin_stream
 from node.api.edge.bodies import Bodies
 from node.api.edge.connection import Connection
 from node.api.edge.gate import Gate
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Content, Routes
 from node.api.v1.restarts import LeadersView
 from node.api.v1.schemas import BackedUpFile, BackupHead, BackupRequest
 from node.background import on_thread
 from node.config import Config
+from node.problems import Problem
 from node.telemetry import Metrics
 from storage.errors import DiskSpaceShort
 from storage.snapshot.copy import StoreCopy

@@ -21,21 +21,22 @@ from msgspec import Meta
 
 from consensus.errors import ConsensusError
 from node import limits
+from node.access.roles import require
 from node.access.shares import Shares
 from node.api.edge.answers import begin_stream
 from node.api.edge.bodies import BROKEN_BODY, Bodies, accept_body, broken_off, check_encoding
 from node.api.edge.denials import Denials
-from node.api.edge.failures import problem_of, refusal
-from node.api.edge.gate import Gate, require
+from node.api.edge.failures import problem_of
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.problems import Problem
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Header, Routes
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.bulk_lines import Chunk, LineCutter, LineReader, SignedLine, TooLong
-from node.api.v1.writes import Writer
 from node.config import Config
 from node.ledger.committer import CommitError
+from node.problems import Problem
+from node.service.writer import Writer, refusal
 from node.telemetry import Metrics
 from stele.client.bulk import ENDING_PROBLEMS
 from stele.format.errors import InvalidName

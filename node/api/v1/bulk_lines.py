@@ -16,9 +16,9 @@ from msgspec import UNSET, UnsetType
 
 from node import limits
 from node.api.edge.bodies import document_too_large
-from node.api.edge.failures import refusal
-from node.api.edge.problems import Problem
 from node.api.v1.schemas import SignedWriteBody
+from node.problems import Problem
+from node.service.writer import refusal
 from stele.format.canonical import (
     PlainObject,
     may_be_plain,

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from node import limits
 from node.api.edge.answers import encode
-from node.api.edge.problems import Problem
 from node.api.v1.journal import EXPORT_CHUNK_BLOCKS_MAX, EXPORT_CHUNK_SIZE_BYTES
+from node.problems import Problem
 from stele.format.erasure import Erasure, parse_erasure
 from stele.format.times import format_time
 from storage.errors import TableUnknown

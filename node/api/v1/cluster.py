@@ -9,12 +9,12 @@ from consensus.replica import Replica
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import Consistency, Query
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
 from node.api.v1 import cluster_schemas
 from node.api.v1.cluster_view import cluster_view
 from node.config import Config
 from node.ledger.reads import Reads
+from node.problems import Problem
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.membership import with_addresses

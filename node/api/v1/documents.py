@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Annotated
+from typing import Annotated, Literal
 from urllib.parse import quote
 
-import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
@@ -18,6 +16,7 @@ from node.api.edge.answers import (
     encode,
     listed_document,
     listed_revision,
+    written_body,
 )
 from node.api.edge.bodies import Bodies
 from node.api.edge.failures import problem_of
@@ -33,28 +32,29 @@ from node.api.edge.parameters import (
     Witnesses,
     table_of,
 )
-from node.api.edge.preconditions import idempotency_key, matches_copy, request_digest
-from node.api.edge.problems import Problem
+from node.api.edge.preconditions import idempotency_key, matches_copy, request_digest, write_conditions
 from node.api.edge.route import (
     IDEMPOTENCY_KEY,
     IF_MATCH,
     IF_NONE_MATCH,
     IF_NONE_MATCH_ETAG,
     JSON,
+    REPLAYED,
     Call,
     Content,
     Routes,
 )
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.proofs import PlacedLeaves, Proofs, Proved, Prover
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.problems import Problem
+from node.service.proofs import Proofs, Prover
+from node.service.views import Views
+from node.service.writer import Writer
 from node.stamps import Stamps
 from stele.verify.proof_shape import DocumentProof
-from storage.commands import Operation
+from storage.commands import Operation, Transact
 from storage.errors import TableDropped, TableUnknown
 from storage.journal.blocks import Journal
-from storage.rows import Sealed
 from storage.view import Revision, View
 
 Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
@@ -103,7 +103,7 @@ class HistoryQuery(ReadQuery, kw_only=True, frozen=True):
     limit: Limit = limits.PAGE_LIMIT_DEFAULT
 
 
-_BODY = Content(
+DOCUMENT_BODY = Content(
     JSON,
     {
         "type": "object",
@@ -122,7 +122,7 @@ ROUTES = Routes("documents", "/v1/ledgers/{ledger}/tables/{table}/documents")
     {200: "A new revision of the document is committed.", 201: "The document is created."},
     permission="write",
     headers=(IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY),
-    body=_BODY,
+    body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
     problems=("unique-violation", "index-value-too-large", "approval-required"),
@@ -134,10 +134,8 @@ async def put_document(
 
     Each write adds a revision to the document's history.
     """
-    _, table, key = call.names
     payload = await bodies.document(call)
-    operation = Operation("put", table, key, payload, writer.stamps.salt())
-    response = await writer.write(call, query, key, operation)
+    response = await _write(call, query, writer, "put", call.names[2], payload)
     response.headers["Location"] = call.raw_path.partition("?")[0]
     return response
 
@@ -161,7 +159,7 @@ async def get_document(
     _, table, key = call.names
     if query.proof:
         return await _get_proved(call, query, views, proofs)
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     revision = _shown(view, table, key, query)
     etag = view.etag(table, revision.version)
     if matches_copy(call, etag):
@@ -184,9 +182,7 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
 
     This adds a revision without data. The history stays readable.
     """
-    _, table, key = call.names
-    operation = Operation("delete", table, key, b"", writer.stamps.salt())
-    return await writer.write(call, query, key, operation)
+    return await _write(call, query, writer, "delete", call.names[2], b"")
 
 
 @ROUTES(
@@ -195,7 +191,7 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
     {201: "The document is committed."},
     permission="write",
     headers=(IDEMPOTENCY_KEY,),
-    body=_BODY,
+    body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
     problems=("unique-violation", "index-value-too-large", "approval-required"),
@@ -207,9 +203,38 @@ async def post_document(
     ledger, table = call.names
     payload = await bodies.document(call)
     key = _generated_key(call, writer.stamps)
-    operation = Operation("put", table, key, payload, writer.stamps.salt())
-    response = await writer.write(call, query, key, operation)
+    response = await _write(call, query, writer, "put", key, payload)
     response.headers["Location"] = f"/v1/ledgers/{ledger}/tables/{table}/documents/{quote(key, safe='')}"
+    return response
+
+
+async def _write(
+    call: Call, query: LedgerQuery, writer: Writer, op: Literal["put", "delete"], key: str, payload: bytes
+) -> WholeAnswer[schemas.Written]:
+    """Commit one revision, with the request's preconditions and idempotency key."""
+    ledger, table = call.names[:2]
+    conditions = write_conditions(call, table, key)
+    repeat_key = idempotency_key(call)
+    tx, at = stamp(call, writer)
+    command = Transact(
+        ledger,
+        tx,
+        at,
+        call.principal.name,
+        (Operation(op, table, key, payload, writer.stamps.salt()),),
+        conditions,
+        idempotency_key=repeat_key,
+        request_digest=b"" if repeat_key is None else request_digest(call, payload),
+        ledger_id=query.wanted_ledger,
+    )
+    block = await writer.commit(command)
+    version, etag = block.versions[0], None
+    if (view := writer.view_after(ledger, block)) is not None:
+        call.ledger_id, etag = view.ledger_id, view.etag(table, version)
+    body = written_body(ledger, table, key, version, block.seq, block.tx, block.at)
+    response = answer(body, status=201 if version == 0 else 200, etag=etag)
+    if block.repeated:
+        response.headers[REPLAYED] = "true"
     return response
 
 
@@ -233,7 +258,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
     including those of deleted documents. After 50,000 such rows, it may be empty.
     """
     _, table = call.names
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     after, _, tag = query.after.partition("/")
     if tag and tag != view.tag(table):
         raise TableDropped(table, replaced=True)
@@ -275,7 +300,7 @@ async def get_history(
         if query.table_id is not UNSET:
             raise Problem("invalid-parameter", "with a table_id, there are no proofs", field="proof")
         return await _prove_history(call, query, views, proofs)
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     table = table_of(name, query.table_id)
     async with views.reads.turn():
         shown = _history_page(view, table, key, query)
@@ -301,7 +326,7 @@ async def _get_proved(
         except (Problem, TableUnknown, TableDropped) as error:
             return proof, _problem(error)
 
-    shown, encoded = await _proved(call, query, views, proofs, prove)
+    shown, encoded = await proofs.document(call.reading(query), query, prove)
     revision, view = shown
     signers = views.store.journal(view.ledger).signers(revision)
     body = document_body(revision, view.seq, encoded, signers)
@@ -322,41 +347,8 @@ async def _prove_history(
             return prover.history(table, key, []), _problem(error)
         return prover.history(table, key, shown), (shown, view)
 
-    (shown, view), encoded = await _proved(call, query, views, proofs, prove)
+    (shown, view), encoded = await proofs.document(call.reading(query), query, prove)
     return _history_answer(shown, view, table, encoded, views.store.journal(view.ledger))
-
-
-async def _proved(
-    call: Call,
-    query: DocumentQuery | HistoryQuery,
-    views: Views,
-    proofs: Proofs,
-    prove: Callable[[Prover, View], tuple[DocumentProof, Proved | Problem]],
-) -> tuple[Proved, bytes]:
-    """Call `prove` on a view, and encode its proof under a signed checkpoint.
-
-    The checkpoint covers the view and the erasures shown. If `prove` returns a Problem, it is raised with the
-    proof.
-    """
-    ledger, leaves = call.names[0], PlacedLeaves()
-
-    async def make() -> tuple[tuple[DocumentProof, Proved | Problem], Sealed]:
-        while True:
-            view, sealed = await views.proved(call, query)
-            prover = proofs.prover(ledger, sealed, leaves)
-            proved = prove(prover, view)
-            if prover.unhashed:
-                await leaves.place_all(proofs.store, ledger, prover.unhashed, views.reads)
-            elif prover.uncovered_seq is not None:
-                await views.sealing.covering(ledger, prover.uncovered_seq)
-            else:
-                return proved, sealed
-
-    (proof, shown), note = await proofs.cosigned(ledger, query, make)
-    encoded = encode(msgspec.structs.replace(proof, checkpoint=note))
-    if isinstance(shown, Problem):
-        raise shown.with_proof(encoded)
-    return shown, encoded
 
 
 def _problem(error: Exception) -> Problem:

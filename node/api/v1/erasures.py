@@ -9,18 +9,19 @@ import msgspec
 from msgspec import UnsetType
 
 from consensus.replica import Replica
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.forward import Forwarder
-from node.api.edge.gate import require
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.problems import Problem
-from node.api.edge.route import IDEMPOTENCY_KEY, Call, Routes
+from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1.schemas import ErasureAnswer, ErasureBody, ErasureReplica
-from node.api.v1.views import Views
-from node.api.v1.writes import REPLAYED, Writer, committed
 from node.config import Config
+from node.problems import Problem
+from node.service.views import Views
+from node.service.writer import Writer, committed
 from node.upkeep.erasing import Erasing
 from stele.format.block import parse_header
 from stele.format.errors import InvalidName
@@ -156,7 +157,7 @@ async def erase_revisions(
     except InvalidName as error:
         raise Problem("invalid-name", str(error), field="key") from error
     repeat_key = idempotency_key(call)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     command = Erase(
         ledger=ledger,
         table=wanted.table,
@@ -193,7 +194,7 @@ async def get_erasure(
 ) -> WholeAnswer[ErasureAnswer]:
     """Get an erasure and the progress of each replica."""
     ledger, text = call.names
-    await views.journal(call, query, int(text) + 1)
+    await views.journal(call.reading(query), int(text) + 1)
     progress.check_sender(call, int(text))
     return answer_struct(await progress.describe(ledger, int(text)))
 

@@ -11,13 +11,12 @@ from msgspec import Meta, Raw
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
-from node.api.edge.failures import refusal
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
-from node.api.edge.problems import Problem
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.api.v1 import schemas
-from node.api.v1.writes import Writer, committed
+from node.problems import Problem
+from node.service.writer import Writer, committed, refusal
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError
 from storage.commands import Import, ImportedBlock, ImportedRevision

@@ -10,11 +10,13 @@ from msgspec import UNSET, Meta, UnsetType
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery, Seq
-from node.api.edge.problems import Problem
+from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.problems import Problem
+from node.service.views import Views
+from node.service.writer import Writer
 from storage.commands import CreateIndex, DropIndex
 from storage.errors import IndexUnknown
 from storage.index.definition import IndexInvalid, check
@@ -57,7 +59,7 @@ async def post_index(
     """
     wanted, _ = await bodies.parse(call, schemas.IndexSettings)
     check_settings(wanted)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     created = await create_index(call, writer, query.wanted_ledger, wanted, tx, at)
     view = writer.store.view(call.names[0])
     call.shows(view.ledger_id, view.seq)
@@ -67,7 +69,7 @@ async def post_index(
 @ROUTES("GET", "", "The indexes.", permission="verify")
 async def list_indexes(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[schemas.Indexes]:
     """List the indexes of a table in the order of their creation."""
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     return answer_struct(
         schemas.Indexes(indexes=described_indexes(call, view, call.names[1]), read_seq=view.seq)
     )
@@ -76,7 +78,7 @@ async def list_indexes(call: Call, query: ReadQuery, views: Views) -> WholeAnswe
 @ROUTES("GET", "/{index}", "The index.", permission="verify", problems=("index-unknown",))
 async def get_index(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[schemas.Index]:
     """Get an index and its progress while it is being built."""
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     return answer_struct(_found(call, view, call.names[2]))
 
 
@@ -90,7 +92,7 @@ async def get_index(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
 async def delete_index(call: Call, query: DropIndexQuery, writer: Writer) -> web.Response:
     """Drop an index."""
     ledger, table, index = call.names
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     command = DropIndex(
         ledger,
         table,
@@ -102,7 +104,7 @@ async def delete_index(call: Call, query: DropIndexQuery, writer: Writer) -> web
         query.wanted_ledger,
         created_seq=None if query.created_seq is UNSET else query.created_seq,
     )
-    writer.accepted(command, await writer.define(call, command))
+    writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
     return web.Response(status=204)
 
 
@@ -134,7 +136,7 @@ async def create_index(
         writer.stamps.salt(),
         ledger_id,
     )
-    outcome = await writer.define(call, command)
+    outcome = await writer.define(command, call.principal, import_named(call))
     if isinstance(outcome, Refused) and outcome.reason == "index-exists":
         known = _found(call, writer.store.view(ledger), wanted.name)
         if (known.fields, known.unique) == (wanted.fields, wanted.unique):

@@ -12,8 +12,9 @@ from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, begin_stream, encode
-from node.api.edge.gate import Gate, require
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import (
     NUMBER_MAX,
     Cosignatures,
@@ -24,16 +25,16 @@ from node.api.edge.parameters import (
     Size,
     Witnesses,
 )
-from node.api.edge.problems import Problem
 from node.api.edge.route import NDJSON, TEXT, Call, Content, Routes
 from node.api.v1 import schemas
-from node.api.v1.proofs import CATALOGUE_TABLE, Proofs, without_salts
-from node.api.v1.views import Views
 from node.config import Config
+from node.problems import Problem
+from node.service.proofs import CATALOGUE_TABLE, Proofs, without_salts
+from node.service.views import Views
 from node.trust.signing import Signing
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
-from stele.verify.proof_shape import BlockProof, DocumentProof
+from stele.verify.proof_shape import BlockProof
 from storage.errors import BlockUnknown, LedgerUnknown, NotSealed
 from storage.journal.blocks import Journal, decode_leaf
 from storage.rows import RevisionRow, Sealed, StoredBlock
@@ -150,7 +151,7 @@ async def get_block(
     """Get a block of the journal."""
     ledger, text = call.names
     seq = int(text)
-    journal = await views.journal(call, query, seq + 1)
+    journal = await views.journal(call.reading(query), seq + 1)
     if not query.proof:
         async with views.reads.turn():
             return answer(block_body(journal, journal.block(seq), call))
@@ -168,7 +169,7 @@ async def get_block(
 @ROUTES("GET", "/blocks", "A page; pass `next` as `from`.", permission="audit", problems=("block-unknown",))
 async def list_blocks(call: Call, query: BlocksQuery, views: Views) -> WholeAnswer[schemas.Blocks]:
     """List blocks of the journal in order."""
-    journal = await views.journal(call, query, query.start + query.limit, required=False)
+    journal = await views.journal(call.reading(query), query.start + query.limit, required=False)
     end = min(query.start + query.limit, journal.size)
     parts: list[bytes] = []
     size_bytes = revisions = 0
@@ -202,7 +203,7 @@ async def get_checkpoint(call: Call, query: CheckpointQuery, views: Views, proof
     The log's signature comes first, then the cosignatures of replicas and witnesses that the node has (C2SP
     tlog-cosignature).
     """
-    await views.journal(call, query)
+    await views.journal(call.reading(query))
     return web.Response(text=await proofs.checkpoint(call.names[0], query), content_type=TEXT)
 
 
@@ -251,7 +252,7 @@ async def get_inclusion_proof(
     if query.size is not UNSET and query.seq >= query.size:
         detail = f"block {query.seq} is not among the first {query.size} blocks"
         raise Problem("invalid-parameter", detail, field="seq")
-    journal = await views.journal(call, query, None if query.size is UNSET else query.size)
+    journal = await views.journal(call.reading(query), None if query.size is UNSET else query.size)
     size = journal.size if query.size is UNSET else query.size
     return answer_struct(
         schemas.Inclusion(
@@ -269,7 +270,7 @@ async def get_consistency_proof(
 ) -> WholeAnswer[schemas.Consistency]:
     """Prove that a larger tree begins with a smaller one (RFC 6962)."""
     _check_order(query.old, query.new)
-    journal = await views.journal(call, query, None if query.new is UNSET else query.new)
+    journal = await views.journal(call.reading(query), None if query.new is UNSET else query.new)
     new = journal.size if query.new is UNSET else query.new
     if query.old > new:
         raise BlockUnknown(query.old - 1, new)
@@ -278,9 +279,7 @@ async def get_consistency_proof(
 
 
 @ROUTES("GET", "/proofs/state", "The proof, as of a seal.", permission="audit", by_table=True)
-async def get_state_proof(
-    call: Call, query: StateQuery, views: Views, proofs: Proofs
-) -> WholeAnswer[schemas.ProvedState]:
+async def get_state_proof(call: Call, query: StateQuery, proofs: Proofs) -> WholeAnswer[schemas.ProvedState]:
     """Prove the newest revision under a key, or that there is none.
 
     The proof is the one in GET document with proof=true. This route also answers when the document does not
@@ -292,17 +291,7 @@ async def get_state_proof(
         check_document_key(query.key)
     except InvalidName as error:
         raise Problem("invalid-parameter", str(error), field="key") from error
-    journal = await views.journal(call, query)
-    ledger_id, size = journal.ledger_id, journal.size
-
-    async def make() -> tuple[DocumentProof, Sealed]:
-        sealed = await views.sealing.covering(ledger, size - 1)
-        views.store.check_identity(ledger, ledger_id)
-        call.shows(ledger_id, sealed.seal_seq)
-        return proofs.prover(ledger, sealed).current(query.table, query.key), sealed
-
-    proof, note = await proofs.cosigned(ledger, query, make)
-    proof = msgspec.structs.replace(proof, checkpoint=note)
+    proof = await proofs.state(call.reading(query), query, query.table, query.key)
     if not call.principal.may("read", ledger, query.table):
         proof = without_salts(proof)
     return answer_struct(schemas.ProvedState(table=query.table, key=query.key, proof=proof))
@@ -322,7 +311,7 @@ async def export_journal(
     """Export the journal as NDJSON, which can be verified offline."""
     (ledger,) = call.names
     _check_order(query.start, query.end)
-    await views.fresh(ledger, query)
+    await views.fresh(call.reading(query))
     info = views.store.ledger(ledger)
     if info is None:
         raise LedgerUnknown(ledger)

@@ -12,11 +12,11 @@ from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.forward import Forwarder
-from node.api.edge.problems import Problem
 from node.api.edge.route import TEXT, Call, Content, Routes
 from node.api.v1.schemas import ClusterKeys, KeyStatement, ReplicaKey
 from node.config import Config
 from node.ledger.reads import Reads
+from node.problems import Problem
 from node.trust.signing import Signing
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey

@@ -9,12 +9,13 @@ from node.access.deletions import Deletions
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
 from node.ledger.reads import Reads
+from node.problems import Problem
+from node.service.views import Views
+from node.service.writer import Writer
 from node.trust.signing import Signing
 from node.upkeep.clocks import Clocks
 from stele.format.block import parse_header
@@ -49,7 +50,7 @@ async def put_ledger(
     quota = None if settings.quota_size_bytes is UNSET else settings.quota_size_bytes
     created = False
     if not query.wanted_ledger:
-        tx, at = writer.stamp(call)
+        tx, at = stamp(call, writer)
         # Deletion protection is on by default.
         command = CreateLedger(
             name, writer.stamps.ledger_id(), tx, at, call.principal.name, protected is not False
@@ -85,7 +86,7 @@ async def get_ledger(
     call: Call, query: ReadQuery, views: Views, signing: Signing
 ) -> WholeAnswer[schemas.Ledger]:
     """Get a ledger and its settings."""
-    await views.fresh(call.names[0], query)
+    await views.fresh(call.reading(query))
     return answer_struct(_shown(call, views.store, signing))
 
 
@@ -98,7 +99,7 @@ async def get_usage(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
     other tables.
     """
     (name,) = call.names
-    await views.fresh(name, query)
+    await views.fresh(call.reading(query))
     found = views.store.usage(name)
     call.shows(views.store.id_of(name), found.seq)
     tables = [
@@ -140,7 +141,7 @@ async def correct_time(
     (name,) = call.names
     wanted, _ = await bodies.parse(call, schemas.TimeCorrectionBody)
     await _check_now(clocks, wanted.now)
-    tx, _ = writer.stamp(call)
+    tx, _ = stamp(call, writer)
     outcome = await writer.commit(
         CorrectTime(name, tx, call.principal.name, wanted.reason, query.wanted_ledger)
     )
@@ -170,7 +171,7 @@ async def delete_ledger(call: Call, query: LedgerQuery, writer: Writer, deletion
     """Delete a ledger. Its deletion protection must be off."""
     # The command has no transaction id. It is only for a 503 outcome-unknown: looking it up waits until the
     # outcome is final, and then the ledger exists or not.
-    writer.stamp(call)
+    stamp(call, writer)
     command = DropLedger(call.names[0], query.wanted_ledger)
     writer.accepted(command, await deletions.submit(command))
     return web.Response(status=204)

@@ -10,10 +10,10 @@ from consensus.replica import Replica
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
 from node.api.v1.cluster_schemas import MemberChanged, NewMember
 from node.config import Config, ConfigInvalid, address, check_http_url, is_loopback, parse_address
+from node.problems import Problem
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
 from stele.client import Invalid

@@ -17,12 +17,12 @@ from node.access.approvers import Approvers
 from node.api.edge.answers import WholeAnswer, answer, answer_struct
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
-from node.api.edge.problems import Problem
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
 from node.api.v1 import cluster_schemas, schemas
 from node.api.v1.restarts import LeadersView, no_margin, not_counted
 from node.config import Config
 from node.ledger.past import Past
+from node.problems import Problem
 from node.telemetry import Metrics
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping

@@ -16,11 +16,11 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.preconditions import import_named
-from node.api.edge.problems import Problem
 from node.api.edge.route import IMPORT, NDJSON, Call, Content, Routes
 from node.api.v1 import schemas
-from node.api.v1.writes import Writer
 from node.ledger.committer import CommandTooLarge
+from node.problems import Problem
+from node.service.writer import Writer
 from stele.format.block import genesis_header_bytes, parse_header
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError, FormatError

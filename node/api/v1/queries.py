@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -10,28 +11,30 @@ from aiohttp import web
 from msgspec import Meta
 
 from node import limits
-from node.api.edge.answers import WholeAnswer, begin_stream
+from node.api.edge.answers import WholeAnswer, begin_stream, encode
 from node.api.edge.bodies import Bodies
-from node.api.edge.connection import unless_client_leaves
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import ViewQuery
-from node.api.edge.problems import Problem
-from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Routes
+from node.api.edge.preconditions import idempotency_key, request_digest
+from node.api.edge.route import IDEMPOTENCY_KEY, JSON, NDJSON, REPLAYED, Call, Content, Routes
+from node.api.edge.sender import HttpSender
 from node.api.edge.tracebacks import drop_tracebacks
-from node.api.v1.query_workers import QueryWorkers, ReadPage
-from node.api.v1.schemas import QueryAnswer, StatementBody
-from node.api.v1.statement_reads import StatementReads
-from node.api.v1.statements import Done, Statements, rows_in_lines
-from node.api.v1.views import Views
+from node.api.v1.schemas import QueryAnswer, QueryBody, SignedDocument, StatementBody
 from node.config import Config
-from node.query.reading import Page, Wanted
+from node.problems import Problem
 from node.query.worker import Ask
+from node.service.query_workers import TakeRows
+from node.service.statements import Commit, Done, Statements
+from node.service.views import Views
+from node.service.writer import Signatures
 from stele.format.names import OWN_LEDGERS
-from stele.query.schema import Table
 from stele.query.tokens import may_change
+from storage.commands import SignedOperation
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
+
+_LAST_LINE = b'{"rows":%d,"read_seq":%d}\n'
 
 
 class StatementQuery(ViewQuery, kw_only=True, frozen=True):
@@ -43,29 +46,6 @@ class StatementQuery(ViewQuery, kw_only=True, frozen=True):
             "writes."
         ),
     ] = False
-
-
-class NamedReads:
-    """Collects the keys of the documents that a query reads, by table."""
-
-    def __init__(self, tables: Iterable[Table], read_page: ReadPage) -> None:
-        self.keys: dict[str, dict[str, None]] = {table.name: {} for table in tables if not table.is_dropped}
-        self._read_page = read_page
-
-    async def page(self, wanted: Wanted) -> Page:
-        """As `read_page`. Raises Problem (query-too-large)."""
-        page = await self._read_page(wanted)
-        found = self.keys.setdefault(wanted.table, {})
-        if wanted.key is not None:
-            found[wanted.key] = None
-        found.update(dict.fromkeys(key for key, _ in page.documents))
-        if sum(map(len, self.keys.values())) > limits.QUERY_READS_MAX:
-            detail = (
-                f"the query reads more than {limits.QUERY_READS_MAX} documents, too many to prove each: let "
-                "it read fewer, by their keys or an index (EXPLAIN shows what it reads)"
-            )
-            raise Problem("query-too-large", detail, limit=limits.QUERY_READS_MAX)
-        return page
 
 
 @ROUTES(
@@ -109,7 +89,6 @@ async def post_query(
     config: Config,
     bodies: Bodies,
     views: Views,
-    workers: QueryWorkers,
     statements: Statements,
     gate: Gate,
 ) -> WholeAnswer[QueryAnswer] | web.StreamResponse:
@@ -128,43 +107,46 @@ async def post_query(
     if query.reads and (changes or in_lines):
         detail = "only queries can list what they read, and only in an answer that is not streamed"
         raise Problem("invalid-parameter", detail, field="reads")
+    sender, ask = HttpSender(call, statements.writer, gate.check), ask_of(asked)
     if changes:
         _check_present(call, query)
-        done = await statements.commit(call, query, asked, canonical)
-        return done.answer_in_lines() if in_lines else done.answer()
-    view = await views.view(call, query)
-    reads = StatementReads(call, views, view)
-    with reads.tables() as tables:
-        parameters = list(asked.parameters)
-        ask = Ask(asked.statement, parameters, tables, ledger_id=view.ledger_id, strict=asked.strict)
-        if in_lines:
-            return await _streamed(call, config.node_id, workers, ask, reads, gate)
-        answered = await _whole(call, workers, ask, reads, names_reads=query.reads)
-        await reads.check(gate)
-        return answered
+        repeat_key = idempotency_key(call)
+        digest = b"" if repeat_key is None else request_digest(call, canonical)
+        wanted = Commit(call.names[0], query.wanted_ledger, signatures_of(asked.signed), repeat_key, digest)
+        ask = msgspec.structs.replace(ask, now=asked.now_us, new_keys=asked.new_keys)
+        return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
+    view = await views.view(call.reading(query))
+    if in_lines:
+        return await _streamed(call, config.node_id, view.seq, partial(statements.stream, sender, view, ask))
+    return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
 
 
-async def _whole(
-    call: Call, workers: QueryWorkers, ask: Ask, reads: StatementReads, *, names_reads: bool
-) -> WholeAnswer[QueryAnswer]:
-    """All rows at once."""
-    ask = msgspec.structs.replace(
-        ask, rows_max=limits.QUERY_ROWS_MAX, size_bytes_max=limits.PAGE_SIZE_BYTES_MAX
-    )
-    pieces: list[bytes] = []
+def ask_of(body: QueryBody) -> Ask:
+    return Ask(body.statement, list(body.parameters), [], strict=body.strict)
 
-    async def take(lines: bytes) -> None:
-        pieces.append(lines)
 
-    named = None
-    if names_reads:
-        named = NamedReads(ask.tables, reads.page)
-        tables = [msgspec.structs.replace(each, is_counted=False) for each in ask.tables]
-        ask = msgspec.structs.replace(ask, tables=tables)  # So that a count reads the documents, too.
-    async with unless_client_leaves(call):
-        await workers.answer(ask, reads.page if named is None else named.page, take)
-    keys = None if named is None else {table: [*found] for table, found in named.keys.items()}
-    return Done(b"".join(pieces), reads.view.seq).answer(keys)
+def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
+    return {
+        (each.table, each.key): (bytes.fromhex(each.salt), SignedOperation(each.version, each.signed()))
+        for each in signed
+    }
+
+
+def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryAnswer]:
+    if in_lines:
+        body = _rows_in_lines(done.lines) + _LAST_LINE % (done.lines.count(b"\n"), done.seq)
+    else:
+        rows = done.lines[:-1].replace(b"\n", b",")  # The JSON of a row has no line feeds.
+        named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
+        body = b'{"rows":[%b],"read_seq":%d%b}' % (rows, done.seq, named)
+    headers = {"Content-Type": NDJSON if in_lines else JSON}
+    if done.repeated:
+        headers[REPLAYED] = "true"
+    return WholeAnswer(body, 200, headers)
+
+
+def _rows_in_lines(lines: bytes) -> bytes:
+    return b'{"row":' + lines[:-1].replace(b"\n", b'}\n{"row":') + b"}\n" if lines else b""
 
 
 def _check_present(call: Call, query: ViewQuery) -> None:
@@ -177,7 +159,7 @@ def _check_present(call: Call, query: ViewQuery) -> None:
 
 
 async def _streamed(
-    call: Call, node_id: str, workers: QueryWorkers, ask: Ask, reads: StatementReads, gate: Gate
+    call: Call, node_id: str, read_seq: int, run: Callable[[TakeRows], Awaitable[None]]
 ) -> web.StreamResponse:
     """Stream the rows.
 
@@ -188,16 +170,14 @@ async def _streamed(
 
     async def take(lines: bytes) -> None:
         nonlocal response, count
-        await reads.check(gate)
         response = response or await begin_stream(call, node_id)
         if lines:
             count += lines.count(b"\n")
-            await response.write(rows_in_lines(lines))
+            await response.write(_rows_in_lines(lines))
 
     try:
-        async with unless_client_leaves(call):
-            await workers.answer(ask, reads.page, take)
-        ending = b'{"rows":%d,"read_seq":%d}\n' % (count, reads.view.seq)
+        await run(take)
+        ending = _LAST_LINE % (count, read_seq)
     except Exception as error:
         problem = problem_of(error)
         if response is None or problem is None:

@@ -8,7 +8,7 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.route import Call, Routes
 from node.api.v1 import schemas
-from node.api.v1.query_workers import QueryWorkers
+from node.service.query_workers import QueryWorkers
 from stele.format.times import format_time
 from storage.store import Store
 

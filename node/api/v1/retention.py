@@ -10,11 +10,12 @@ from msgspec import UNSET, Meta, UnsetType
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import AnyTableId, LedgerQuery, ReadQuery, table_of
-from node.api.edge.problems import Problem
 from node.api.edge.route import Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.problems import Problem
+from node.service.views import Views
+from node.service.writer import Writer
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.errors import InvalidName
 from stele.format.hold import Hold, release_text
@@ -103,7 +104,7 @@ class RetentionAnswer(msgspec.Struct, frozen=True, kw_only=True):
 async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAnswer[RetentionAnswer]:
     """Get the retention rule and the holds of a table."""
     ledger, table = call.names
-    await views.view(call, query)
+    await views.view(call.reading(query))
     return answer_struct(_rules(call, views.store.table_rules(ledger, table_of(table, query.table_id))))
 
 
@@ -124,7 +125,7 @@ async def put_retention(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RetentionBody)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     by, salt = call.principal.name, writer.stamps.salt()
     after, keeps_expiry = wanted.erase_after_days, False
     if isinstance(after, UnsetType):
@@ -169,7 +170,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
             VerifierKey.parse(each)
     except VerificationError as error:
         raise Problem("invalid-field", f"release_keys: {error}", field="release_keys") from error
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     table_id = "" if query.table_id is UNSET else query.table_id
     place = PlaceHoldById if table_id else PlaceHold
     outcome = await writer.commit(
@@ -213,7 +214,7 @@ async def release_hold(
     rules = writer.store.table_rules(ledger, table)
     found = next((each for each in rules.holds if each.id == int(hold)), None)
     signatures = () if found is None else _signatures(rules, found, signed.notes)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     by, salt = call.principal.name, writer.stamps.salt()
     release = ledger, table, int(hold), signatures, tx, at, by, salt, query.wanted_ledger
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -15,19 +14,20 @@ from msgspec import UNSET, Meta, UnsetType
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies
-from node.api.edge.failures import refusal
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery, Limit
-from node.api.edge.problems import Problem
-from node.api.edge.route import JSON, Call, Content, Routes
+from node.api.edge.route import Call, Routes
+from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
+from node.api.v1.documents import DOCUMENT_BODY
+from node.api.v1.queries import answer_rows, ask_of, signatures_of
 from node.api.v1.schemas import QueryAnswer, QueryBody
-from node.api.v1.statements import Done, Statements, check_permissions
-from node.api.v1.writes import Writer, committed, explained, signatures_of
-from node.ledger.committer import CommitUnknown
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Transaction
+from node.problems import Problem
+from node.service.statements import Statements
+from node.service.writer import Writer, committed, refusal
 from stele.format.block import parse_header
 from storage.journal.blocks import decode_leaf
 from storage.outcomes import Refused
@@ -35,8 +35,6 @@ from storage.store import Store
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
 
-_PROBLEMS = ("ledger-unknown", "ledger-replaced", "session-unknown", "session-expired", "overloaded")
-_TABLE_PROBLEMS = (*_PROBLEMS, "table-unknown", "table-dropped", "transaction-too-large")
 _DOCUMENT = "/{tx}/tables/{table}/documents/{key}"
 
 
@@ -138,7 +136,7 @@ async def begin_session(
     if query.wanted_ledger:
         writer.store.check_identity(ledger, query.wanted_ledger)
     view = writer.store.view(ledger)
-    tx, _ = writer.stamp(call)
+    tx, _ = stamp(call, writer)
     sessions.begin(tx, call.principal.name, view)
     call.shows(view.ledger_id, view.seq)
     return answer_struct(
@@ -192,14 +190,7 @@ async def list_session_documents(
     _DOCUMENT,
     {204: "The transaction has written the document."},
     permission="write",
-    body=Content(
-        JSON,
-        {
-            "type": "object",
-            "additionalProperties": {"$ref": "#/components/schemas/Value"},
-            "description": "The document.",
-        },
-    ),
+    body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     problems=("session-unknown", "session-expired", "transaction-too-large"),
 )
@@ -261,32 +252,20 @@ async def commit_session(
     A repeated request gets the first answer. After 409 condition-failed, 404 session-unknown or 410
     session-expired, nothing was written, and nothing will be: run the transaction again from its beginning.
     """
-    sessions, writer = transactions.sessions, transactions.writer
+    writer = transactions.writer
     tx = transactions.id_of(call)
     body, _ = await bodies.parse(call, CommitBody)
     signed = signatures_of(body.signed)
     try:
         async with transactions.of(call, query) as transaction:
-            check_permissions(call, transaction)
-            if transaction.only_reads:
-                sessions.end(tx)
-                return answer_struct(SessionCommitted(tx=tx.hex(), revisions=[]))
-            command = transaction.command(
-                tx, writer.stamps.now_us(), call.principal.name, writer.stamps, signed
-            )
-            try:
-                outcome = await writer.committer.submit(command)
-            except (CommitUnknown, asyncio.CancelledError):
-                sessions.end(tx)
-                raise
-            sessions.end(tx)
-            outcome = explained(outcome, command) if isinstance(outcome, Refused) else outcome
+            outcome = await writer.commit_open(tx, transaction, call.principal, signed)
     except (SessionUnknown, SessionExpired):
         # It may have been committed, perhaps by another leader, without an answer to the client.
-        fate = await writer.fate(call.names[0], tx, call.principal.name)
-        if fate is None:
+        outcome = await writer.fate(call.names[0], tx, call.principal.name)
+        if outcome is None:
             raise
-        outcome = fate
+    if outcome is None:
+        return answer_struct(SessionCommitted(tx=tx.hex(), revisions=[]))
     if isinstance(outcome, Refused):
         raise refusal(_begin_again(outcome), tx)
     return _committed(call, writer.store, committed(outcome).seq)
@@ -335,8 +314,8 @@ async def query_session(
     """Run a PartiQL statement in a transaction."""
     asked, _ = await bodies.parse(call, QueryBody)
     async with transactions.of(call, query) as transaction:
-        lines = await statements.run_in(transaction, call, asked)
-        return Done(lines, transaction.read_seq).answer()
+        sender = HttpSender(call, transactions.writer, transactions.gate.check)
+        return answer_rows(await statements.run_in(sender, transaction, ask_of(asked)))
 
 
 class _Writer(msgspec.Struct, frozen=True):

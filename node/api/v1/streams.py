@@ -18,20 +18,22 @@ from msgspec import UNSET, Meta, UnsetType
 
 from consensus.replica import Replica
 from node import limits
+from node.access.roles import require
 from node.access.shares import Shares
 from node.api.edge.answers import begin_stream
 from node.api.edge.connection import Connection
 from node.api.edge.failures import problem_of
-from node.api.edge.gate import Gate, require
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import NUMBER_MAX, LedgerQuery, ReadQuery
-from node.api.edge.problems import Problem
+from node.api.edge.problems import problem_event
 from node.api.edge.route import Call, Content, Header, Routes
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.change_events import TAG_LENGTH, Feed, SharedEvents, tag_of
 from node.api.v1.operations import Health
-from node.api.v1.views import Views
 from node.config import Config
 from node.ledger.applied import AnnouncingMachine, News
+from node.problems import Problem
+from node.service.views import Views
 from node.telemetry import Metrics
 from node.upkeep.recovery import recovery_times
 from stele.format.times import format_time
@@ -145,7 +147,7 @@ class ChangeStreams:
             min_seq=UNSET if seen_seq is None or seen_seq < 0 else seen_seq,
         )
         try:
-            await self.views.fresh(ledger, fresh)
+            await self.views.fresh(call.reading(fresh))
         except BlockUnknown as error:
             if last is None or not last.tag:
                 raise
@@ -278,7 +280,7 @@ async def stream_changes(call: Call, query: StreamQuery, streams: ChangeStreams)
             if problem is None:
                 raise
             drop_tracebacks(error)
-            await response.write(problem.event())
+            await response.write(problem_event(problem))
             # EventSource reconnects, but gives up if the next answer on this connection is an error.
             response.force_close()
         await response.write_eof()

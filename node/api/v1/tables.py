@@ -11,12 +11,14 @@ from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, Limit, TableId, ViewQuery
+from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.indexes import check_settings, create_index, described_indexes
-from node.api.v1.statement_reads import tables_of
-from node.api.v1.views import Views
-from node.api.v1.writes import Writer
+from node.service.statement_reads import tables_of
+from node.service.views import Views
+from node.service.writer import Writer
 from storage.commands import CreateTable, DropTable
 from storage.errors import TableUnknown
 from storage.outcomes import Refused
@@ -69,11 +71,11 @@ async def put_table(
     settings, _ = await bodies.parse(call, schemas.TableSettings)
     for wanted in settings.indexes:
         check_settings(wanted)
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     command = CreateTable(
         ledger, name, tx, at, call.principal.name, writer.stamps.salt(), query.wanted_ledger
     )
-    outcome = await writer.define(call, command)
+    outcome = await writer.define(command, call.principal, import_named(call))
     existed = isinstance(outcome, Refused) and outcome.reason == "table-exists"
     if not existed:
         writer.accepted(command, outcome)
@@ -91,7 +93,7 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
 
     Dropped tables whose name is in use again are only in `information_schema.user_tables` (`POST …/query`).
     """
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     ledger = call.names[0]
     name, _, ledger_id = query.after.partition("/")
     if ledger_id:
@@ -114,7 +116,7 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
 async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[schemas.Table]:
     """Get a table and its indexes."""
     _, name = call.names
-    view = await views.view(call, query)
+    view = await views.view(call.reading(query))
     info = view.table(name)
     if info is None:
         raise TableUnknown(name)
@@ -132,10 +134,10 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[s
 async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[schemas.Table]:
     """Drop a table. Its history stays readable."""
     ledger, name = call.names
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     salt, table_id = writer.stamps.salt(), "" if query.table_id is UNSET else query.table_id
     command = DropTable(ledger, name, tx, at, call.principal.name, salt, query.wanted_ledger, table_id)
-    writer.accepted(command, await writer.define(call, command))
+    writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
     return answer_struct(_changed(call, writer.store))
 
 

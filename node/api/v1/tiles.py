@@ -15,10 +15,10 @@ from aiohttp import web
 
 from node.access.roles import ANONYMOUS
 from node.api.edge.answers import WholeAnswer
-from node.api.edge.problems import Problem
 from node.api.edge.route import TEXT, Call, Content, Routes
 from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
+from node.problems import Problem
 from node.trust.signing import Signing
 from stele.format.tiles import TilePlace, entry_bundle, parse_tile_place
 from storage.journal.blocks import Journal

@@ -13,7 +13,7 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.parameters import NUMBER_MAX, LedgerQuery, Limit
 from node.api.edge.route import Call, Routes
 from node.api.v1 import schemas
-from node.api.v1.views import Views
+from node.service.views import Views
 from node.trust.timestamping import Timestamps
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}/timestamps")
@@ -65,7 +65,7 @@ async def list_timestamps(
     The cluster requests them if the setting `timestamp_url` names an authority. The next page begins after
     the largest size in this one; an empty page is the last.
     """
-    journal = await views.journal(call, query)
+    journal = await views.journal(call.reading(query))
     limit = min(query.limit, limits.TIMESTAMPED_PER_PAGE_MAX)
     # Older clients know only the first list, and would take a token of the second for a forged one.
     page = TimestampsAnswer([], [])

@@ -8,15 +8,16 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies, document_too_large
-from node.api.edge.gate import require
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.problems import Problem
-from node.api.edge.route import IDEMPOTENCY_KEY, Call, Routes
+from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
+from node.api.edge.sender import stamp
 from node.api.v1 import schemas
-from node.api.v1.writes import REPLAYED, Writer, committed
+from node.problems import Problem
+from node.service.writer import Writer, committed
 from node.stamps import Stamps
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key, check_table_name
@@ -68,7 +69,7 @@ async def post_transaction(
     repeat_key = idempotency_key(call)
     signed = _signatures(wanted.operations)
     request = _without_signatures(wanted, operations) if signed else canonical
-    tx, at = writer.stamp(call)
+    tx, at = stamp(call, writer)
     command = Transact(
         ledger,
         tx,
@@ -87,7 +88,8 @@ async def post_transaction(
         # 412 is for conditions in headers. Here, the condition is part of the body.
         outcome = msgspec.structs.replace(outcome, reason="condition-failed")
     block = committed(writer.accepted(command, outcome))
-    writer.shown(call, block)
+    if (view := writer.view_after(ledger, block)) is not None:
+        call.ledger_id = view.ledger_id
     response = answer_struct(
         schemas.TransactionAnswer(
             tx=block.tx.hex(),

@@ -20,9 +20,9 @@ from node.access.roles import ROLES, Permission, Role
 from node.api.edge.route import FORWARDED, Route
 from node.api.v1 import backups
 from node.api.v1.routes import ROUTES
-from node.api.v1.statement_reads import StatementReads
 from node.ledger.reads import Reads
 from node.query.reading import Page, Wanted
+from node.service.statement_reads import StatementReads
 from stele.format.api_token import key_id_of, new_token, token_hash
 from stele.format.times import format_time
 from stele.qldb.ids import id_text

@@ -18,9 +18,9 @@ from aiohttp import ClientResponse
 from consensus.replica import Replica
 from consensus.wire.handshake import PROTOCOL_VERSION_MIN
 from node import limits
-from node.api.v1.query_workers import QueryWorkers
-from node.api.v1.statements import Done, Statements
 from node.config import Peer
+from node.service.query_workers import QueryWorkers
+from node.service.statements import Done, Statements
 from tests.cluster.members import Members
 from tests.cluster.settled import settled
 from tests.node.api import test_garbage as garbage

@@ -15,9 +15,9 @@ import pytest
 
 from consensus.membership import Member, Membership
 from node import limits
-from node.api.edge.problems import Problem
 from node.api.v1.members import check_voters
 from node.config import Peer
+from node.problems import Problem
 from node.upkeep.membership import ChangeInProgress, MembershipWatch
 from tests.cluster.settled import settled
 from tests.node.served import Answer, ServedNode

@@ -9,8 +9,9 @@ import pytest
 
 import node as node_package
 from node.api.edge.openapi import build_document
-from node.api.edge.problems import CATALOGUE, Problem
+from node.api.edge.problems import problem_response
 from node.api.v1.routes import ROUTES
+from node.problems import CATALOGUE, Problem
 from tests.node.served import ServedNode
 
 DOCUMENT = json.loads(json.dumps(build_document(ROUTES, version="1")))
@@ -61,7 +62,7 @@ def test_the_served_document_is_the_generated_one(node: ServedNode) -> None:
 
 @pytest.mark.parametrize("slug", CATALOGUE)
 def test_every_problem_is_a_full_document(slug: str) -> None:
-    response = Problem(slug, "because").response("r1")
+    response = problem_response(Problem(slug, "because"), "r1")
     assert isinstance(response.body, bytes)
     document = json.loads(response.body)
     assert document["type"] == f"urn:stele:problem:{slug}"

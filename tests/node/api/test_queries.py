@@ -19,7 +19,7 @@ import pytest
 
 from node import limits
 from node.api.edge.route import NDJSON
-from node.api.v1 import query_workers
+from node.service import query_workers
 from stele.client import BlockingClient, Invalid, Unavailable
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node import limits
-from node.api.v1 import query_workers
+from node.service import query_workers
 
 
 @pytest.mark.virtual_time

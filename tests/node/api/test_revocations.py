@@ -22,10 +22,10 @@ from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.route import Call
 from node.api.edge.server import Dispatcher
 from node.api.v1 import imports, journal
-from node.api.v1.statement_reads import StatementReads
-from node.api.v1.writes import Writer
 from node.ledger.sessions import Sessions
 from node.qldb.statements import DriverStatements
+from node.service.statement_reads import StatementReads
+from node.service.writer import Writer
 from stele.format.api_token import key_id_of
 from stele.qldb.ids import id_text
 from tests.node.guarded import Guarded

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from node import limits
-from node.api.v1.statement_reads import StatementReads
-from node.api.v1.statements import Statements
 from node.query.reading import Page, Wanted
+from node.service.statement_reads import StatementReads
+from node.service.statements import Statements
 from storage.commands import Operation, Transact
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode

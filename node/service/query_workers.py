@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from node import limits
-from node.api.edge.problems import Problem
+from node.problems import Problem
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.query.worker import (
@@ -93,6 +93,16 @@ class QueryWorkers:
                 self._turns.release()
         await take(found.lines)
         return found
+
+    async def whole(self, ask: Ask, read_page: ReadPage) -> Answer:
+        """As `answer`, with all rows in the answer's `lines`."""
+        pieces: list[bytes] = []
+
+        async def take(lines: bytes) -> None:
+            pieces.append(lines)
+
+        found = await self.answer(ask, read_page, take)
+        return replace(found, lines=b"".join(pieces))
 
     async def _begin(self) -> None:
         """Wait for a turn, and make long or slow queries give way.

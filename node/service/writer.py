@@ -1,24 +1,21 @@
-"""Commits commands of requests, and answers with their outcome or refusal."""
+"""Commits the commands of clients, and finds their outcome."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Mapping
 from dataclasses import dataclass
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import limits
-from node.api.edge.answers import WholeAnswer, answer, written_body
-from node.api.edge.failures import refusal
-from node.api.edge.gate import require
-from node.api.edge.parameters import LedgerQuery
-from node.api.edge.preconditions import idempotency_key, import_named, request_digest, write_conditions
-from node.api.edge.problems import Problem
-from node.api.edge.route import FORWARDED, FORWARDED_ID, Call
-from node.api.v1 import schemas
-from node.ledger.committer import Committer
+from node.access.roles import Principal, require
+from node.ledger.committer import Committer, CommitUnknown
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
+from node.ledger.transaction import Transaction
+from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.times import format_time
@@ -29,7 +26,6 @@ from storage.commands import (
     DropIndex,
     DropTable,
     Erase,
-    Operation,
     SignedOperation,
     Transact,
     UndropTable,
@@ -40,20 +36,32 @@ from storage.store import Store
 from storage.view import View
 
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
-REPLAYED = "Idempotent-Replayed"
+Signatures = Mapping[tuple[str, str], tuple[bytes, SignedOperation]]
+"""Salts and signatures of a transaction's writes, by table and key."""
 
 CONFLICTS = frozenset(("condition-failed", "read-too-old", "overloaded"))
 """Refusals after which a new transaction may succeed."""
 
+# Replicas store the text of a refusal, so it cannot be reworded in the state machine.
+_KEY_FORGOTTEN = (
+    "the ledger has forgotten idempotency keys with this expiry date, so a request with this key may have "
+    "been carried out: look, and use a new key if there was none; if the key is new, correct the client's "
+    "clock, or, if the nodes' clocks were ahead, give a key that does not expire"
+)
+_REFUSALS = {
+    "document-missing": "not-found",
+    "table-exists": "condition-failed",
+    "revision-unknown": "not-found",
+    "index-invalid": "invalid-field",
+    "malformed": "invalid-field",
+    "transaction-id-used": "invalid-header",
+}
+"""Refusals whose problem has a different name."""
+
 
 @dataclass
 class Writer:
-    """Commits commands of requests.
-
-    The node that receives a request chooses its transaction id. So it can return the id even if the leader is
-    lost before it answers, and GET …/transactions/{tx} resolves every 503 outcome-unknown. The id is
-    forwarded in a header, which is ignored on other requests.
-    """
+    """Commits commands, and lets each transaction id be used once."""
 
     store: Store
     committer: Committer
@@ -65,44 +73,22 @@ class Writer:
         self._forwarded: dict[bytes, None] = {}
         """Recent ids chosen by other nodes, so that none is used twice."""
 
-    def stamp(self, call: Call) -> tuple[bytes, int]:
-        """Choose the id and time of a request's transaction: UUID version 7, microseconds.
+    def reserve(self, ledger: str, tx: bytes) -> bool:
+        """Reserve an id that was not generated here; False if it names an earlier transaction."""
+        return self._take(tx) and not self._is_recorded(ledger, tx)
 
-        Raises Problem (invalid-header) for a forwarded id that is invalid or was used before.
-        """
-        at_us = self.stamps.now_us()
-        given = None if call.header(FORWARDED) is None else call.header(FORWARDED_ID)
-        call.tx = self.stamps.transaction_id(at_us) if given is None else self._check(call.names[0], given)
-        return call.tx, at_us
-
-    def stamp_again(self, call: Call) -> tuple[bytes, int]:
-        """As `stamp`, for another attempt after a refusal.
+    def next_attempt(self, ledger: str, refused_tx: bytes) -> bytes:
+        """Reserve the id for another attempt after a refusal.
 
         The new id is derived from the previous one, so that `fate` finds it. Raises Problem
         (condition-failed) if `fate` has reported meanwhile that there will be no further attempt.
         """
-        if call.tx is None:
-            raise ValueError("the transaction has no id yet")
-        call.tx = _following(call.tx)
-        if not self.take(call.tx) or self._is_recorded(call.names[0], call.tx):
+        tx = _following(refused_tx)
+        if not self.reserve(ledger, tx):
             raise Problem("condition-failed", "a concurrent write changed what the statement reads")
-        return call.tx, self.stamps.now_us()
-
-    def _check(self, ledger: str, text: str) -> bytes:
-        try:
-            tx = bytes.fromhex(text)
-        except ValueError:
-            tx = b""
-        if len(tx) != 16 or tx[6] >> 4 != 7 or tx[8] >> 6 != 0b10:
-            detail = f"{FORWARDED_ID} must be a UUID version 7 in hex"
-            raise Problem("invalid-header", detail, field=FORWARDED_ID)
-        if not self.take(tx) or self._is_recorded(ledger, tx):
-            raise Problem(
-                "invalid-header", f"{FORWARDED_ID} names an earlier transaction", field=FORWARDED_ID
-            )
         return tx
 
-    def take(self, tx: bytes) -> bool:
+    def _take(self, tx: bytes) -> bool:
         """Reserve an id; False if it was used before.
 
         The oldest ids are forgotten: by then the store has them.
@@ -144,7 +130,7 @@ class Writer:
             # A request with this id may still be in transit from another node, or its session open here.
             # Neither may commit any more.
             self.sessions.end_own(tx, ledger, principal)
-            self.take(tx)
+            self._take(tx)
             # It may be in the log without being committed yet. Once a later entry is applied, it either was
             # applied before, or never will be.
             await self.committer.settle()
@@ -160,13 +146,12 @@ class Writer:
         """
         return self.accepted(command, await self.committer.submit(command))
 
-    async def define(self, call: Call, command: Definition) -> Outcome:
+    async def define(self, command: Definition, principal: Principal, import_id: bytes | None) -> Outcome:
         """Commit a change of tables or indexes; return its outcome, also if it was refused.
 
-        Raises LedgerImporting during an import, unless the request belongs to it; LedgerUnknown; Problem
+        Raises LedgerImporting during an import, unless `import_id` names it; LedgerUnknown; Problem
         (forbidden); and what Reads.strong and Committer.submit raise.
         """
-        named = import_named(call)
         await self.reads.strong()  # After a change of leader, the store may lag behind.
         info = self.store.ledger(command.ledger)
         if info is None:
@@ -175,9 +160,9 @@ class Writer:
             # A later ledger with this name may be importing.
             command = replace(command, ledger_id=info.id)
         if info.importing and command.ledger_id == info.id:
-            if named != info.id:
+            if import_id != info.id:
                 raise LedgerImporting(command.ledger)
-            require(call.principal, "define", command.ledger)  # As for the import itself.
+            require(principal, "define", command.ledger)  # As for the import itself.
         if isinstance(command, CreateTable | UndropTable) and command.ledger_id == info.id:
             refused = self._name_kept(command)
             if refused is not None:
@@ -234,49 +219,40 @@ class Writer:
             raise refusal(outcome, tx if known else None)
         return outcome
 
-    async def write(
-        self, call: Call, query: LedgerQuery, key: str, operation: Operation
-    ) -> WholeAnswer[schemas.Written]:
-        """Commit one revision, with the request's preconditions and idempotency key."""
-        ledger, table = call.names[:2]
-        conditions = write_conditions(call, table, key)
-        repeat_key = idempotency_key(call)
-        tx, at = self.stamp(call)
-        outcome = await self.commit(
-            Transact(
-                ledger,
-                tx,
-                at,
-                call.principal.name,
-                (operation,),
-                conditions,
-                None,
-                repeat_key,
-                b"" if repeat_key is None else request_digest(call, operation.payload),
-                ledger_id=query.wanted_ledger,
-            )
-        )
-        version = outcome.versions[0]
-        view = self.shown(call, outcome)
-        response = answer(
-            written_body(ledger, table, key, version, outcome.seq, outcome.tx, outcome.at),
-            status=201 if version == 0 else 200,
-            etag=None if view is None else view.etag(table, version),
-        )
-        if outcome.repeated:
-            response.headers[REPLAYED] = "true"
-        return response
+    async def commit_open(
+        self, tx: bytes, transaction: Transaction, principal: Principal, signed: Signatures
+    ) -> Outcome | None:
+        """Commit and end an open transaction; return its outcome, or None if it has only read.
 
-    def shown(self, call: Call, outcome: Committed) -> View | None:
-        """The ledger as of the block that a request wrote.
-
-        Sets the answer's header. None if the ledger was deleted meanwhile.
+        Raises Problem (forbidden), and what Committer.submit raises.
         """
-        info = self.store.ledger(call.names[0])
-        if info is None or info.size <= outcome.seq:
+        check_permissions(principal, transaction)
+        if transaction.only_reads:
+            self.sessions.end(tx)
             return None
-        call.ledger_id = info.id
-        return self.store.view(info.name, outcome.seq)
+        command = transaction.command(tx, self.stamps.now_us(), principal.name, self.stamps, signed)
+        try:
+            outcome = await self.committer.submit(command)
+        except (CommitUnknown, asyncio.CancelledError):
+            self.sessions.end(tx)
+            raise
+        self.sessions.end(tx)
+        return explained(outcome, command) if isinstance(outcome, Refused) else outcome
+
+    def view_after(self, ledger: str, block: Committed) -> View | None:
+        """The ledger as of a committed block; None if it was deleted meanwhile."""
+        info = self.store.ledger(ledger)
+        return None if info is None or info.size <= block.seq else self.store.view(ledger, block.seq)
+
+
+def check_permissions(principal: Principal, transaction: Transaction) -> None:
+    """Raise Problem (forbidden) if a permission was revoked since it was used."""
+    ledger = transaction.view.ledger
+    for table in transaction.tables_written:
+        require(principal, "write", ledger, table)
+    for table in transaction.tables_read:
+        if not principal.may("write", ledger, table):
+            require(principal, "read", ledger, table)
 
 
 def _following(tx: bytes) -> bytes:
@@ -292,14 +268,21 @@ def committed(outcome: Outcome) -> Committed:
     raise TypeError(f"a transaction cannot have the outcome {type(outcome).__name__}")
 
 
-def signatures_of(
-    signed: Iterable[schemas.SignedDocument],
-) -> dict[tuple[str, str], tuple[bytes, SignedOperation]]:
-    """Salts and signatures of a transaction's writes, by table and key."""
-    return {
-        (each.table, each.key): (bytes.fromhex(each.salt), SignedOperation(each.version, each.signed()))
-        for each in signed
-    }
+def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
+    """The problem for a command that the state machine refused.
+
+    `tx` is its transaction id, if its outcome can be looked up.
+    """
+    slug = _REFUSALS.get(refused.reason, refused.reason)
+    if refused.reason == "document-missing" and refused.current_version is not None:
+        slug = "gone"
+    return Problem(
+        slug,
+        _KEY_FORGOTTEN if slug == "idempotency-key-expired" else refused.detail,
+        tx=UNSET if tx is None else tx.hex(),
+        condition=UNSET if refused.condition is None else refused.condition,
+        current_version=UNSET if refused.current_version is None else refused.current_version,
+    )
 
 
 def explained(refused: Refused, command: Transact) -> Refused:

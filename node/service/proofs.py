@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from binascii import b2a_base64
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from operator import attrgetter
 from typing import Protocol, TypeVar, cast
@@ -18,9 +18,9 @@ import msgspec
 from msgspec import UNSET
 
 from node import limits
-from node.api.edge.problems import Problem
 from node.ledger.reads import Reads
-from node.ledger.sealing import Sealing
+from node.problems import Problem
+from node.service.views import Reading, Views
 from node.trust.checkpoints import NO_DEMAND, Demand
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from node.trust.signing import Signing
@@ -54,6 +54,7 @@ CATALOGUE_ID = "$tables@0"
 
 
 Proved = TypeVar("Proved")
+_Proves = Callable[["Prover", View], tuple[DocumentProof, Proved | Problem]]
 _MakesEntry = Callable[[str, str, str], Entry]
 Stored = TypeVar("Stored")
 
@@ -96,21 +97,6 @@ class Shared:
             self._tables.clear()
         self._tables[name] = entry
         return entry
-
-
-class SharedProofs:
-    """The shared parts of proofs, by ledger, for the newest seal used."""
-
-    def __init__(self) -> None:
-        self._shared: dict[bytes, Shared] = {}
-
-    def of(self, ledger_id: bytes, size: int) -> Shared:
-        shared = self._shared.get(ledger_id)
-        if shared is None or shared.size != size:
-            if len(self._shared) >= PROVED_LEDGERS_MAX:
-                self._shared.clear()
-            shared = self._shared[ledger_id] = Shared(size)
-        return shared
 
 
 class PlacedLeaves:
@@ -165,13 +151,60 @@ class Proofs:
     """Creates proofs of this node's data under cosigned checkpoints."""
 
     store: Store
-    sealing: Sealing
+    views: Views
     signing: Signing
     witnessing: Witnessing
-    shared: SharedProofs
+    _shared: dict[bytes, Shared] = field(default_factory=dict, init=False)
+    """By ledger id, for the newest seal used."""
 
     def prover(self, ledger: str, sealed: Sealed, leaves: PlacedLeaves | None = None) -> Prover:
-        return Prover(self.store, self.shared, ledger, sealed, leaves or PlacedLeaves())
+        ledger_id = self.store.id_of(ledger)
+        shared = self._shared.get(ledger_id)
+        if shared is None or shared.size != sealed.size:
+            if len(self._shared) >= PROVED_LEDGERS_MAX:
+                self._shared.clear()
+            shared = self._shared[ledger_id] = Shared(sealed.size)
+        return Prover(self.store, shared, ledger, leaves or PlacedLeaves())
+
+    async def document(self, reading: Reading, query: _Asks, prove: _Proves[Proved]) -> tuple[Proved, bytes]:
+        """Call `prove` on a view, and encode its proof under a signed checkpoint.
+
+        The checkpoint covers the view and the erasures shown. If `prove` returns a Problem, it is raised with
+        the proof.
+        """
+        ledger, leaves = reading.ledger, PlacedLeaves()
+
+        async def make() -> tuple[tuple[DocumentProof, Proved | Problem], Sealed]:
+            while True:
+                view, sealed = await self.views.proved(reading)
+                prover = self.prover(ledger, sealed, leaves)
+                proved = prove(prover, view)
+                if prover.unhashed:
+                    await leaves.place_all(self.store, ledger, prover.unhashed, self.views.reads)
+                elif prover.uncovered_seq is not None:
+                    await self.views.sealing.covering(ledger, prover.uncovered_seq)
+                else:
+                    return proved, sealed
+
+        (proof, shown), note = await self.cosigned(ledger, query, make)
+        encoded = msgspec.json.encode(msgspec.structs.replace(proof, checkpoint=note))
+        if isinstance(shown, Problem):
+            raise shown.with_proof(encoded)
+        return shown, encoded
+
+    async def state(self, reading: Reading, query: _Asks, table: str, key: str) -> DocumentProof:
+        """Prove the newest revision under a key, or that there is none."""
+        journal = await self.views.journal(reading)
+        ledger, ledger_id, size = reading.ledger, journal.ledger_id, journal.size
+
+        async def make() -> tuple[DocumentProof, Sealed]:
+            sealed = await self.views.sealing.covering(ledger, size - 1)
+            self.store.check_identity(ledger, ledger_id)
+            reading.shows(ledger_id, sealed.seal_seq)
+            return self.prover(ledger, sealed).current(table, key), sealed
+
+        proof, note = await self.cosigned(ledger, query, make)
+        return msgspec.structs.replace(proof, checkpoint=note)
 
     async def cosigned(
         self, ledger: str, query: _Asks, make: Callable[[], Awaitable[tuple[Proved, Sealed]]]
@@ -201,7 +234,7 @@ class Proofs:
         Raises Problem, NotSealed, LedgerUnknown, and LedgerReplaced.
         """
         demand, ledger_id = _demand_of(query, self.witnessing), self.store.id_of(ledger)
-        sealed = await self.sealing.covering(ledger, 0)
+        sealed = await self.views.sealing.covering(ledger, 0)
         if demand == NO_DEMAND:
             return await self.signing.checkpoint(ledger, sealed)
         await self.signing.checkpoint(ledger, sealed)
@@ -306,21 +339,19 @@ class Prover:
     It is invalid after an `await`. Its proofs lack their checkpoint, which `Proofs.cosigned` adds.
     """
 
-    def __init__(
-        self, store: Store, shared: SharedProofs, ledger: str, sealed: Sealed, leaves: PlacedLeaves
-    ) -> None:
+    def __init__(self, store: Store, shared: Shared, ledger: str, leaves: PlacedLeaves) -> None:
         self._store = store
         self._ledger = ledger
         self._journal = store.journal(ledger)
-        self.size = sealed.size
+        self.size = shared.size
         self._leaves = leaves
         self.unhashed: Sequence[Revision] = ()
         """Revisions whose blocks could not be hashed in one step. The history lacks them, and must be created
         again after `PlacedLeaves.place_all`."""
         self.uncovered_seq: int | None = None
         """An erasure after the seal, which the proof therefore lacks."""
-        self.view = store.view(ledger, sealed.size - 1)
-        self._shared = shared.of(self._journal.ledger_id, sealed.size)
+        self.view = store.view(ledger, shared.size - 1)
+        self._shared = shared
 
     def current(self, table: str, key: str) -> DocumentProof:
         """Prove the newest revision under a key, or that there is none."""

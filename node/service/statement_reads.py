@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import msgspec
+from msgspec.json import encode
 
 from node import limits
-from node.api.edge.answers import encode
-from node.api.edge.gate import Gate, require
-from node.api.edge.problems import Problem
-from node.api.edge.route import Call
-from node.api.v1.views import Views
+from node.access.roles import require
 from node.ledger.transaction import Transaction
+from node.problems import Problem
 from node.query.reading import Page, Wanted
+from node.service.query_workers import ReadPage
+from node.service.sender import Sender
+from node.service.views import Views
 from stele.format.block import commitment, leaf_bytes
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
@@ -36,18 +37,18 @@ class StatementReads:
     With a transaction, whose snapshot `view` is, they become part of its read set.
     """
 
-    call: Call
+    sender: Sender
     views: Views
     view: View
     transaction: Transaction | None = None
     names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
 
-    async def check(self, gate: Gate) -> None:
+    async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
-        await gate.check(self.call)
+        await self.sender.check()
         for name in self.names:
-            require(self.call.principal, "read", self.call.names[0], name)
+            require(self.sender.principal, "read", self.view.ledger, name)
 
     @contextmanager
     def tables(self) -> Iterator[list[Table]]:
@@ -55,7 +56,7 @@ class StatementReads:
 
         To the statement, other tables do not exist.
         """
-        ledger, may = self.call.names[0], self.call.principal.may
+        ledger, may = self.view.ledger, self.sender.principal.may
         found = [
             Table(
                 each.name,
@@ -275,7 +276,30 @@ class StatementReads:
         )
 
     def _may_read(self, table: str) -> bool:
-        return self.call.principal.may("read", self.call.names[0], table)
+        return self.sender.principal.may("read", self.view.ledger, table)
+
+
+class NamedReads:
+    """Collects the keys of the documents that a query reads, by table."""
+
+    def __init__(self, tables: Iterable[Table], read_page: ReadPage) -> None:
+        self.keys: dict[str, dict[str, None]] = {table.name: {} for table in tables if not table.is_dropped}
+        self._read_page = read_page
+
+    async def page(self, wanted: Wanted) -> Page:
+        """As `read_page`. Raises Problem (query-too-large)."""
+        page = await self._read_page(wanted)
+        found = self.keys.setdefault(wanted.table, {})
+        if wanted.key is not None:
+            found[wanted.key] = None
+        found.update(dict.fromkeys(key for key, _ in page.documents))
+        if sum(map(len, self.keys.values())) > limits.QUERY_READS_MAX:
+            detail = (
+                f"the query reads more than {limits.QUERY_READS_MAX} documents, too many to prove each: let "
+                "it read fewer, by their keys or an index (EXPLAIN shows what it reads)"
+            )
+            raise Problem("query-too-large", detail, limit=limits.QUERY_READS_MAX)
+        return page
 
 
 def _range(wanted: Wanted) -> tuple[IndexRange, int, int]:

@@ -1,0 +1,31 @@
+"""The interface between a running statement and the protocol of its client."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+from node.access.roles import Principal
+
+
+class Sender(Protocol):
+    """The sender of a statement, who may leave or lose permissions while it runs."""
+
+    @property
+    def principal(self) -> Principal:
+        """The sender's name and grants as of the last `check`."""
+
+    async def check(self) -> None:
+        """Authenticate the sender again. Raises an error if its access has ended."""
+
+    def unless_gone(self) -> AbstractAsyncContextManager[None]:
+        """Cancel read-only work when the sender leaves. Raises Problem (client-gone) then."""
+
+    def stamp(self, tx: bytes | None = None) -> tuple[bytes, int]:
+        """The id (`tx` if given) and time of a transaction whose outcome the sender can look up."""
+
+    def shows(self, ledger_id: bytes, read_seq: int) -> None:
+        """Note the block that the result is about, even if it is an error."""
+
+    def import_id(self) -> bytes | None:
+        """The id of the ledger that the sender is importing, if any. Raises Problem."""
