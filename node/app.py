@@ -1,4 +1,4 @@
-"""One node: composition, start and shutdown of its parts."""
+"""One node: start and shutdown of the parts that node/wiring.py creates."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import os
 import signal
 import socket
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
@@ -18,89 +17,38 @@ import structlog
 from aiohttp import web
 
 import node
-from consensus.config import CatchUp, ReadLease, ReplicaConfig
-from consensus.config import Peer as ReplicaPeer
 from consensus.errors import ConsensusError
 from consensus.raft.snapshot import Snapshot
-from consensus.replica import Replica
 from consensus.wire.listening import has_waiting_connection, ignore_new_connections, listen
 from consensus.wire.tls import CredentialFiles, MutualTls
 from node import limits
-from node.access.approvers import Approvers
-from node.access.aws_credentials import AwsCredentials
-from node.access.cluster_wide import ClusterWide
-from node.access.deletions import Deletions
-from node.access.erasure_switch import refuse_erasure
 from node.access.first_token import give_first_token
 from node.access.http_tls import HttpTls, http_tls
-from node.access.node_requests import NodeRequests
-from node.access.registry import Registry
-from node.api.edge.answers import encode
-from node.api.edge.canonicalizer import Canonicalizer
-from node.api.edge.forward import Forwarder
-from node.api.edge.gate import Gate
 from node.api.edge.openapi import build_document
-from node.api.edge.server import CANCEL_TIMEOUT_S, Dispatcher, HttpServer, Parts, RequestHandler
+from node.api.edge.server import CANCEL_TIMEOUT_S, HttpServer
 from node.api.edge.starting import Opening
 from node.api.edge.tls_site import TlsSite
-from node.api.v1.operations import Health, OpenApiDocument
+from node.api.v1.operations import Health
 from node.api.v1.restarts import majority_lost_without
 from node.api.v1.routes import ROUTES
-from node.api.v1.streams import ChangeStreams
 from node.background import Background, on_thread
-from node.config import ZONE_DEFAULT, Config, ConfigInvalid
-from node.console.own_api import OwnApi
-from node.console.pages import problem_page_for
-from node.console.routes import ROUTES as CONSOLE_ROUTES
+from node.config import Config, ConfigInvalid
 from node.fatal import exit_at_once, exit_within
-from node.ledger.applied import AnnouncingMachine
-from node.ledger.committer import Committer
-from node.ledger.indexing import Indexing
-from node.ledger.own_ledgers import cluster_id
-from node.ledger.past import Past
-from node.ledger.reads import Reads
-from node.ledger.sealing import Sealing
-from node.ledger.sessions import Sessions
-from node.qldb.routes import ROUTES as QLDB_ROUTES
-from node.service.query_workers import QueryWorkers
-from node.stamps import Stamps
 from node.stderr_queue import drain_stderr
 from node.telemetry import (
-    Metrics,
-    Readings,
     configure_logging,
-    health_readings,
-    node_readings,
-    store_readings,
 )
 from node.tracing import Tracing, tracing_is_wanted
 from node.trust.keys.key_journal import RecordedKeys
 from node.trust.keys.named_keys import take_up_named_keys
-from node.trust.signing import Signing
-from node.trust.timestamping import Timestamping
-from node.trust.witnessing import Witnessing, read_witnesses
-from node.upkeep.backdating import Backdating
-from node.upkeep.clocks import Clocks
-from node.upkeep.disk_space import DiskSpace
-from node.upkeep.erasing import Erasing
-from node.upkeep.expiring import Expiring, check_time
-from node.upkeep.expiry import CertificateExpiry
-from node.upkeep.forgetting import Forgetting
-from node.upkeep.leadership import Leadership
-from node.upkeep.membership import MembershipWatch, ZoneCheck
+from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
-from node.upkeep.quotas import Quotas
-from node.upkeep.recovery import open_store, recovery_proof
-from node.upkeep.resources import ResourceWatch, few_open_files
-from node.upkeep.scrubbing import Scrubbing
-from node.upkeep.snapshots import Sink, Source
-from node.upkeep.upgrading import Upgrading
+from node.upkeep.recovery import open_store
+from node.wiring import Services
 from stele.format.structures import work_out_structures
-from storage import directory
-from storage.commands import Command
-from storage.snapshot.made import StoreSnapshots
-from storage.snapshot.received import ReceivedSnapshot
 from storage.store import Store
+
+__all__ = ["ROUTES", "Node", "Services", "StartFailed", "build_document", "freeze_objects", "run"]
 
 _log = structlog.get_logger("node")
 
@@ -113,41 +61,6 @@ cycles."""
 
 class StartFailed(Exception):
     """The node cannot start for an external reason that may pass, as a port in use."""
-
-
-@dataclass
-class Services:
-    """The parts of a node. `Parts` creates all others from them (api/edge/server.py)."""
-
-    config: Config
-    store: Store
-    machine: AnnouncingMachine
-    replica: Replica
-    membership: MembershipWatch
-    committer: Committer
-    reads: Reads
-    clocks: Clocks
-    disk_space: DiskSpace
-    past: Past
-    signing: Signing
-    sealing: Sealing
-    forwarder: Forwarder
-    registry: Registry
-    approvers: Approvers
-    deletions: Deletions
-    aws_credentials: AwsCredentials
-    gate: Gate
-    stamps: Stamps
-    scrubbing: Scrubbing
-    erasing: Erasing
-    upgrading: Upgrading
-    indexing: Indexing
-    witnessing: Witnessing
-    timestamping: Timestamping
-    expiry: CertificateExpiry
-    metrics: Metrics
-    openapi_document: OpenApiDocument
-    console_api: OwnApi
 
 
 class Node:
@@ -168,12 +81,9 @@ class Node:
         """Accepts connections for `_http`."""
 
         self._installing: asyncio.Task[None] | None = None
-        self._snapshots: tuple[Source, Sink]
         self._http_tls: HttpTls | None
-        self._expiry: CertificateExpiry
         self.services: Services
         self.health: Health
-        self._parts: Parts
 
     async def start(self) -> None:
         """Open the store, join the cluster, and serve requests.
@@ -184,8 +94,6 @@ class Node:
         tls = _mutual_tls(config)
         if self._runner is None:
             self._http_tls = http_tls(config)
-        uses = {"replication": tls, "http": self._http_tls}
-        self._expiry = CertificateExpiry({use: each for use, each in uses.items() if each is not None})
         try:
             await self._start_with(await self._open_store(), tls)
         except BaseException:
@@ -196,12 +104,20 @@ class Node:
         config = self.config
         try:
             await on_thread(partial(take_up_named_keys, config, RecordedKeys(store).history()))
-            self.services = self._compose(store, tls)
+            self.services = Services(
+                config,
+                store,
+                tls,
+                self._http_tls,
+                self._tracing,
+                self._background,
+                self._on_fatal,
+                self._snapshot_received,
+            )
         except BaseException:
             store.close()
             raise
-        self._parts = Parts(*vars(self.services).values(), *self._snapshots)
-        self.health = self._parts.get(Health)
+        self.health = self.services.health
         replica = self.services.replica
         try:
             await _listening("raft", config.raft_host, config.raft_port, replica.start())
@@ -213,7 +129,6 @@ class Node:
         if replica.membership.recovered_at:
             # New nodes must begin after the recovery's entry: they refuse a snapshot that changes a copy_id.
             replica.compact_to(replica.membership.recovered_at + 1)
-        self._show_metrics()
         replica.on_leadership(self.services.sealing.leadership)
         replica.on_leadership(lambda leads: _log.info("leadership", leads=leads))
         self.services.membership.start()
@@ -221,7 +136,8 @@ class Node:
         zone_check.check(replica.membership)
         replica.on_membership(zone_check.check)
         self._start_background()
-        self._serve_http()
+        self._http.count_in(self.services.metrics)
+        self._http.answer = self.services.answer
         for alarm in self.health.alarms():
             _log.warning("alarm", code=alarm.code, reason=alarm.text)
         if not replica.membership.members:
@@ -232,37 +148,9 @@ class Node:
         _tell_systemd("READY=1\nSTATUS=serving")
         _log.info("serving", http=f"{config.http_host}:{config.http_port}", data_dir=str(config.data_dir))
 
-    def _show_metrics(self) -> None:
-        """Have each request of /metrics read the state of these parts."""
-        services = self.services
-        services.metrics.registry.register(
-            Readings(
-                lambda: [
-                    *node_readings(
-                        services.replica,
-                        services.committer,
-                        self._parts.get(Sessions),
-                        services.scrubbing,
-                        services.disk_space,
-                        services.clocks,
-                    ),
-                    *store_readings(services.store, services.signing.cosigning),
-                    *health_readings(self.health.alarms(), services.expiry),
-                ]
-            )
-        )
-
     def _start_background(self) -> None:
         """Start the work that no request asks for."""
         services, replica = self.services, self.services.replica
-        expiring = self._parts.get(Expiring)
-        leadership = Leadership(
-            replica,
-            services.signing.publishing.why_unsigned,
-            services.clocks.alarm,
-            services.disk_space.shortage,
-            few_open_files,
-        )
         for name, work in {
             "clocks": services.clocks.run,
             "disk space": services.disk_space.run,
@@ -270,17 +158,17 @@ class Node:
             "tokens": services.signing.watch_tokens,
             "key publishing": services.signing.publishing.run,
             "erasing": services.erasing.run,
-            "expiring": expiring.run,
-            "expiring requests": expiring.run_requests,
-            "forgetting": self._parts.get(Forgetting).run,
+            "expiring": services.expiring.run,
+            "expiring requests": services.expiring.run_requests,
+            "forgetting": services.forgetting.run,
             "upgrading": services.upgrading.run,
             "indexing": services.indexing.run,
             "scrubbing": services.scrubbing.run,
             "witnessing": services.witnessing.run,
             "timestamping": services.timestamping.run,
-            "resources": self._parts.get(ResourceWatch).run,
-            "leadership": leadership.run,
-            "access control": ClusterWide(services.registry, replica).run,
+            "resources": services.resources.run,
+            "leadership": services.leadership.run,
+            "access control": services.cluster_wide.run,
         }.items():
             self._background.start(name, work())
         if self.config.access_control and self.config.first_token:
@@ -316,157 +204,6 @@ class Node:
                 else TlsSite(self._runner, each, self._http_tls)
             )
             await site.start()
-
-    def _compose(self, store: Store, tls: MutualTls | None) -> Services:
-        """Create the parts of this node. Raises SigningKeyInvalid."""
-        config = self.config
-        accepted_until_us = config.erasures_accepted_until_us
-        store.machine.check_time = partial(check_time, accepted_until_us=accepted_until_us)
-        store.machine.earliest_at = Backdating(store, config.blocks_accepted_from_us).earliest_us
-        machine = AnnouncingMachine(store.machine)
-        replica = self._make_replica(store, machine, tls)
-        metrics, stamps = Metrics(), Stamps()
-        if self._tracing is not None:
-            metrics.request = self._tracing.observed(metrics.request)
-        clocks = self._make_clocks(replica)
-        disk_space = DiskSpace(config.node_id, config.data_dir, config.disk_reserve_mib << 20, replica)
-        replica.on_notice(disk_space.take)
-        upgrading = Upgrading(store, replica, lambda command: committer.submit_ahead(command))
-        replica.on_notice(upgrading.take)
-        replica.on_leadership(upgrading.leadership)
-        machine.on_applied(lambda: upgrading.written() if store.machine.changed else None)
-
-        approvers = Approvers(config.approvers_file, store)
-
-        # A new leader has not applied all proposals of the previous one yet.
-        quotas = Quotas(store, lambda key: replica.is_new_leader or committer.is_pending(key))
-
-        def admit(command: Command) -> None:
-            if not config.allow_erasure:
-                refuse_erasure(store, command)
-            upgrading.admit(command)
-            approvers.admit(command)
-            quotas.admit(command)
-            disk_space.admit(command)
-
-        committer = self._make_committer(replica, clocks, admit, metrics)
-        reads = Reads(replica, store, machine)
-        witnesses = {} if config.witnesses_file is None else read_witnesses(config.witnesses_file)
-        signing = Signing(config, store, replica, machine, committer, reads, stamps, self._background)
-        # Token expiry and request times use the cluster's clock, so a node whose own clock is off can serve,
-        # too.
-        registry = Registry(
-            store, committer, reads, stamps, clocks.steady_us, is_required=config.access_control
-        )
-        node_requests = NodeRequests(signing.log_key, clocks.steady_us)
-        forwarder = Forwarder(
-            config.node_id,
-            replica,
-            partial(_http_url, replica, config),
-            lambda: stamps.transaction_id(stamps.now_us()),
-            node_requests,
-            self._http_tls,
-            *([] if self._tracing is None else [self._tracing.inject]),
-        )
-        witnessing = Witnessing(
-            store, signing.checkpoints, witnesses, config.witness_interval_s, on_kept=signing.wake
-        )
-        machine.on_applied(witnessing.applied)
-        return Services(
-            config=config,
-            store=store,
-            machine=machine,
-            replica=replica,
-            membership=MembershipWatch(replica, metrics.membership_changes.inc),
-            committer=committer,
-            reads=reads,
-            clocks=clocks,
-            disk_space=disk_space,
-            past=Past(store, replica, committer, clocks),
-            signing=signing,
-            sealing=Sealing(
-                store,
-                machine,
-                committer,
-                stamps,
-                leads=lambda: replica.is_leader,
-                interval_s=config.seal_interval_s,
-            ),
-            forwarder=forwarder,
-            registry=registry,
-            approvers=approvers,
-            deletions=Deletions(store, committer, reads, replica.status, forwarder.get),
-            aws_credentials=AwsCredentials(registry, signing.log_key, clocks.steady_us),
-            gate=Gate(config, registry, node_requests, replica, reads, forwarder),
-            stamps=stamps,
-            scrubbing=Scrubbing(store, signing.checkpoints, rows_per_s=config.scrub_rows_per_s),
-            witnessing=witnessing,
-            timestamping=Timestamping(config, store, replica, committer, signing, witnessing, stamps),
-            upgrading=upgrading,
-            erasing=Erasing(store, replica, committer, stamps),
-            indexing=Indexing(store, replica, committer),
-            expiry=self._expiry,
-            metrics=metrics,
-            openapi_document=OpenApiDocument(
-                lambda: encode(build_document(ROUTES, version=node.__version__))
-            ),
-            console_api=OwnApi(config, node_requests, self._http_tls),
-        )
-
-    def _make_clocks(self, replica: Replica) -> Clocks:
-        clocks = Clocks(
-            self.config.node_id,
-            replica,
-            lambda: replica.membership.voter_ids,
-            offset_max_s=self.config.clock_offset_max_s,
-        )
-        replica.on_notice(clocks.take)
-        replica.on_leadership(clocks.leadership)
-        return clocks
-
-    def _make_committer(
-        self, replica: Replica, clocks: Clocks, admit: Callable[[Command], None], metrics: Metrics
-    ) -> Committer:
-        committer = Committer(
-            replica,
-            clock=clocks,
-            admit=admit,
-            entries_in_flight_max=self.config.entries_in_flight_max,
-            pending_commands_max=self.config.pending_commands_max,
-            timeout_s=self.config.commit_timeout_s,
-            delay_s=self.config.commit_delay_s,
-            on_group=metrics.group,
-            on_queued=None if self._tracing is None else self._tracing.committing,
-        )
-        replica.on_leadership(lambda leads: committer.unlock())
-        return committer
-
-    def _make_replica(self, store: Store, machine: AnnouncingMachine, tls: MutualTls | None) -> Replica:
-        data_dir = self.config.data_dir
-        source = Source(StoreSnapshots(store.engine, data_dir), self._on_fatal)
-        received = ReceivedSnapshot(data_dir, lambda: bool(store.machine.ledgers))
-        sink = Sink(received, self._snapshot_received, self._on_fatal)
-        self._snapshots = source, sink
-        return Replica(
-            _replica_config(self.config),
-            store.raft_rows,
-            machine,
-            self._on_fatal,
-            snapshot_source=source,
-            snapshot_sink=sink,
-            tls=tls,
-            cluster_id=partial(cluster_id, store),
-            recovery_proof=lambda *ids: recovery_proof(self.services.signing.log_key(), *ids),
-        )
-
-    def _serve_http(self) -> None:
-        dispatcher: RequestHandler = Dispatcher(
-            self._parts, (*ROUTES, *CONSOLE_ROUTES, *QLDB_ROUTES), self._on_fatal, problem_page_for
-        )
-        if self._tracing is not None:
-            dispatcher = self._tracing.traced(dispatcher)
-        self._http.count_in(self.services.metrics)
-        self._http.answer = dispatcher
 
     async def stop(self) -> None:
         """Transfer the leadership, drain connections, and shut down all parts.
@@ -510,7 +247,7 @@ class Node:
                 if not any(has_waiting_connection(each) for each in self._listeners):
                     break
         await self._stop_listening()
-        self._parts.get(ChangeStreams).end()
+        self.services.streams.end()
         await self._http.close_connections()
 
     async def _stop_listening(self) -> None:
@@ -549,8 +286,8 @@ class Node:
         await services.committer.close(limits.SHUTDOWN_COMMITS_TIMEOUT_S)
         await services.forwarder.close()
         await services.console_api.close()
-        await self._parts.get(Canonicalizer).close()
-        await self._parts.get(QueryWorkers).close()
+        await services.canonicalizer.close()
+        await services.workers.close()
         await services.replica.stop()
 
     async def _close_store(self) -> None:
@@ -558,8 +295,8 @@ class Node:
         services = self.services
         await on_thread(services.store.finish)
         await services.erasing.close()
-        for each in self._snapshots:
-            await each.close()
+        await services.source.close()
+        await services.sink.close()
         await on_thread(services.store.close)
 
     # Snapshots received from the leader.
@@ -574,14 +311,14 @@ class Node:
         Any failure is fatal. The next start finds either the former database or the new one, complete
         (storage/directory.py).
         """
-        services, (_, sink) = self.services, self._snapshots
+        services, sink = self.services, self.services.sink
         try:
             if not services.replica.needs(snapshot):
                 await on_thread(sink.forget)
                 return
             _log.info("installing a snapshot", index=snapshot.index)
             self._prepare_to_stop()
-            self._parts.get(ChangeStreams).end()
+            self.services.streams.end()
             self._http.answer = Opening().answer
             await self._http.end_requests()
             await self._stop_running()
@@ -601,41 +338,6 @@ class Node:
             self._on_fatal(error)
         finally:
             self._installing = None
-
-
-def _replica_config(config: Config) -> ReplicaConfig:
-    peers = [
-        ReplicaPeer(id=peer.id, host=peer.raft_host, port=peer.raft_port, zone=peer.zone, http=peer.http_url)
-        for peer in config.peers
-    ]
-    if all(peer.id != config.node_id for peer in peers):
-        # A node that joins: the cluster learns its address when it is added (stele cluster add).
-        peers.append(
-            ReplicaPeer(config.node_id, config.raft_host, config.raft_port, config.zone or ZONE_DEFAULT)
-        )
-    return ReplicaConfig(
-        cluster=config.cluster,
-        node_id=config.node_id,
-        peers=tuple(peers),
-        # A node whose data was set aside must rejoin; it must not bootstrap a new cluster.
-        join=config.join or directory.was_set_aside(config.data_dir),
-        listen_host=config.raft_host,
-        listen_port=config.raft_port,
-        catch_up=CatchUp(config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20),
-        read_lease=ReadLease(config.clock_drift_max_ppm) if config.read_lease else None,
-    )
-
-
-def _http_url(replica: Replica, config: Config, node_id: str) -> str | None:
-    """The URL of a node's HTTP API, or None if it is not known.
-
-    As for replication, the settings override the membership in the log.
-    """
-    peer = next((each for each in config.peers if each.id == node_id), None)
-    if peer is not None:
-        return peer.http_url
-    member = replica.membership.get(node_id)
-    return None if member is None else member.http or None
 
 
 def _mutual_tls(config: Config) -> MutualTls | None:

@@ -53,9 +53,9 @@ _Members = dict[str, Any]
     body_size_bytes_max=limits.QLDB_REQUEST_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
 )
-async def send_command(call: Call, front: Front, session_commands: SessionCommands) -> Response:
+async def send_command(call: Call, session_commands: SessionCommands) -> Response:
     """The session protocol of Amazon QLDB."""
-    return await front.answer(
+    return await session_commands.front.answer(
         call, commands.MEDIA_TYPE, lambda body: session_commands.serve(call, body), _PATIENCE
     )
 

@@ -18,7 +18,7 @@ from unittest.mock import patch
 from multidict import CIMultiDict
 
 from consensus.config import ReplicaConfig, Timing
-from node import app
+from node import wiring
 from node.app import Node
 from node.config import Config
 from node.trust.keys.signing_keys import create_log_key
@@ -31,7 +31,7 @@ STARTED_WITHIN_S = 60.0
 PATIENT = Timing(election_s_min=10.0, election_s_max=20.0, leader_fallback_s=10.0)
 """All nodes share this process, which a busy machine may stop for seconds. They keep their leader then."""
 
-_replica_config = app._replica_config
+_replica_config = wiring._replica_config
 
 
 def _patient_config(config: Config) -> ReplicaConfig:
@@ -118,7 +118,7 @@ class ServedNode:
     def begin(self) -> None:
         """Start without waiting for a leader."""
         self._thread.start()
-        with patch.object(app, "_replica_config", _patient_config):
+        with patch.object(wiring, "_replica_config", _patient_config):
             self.run(self.node.start())
 
     def start(self) -> ServedNode:

@@ -48,8 +48,8 @@ class Bodies:
     is dropped.
     """
 
-    def __init__(self, canonicalizer: Canonicalizer) -> None:
-        self.check_sender: Callable[[Call], Awaitable[None]] = _admit
+    def __init__(self, canonicalizer: Canonicalizer, check_sender: Callable[[Call], Awaitable[None]]) -> None:
+        self._check_sender = check_sender
         """Called after a wait for a body, or for its canonical form. May raise Problem."""
 
         self._canonicalizer = canonicalizer
@@ -99,7 +99,7 @@ class Bodies:
         except CanonicalError as error:
             raise document_problem(error, size_bytes_max) from error
         if len(text) > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:  # It has waited for its turn.
-            await self.check_sender(call)
+            await self._check_sender(call)
         return parts
 
     async def read(self, call: Call) -> bytes:
@@ -138,7 +138,7 @@ class Bodies:
             raise broken_off(error) from error
         await self.turn()
         check_client(call)
-        await self.check_sender(call)
+        await self._check_sender(call)
         return body
 
     async def turn(self) -> None:
@@ -191,10 +191,6 @@ class Bodies:
     def release(self, call: Call) -> None:
         self._left_bytes += call.reserved_bytes
         call.reserved_bytes = 0
-
-
-async def _admit(call: Call) -> None:
-    """Admit all senders."""
 
 
 async def accept_body(call: Call) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from time import monotonic
 from typing import Any, Literal, TypeVar, get_type_hints
 
@@ -215,6 +215,12 @@ class Route:
     def types(self) -> dict[str, Any]:
         """The types of the handler's parameters, and of its result (`return`)."""
         return get_type_hints(self.handler)
+
+    def bound(self, parts: Mapping[type, object]) -> Callable[[Call], Awaitable[Any]]:
+        """The handler with the parts that it names. Raises KeyError for one that node/wiring.py lacks."""
+        named = self.types.keys() - {"call", "query", "return"}
+        handle = partial(self.handler, **{name: parts[self.types[name]] for name in named})
+        return (lambda call: handle(call, query=call.query)) if "query" in self.types else handle
 
     @cached_property
     def query(self) -> type[Query]:

@@ -9,10 +9,10 @@ import math
 import os
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from time import perf_counter
-from typing import TypeVar, cast, get_type_hints
+from typing import cast
 
 import structlog
 from aiohttp import StreamReader, web
@@ -33,12 +33,11 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query, parse_query
 from node.api.edge.preconditions import refuse_if_ignored
 from node.api.edge.problems import SERVER, problem_response_to
-from node.api.edge.route import FORWARDED, Call, Route
+from node.api.edge.route import FORWARDED, Call
 from node.api.edge.router import Router
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.api.edge.web_pages import WebPages
-from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.telemetry import Metrics
@@ -59,66 +58,33 @@ _FATAL = (InvariantBroken, StorageFailed, ReplicationBroken)
 """Errors that stop the node instead of being answered."""
 
 
-Part = TypeVar("Part")
-
-
-class Parts:
-    """Dependency injection: the parts of a node by type.
-
-    Handlers get the parts that their parameters' annotations name. A class that is missing is created once,
-    in the same way.
-    """
-
-    def __init__(self, *parts: object) -> None:
-        self._parts = {type(part): part for part in parts}
-
-    def get(self, kind: type[Part]) -> Part:
-        if kind not in self._parts:
-            self._parts[kind] = kind(**self._named(get_type_hints(kind.__init__)))
-        return cast(Part, self._parts[kind])
-
-    def handler(self, route: Route) -> Callable[[Call], Awaitable[Response]]:
-        """Bind a route's handler to its parts, so that it takes only the request."""
-        handle = partial(route.handler, **self._named(route.types))
-        return (lambda call: handle(call, query=call.query)) if "query" in route.types else handle
-
-    def _named(self, types: dict[str, type]) -> dict[str, object]:
-        given = ("call", "query", "return")
-        return {name: self.get(kind) for name, kind in types.items() if name not in given}
-
-
+@dataclass(eq=False, repr=False)
 class Dispatcher:
     """Answers every request. `on_fatal` stops the process after a broken invariant.
 
     `problem_page` returns the page that shows a problem, or None for requests that get JSON.
     """
 
-    def __init__(
-        self,
-        parts: Parts,
-        routes: Iterable[Route],
-        on_fatal: Callable[[BaseException], None],
-        problem_page: Callable[[Call, Problem], web.Response | None],
-    ) -> None:
-        self._problem_page = problem_page
-        self._replica = parts.get(Replica)
-        self._reads = parts.get(Reads)
-        self._store = parts.get(Store)
-        self._bodies = parts.get(Bodies)
-        self._bodies.check_sender = parts.get(Gate).check_again
-        self._forwarder = parts.get(Forwarder)
-        self._gate = parts.get(Gate)
-        self._metrics = parts.get(Metrics)
-        self._web_pages = parts.get(WebPages)
-        self._denials = parts.get(Denials)
-        self._router = Router(routes)
-        self._handlers = {route.operation_id: parts.handler(route) for route in routes}
-        self._on_fatal = on_fatal
+    node_id: str
+    router: Router
+    handlers: Mapping[str, Callable[[Call], Awaitable[Response]]]
+    replica: Replica
+    reads: Reads
+    store: Store
+    bodies: Bodies
+    forwarder: Forwarder
+    gate: Gate
+    metrics: Metrics
+    web_pages: WebPages
+    denials: Denials
+    on_fatal: Callable[[BaseException], None]
+    problem_page: Callable[[Call, Problem], web.Response | None]
+
+    def __post_init__(self) -> None:
         self._in_flight = 0
-        self._node_id = parts.get(Config).node_id
         # A random part makes the ids unique across restarts.
-        self._request_ids = map(f"{self._node_id}-{os.urandom(4).hex()}-{{:x}}".format, itertools.count(1))
-        self._metrics.requests_in_flight.set_function(lambda: self._in_flight)
+        self._request_ids = map(f"{self.node_id}-{os.urandom(4).hex()}-{{:x}}".format, itertools.count(1))
+        self.metrics.requests_in_flight.set_function(lambda: self._in_flight)
 
     async def __call__(self, request: web.BaseRequest) -> Response:
         started = perf_counter()
@@ -136,22 +102,22 @@ class Dispatcher:
         finally:
             drop_tracebacks(request.content.exception())
             self._in_flight -= 1
-            self._gate.release(call)
+            self.gate.release(call)
             if call.reserved_bytes:
-                self._bodies.release(call)
+                self.bodies.release(call)
         if not response.prepared:
             headers = response.headers
-            headers.setdefault("X-Stele-Node", self._node_id)
+            headers.setdefault("X-Stele-Node", self.node_id)
             headers["X-Request-Id"] = call.request_id
             headers["Server"] = SERVER
             headers.update(call.shown_headers())
-        self._metrics.request(*_label(call), response.status, perf_counter() - started)
+        self.metrics.request(*_label(call), response.status, perf_counter() - started)
         return response
 
     async def _answer(self, call: Call) -> Response:
         if self._in_flight > limits.REQUESTS_IN_FLIGHT_MAX:
             raise Problem("overloaded", "too many requests at once", limit=limits.REQUESTS_IN_FLIGHT_MAX)
-        self._web_pages.check(call)
+        self.web_pages.check(call)
         await self._resolve(call)
         content = call.request.content
         if content.is_eof() and not content.exception():
@@ -161,7 +127,7 @@ class Dispatcher:
             outcome: Response | NotLeader | Problem
             try:
                 if deadline_s:  # Its sender may have lost access while it waited.
-                    await self._gate.check_again(call)
+                    await self.gate.check_again(call)
                 outcome = await self._attempt(call)
                 if outcome.status != 503 or not _lacks_leader(outcome):
                     return outcome
@@ -184,7 +150,7 @@ class Dispatcher:
 
     async def _attempt(self, call: Call) -> Response:
         route = call.route
-        if route.leader == "always" and not self._replica.is_leader:
+        if route.leader == "always" and not self.replica.is_leader:
             return await self._pass_on(call)
         try:
             return await self._handle(call)
@@ -202,10 +168,10 @@ class Dispatcher:
         """
         body = None
         if call.request.body_exists and not call.route.streams:
-            body = await self._bodies.read(call)
-        answer = await self._forwarder.forward(call, self._replica.leader_id, body)
+            body = await self.bodies.read(call)
+        answer = await self.forwarder.forward(call, self.replica.leader_id, body)
         if answer.status in (401, 403):  # The leader logs this node's address, and not the client's.
-            self._denials.note(call, "unauthenticated" if answer.status == 401 else "forbidden")
+            self.denials.note(call, "unauthenticated" if answer.status == 401 else "forbidden")
         return answer
 
     async def _handle(self, call: Call) -> Response:
@@ -213,9 +179,9 @@ class Dispatcher:
 
         Raises NotLeader for a read that only the leader can answer, and what the handler raises.
         """
-        handle = self._handlers[call.route.operation_id]
+        handle = self.handlers[call.route.operation_id]
         if call.route.transacts and call.names and (key := call.header("Idempotency-Key")) and key.isascii():
-            call.is_legacy_repeat = self._store.has_legacy_request(call.names[0], key)
+            call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
         try:
             return await handle(call)
         except (Problem, StorageError) as error:
@@ -224,10 +190,10 @@ class Dispatcher:
                 raise
             deleted_id = call.ledger_id if isinstance(error, LedgerUnknown) else None
         # This node may not have applied it yet. Only an up-to-date leader can say that it does not exist.
-        await self._reads.strong()
+        await self.reads.strong()
         if deleted_id is not None:
             # The ledger was deleted during the request, which must not continue in one with the same name.
-            self._store.check_identity(call.names[0], deleted_id)
+            self.store.check_identity(call.names[0], deleted_id)
         return await handle(call)
 
     async def _resolve(self, call: Call) -> None:
@@ -237,8 +203,8 @@ class Dispatcher:
             target = call.request.rel_url.raw_path_qs
         call.raw_path = target
         path, question_mark, query = target.partition("?")
-        self._router.resolve(call, path)
-        await self._gate.admit(call)
+        self.router.resolve(call, path)
+        await self.gate.admit(call)
         _check_own_ledger(call)
         if question_mark and query:
             call.query = parse_query(call.route.query, query)
@@ -248,7 +214,7 @@ class Dispatcher:
 
     async def _failed(self, call: Call, error: Exception) -> web.StreamResponse:
         if isinstance(error, _FATAL):
-            self._on_fatal(error)
+            self.on_fatal(error)
         if call.streaming:
             # The head has been sent, so only a reset connection can signal that the answer is incomplete.
             cast(Connection, call.request.protocol).abort()
@@ -262,12 +228,12 @@ class Dispatcher:
             _log.error("a request failed", request_id=call.request_id, path=call.raw_path, exc_info=error)
             problem = Problem("internal-error", f"the server failed; its log has request {call.request_id}")
         if problem.slug in ("unauthenticated", "forbidden"):
-            self._denials.note(call, problem.slug)
+            self.denials.note(call, problem.slug)
         if call.read_seq is not None:
             problem.members["read_seq"] = call.read_seq
         if problem.slug == "outcome-unknown" and call.tx is not None:
             problem.members["tx"] = call.tx.hex()
-        page = self._problem_page(call, problem)
+        page = self.problem_page(call, problem)
         return problem_response_to(problem, call.request, call.request_id) if page is None else page
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from importlib.resources import files
@@ -14,10 +14,11 @@ from msgspec import Meta
 import node
 from consensus.replica import Replica
 from node.access.approvers import Approvers
-from node.api.edge.answers import WholeAnswer, answer, answer_struct
+from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.gate import Gate
+from node.api.edge.openapi import build_document
 from node.api.edge.parameters import Query
-from node.api.edge.route import JSON, TEXT, Call, Content, Routes
+from node.api.edge.route import JSON, TEXT, Call, Content, Route, Routes
 from node.api.v1 import cluster_schemas, schemas
 from node.api.v1.restarts import LeadersView, no_margin, not_counted
 from node.config import Config
@@ -41,16 +42,16 @@ _DOCS_PAGE = files("node.api.v1").joinpath("docs.html").read_bytes()
 ROUTES = Routes("operations", "")
 
 
+@dataclass
 class OpenApiDocument:
     """The description of the API, built when it is first requested."""
 
-    def __init__(self, build: Callable[[], bytes]) -> None:
-        self._build = build
+    routes: tuple[Route, ...]
 
     @cached_property
     def text(self) -> bytes:
         """As JSON."""
-        return self._build()
+        return encode(build_document(self.routes, version=node.__version__))
 
 
 class ReadinessQuery(Query, kw_only=True, frozen=True, rename={"purpose": "for"}):

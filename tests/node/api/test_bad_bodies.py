@@ -11,6 +11,7 @@ import socket
 from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -155,7 +156,7 @@ def test_bodies_that_have_stopped_make_way(tmp_path: Path, monkeypatch: pytest.M
 
 
 async def test_others_are_served_between_two_large_bodies() -> None:
-    bodies = Bodies(Canonicalizer())
+    bodies = Bodies(Canonicalizer(), check_sender=AsyncMock())
     events: list[str] = []
 
     async def parse() -> None:

@@ -1,0 +1,367 @@
+"""Creates the parts of a node, and connects them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from consensus.config import CatchUp, ReadLease, ReplicaConfig
+from consensus.config import Peer as ReplicaPeer
+from consensus.raft.snapshot import Snapshot
+from consensus.replica import Replica
+from consensus.wire.tls import MutualTls
+from node.access.approvers import Approvers
+from node.access.aws_credentials import AwsCredentials
+from node.access.cluster_wide import ClusterWide
+from node.access.deletions import Deletions
+from node.access.erasure_switch import refuse_erasure
+from node.access.http_tls import HttpTls
+from node.access.node_requests import NodeRequests
+from node.access.registry import Registry
+from node.api.edge.bodies import Bodies
+from node.api.edge.canonicalizer import Canonicalizer
+from node.api.edge.denials import Denials
+from node.api.edge.forward import Forwarder
+from node.api.edge.gate import Gate
+from node.api.edge.router import Router
+from node.api.edge.server import Dispatcher, RequestHandler
+from node.api.edge.web_pages import WebPages
+from node.api.v1.backups import BackupsRunning, Completeness
+from node.api.v1.bulk import Loads
+from node.api.v1.change_events import SharedEvents
+from node.api.v1.erasures import Progress
+from node.api.v1.keys import KeyHolders
+from node.api.v1.operations import Health, OpenApiDocument
+from node.api.v1.qldb_imports import QldbImports
+from node.api.v1.restarts import LeadersView
+from node.api.v1.routes import ROUTES
+from node.api.v1.sessions import OpenTransactions
+from node.api.v1.streams import ChangeStreams
+from node.api.v1.tiles import Published
+from node.background import Background
+from node.config import ZONE_DEFAULT, Config
+from node.console.own_api import OwnApi
+from node.console.pages import problem_page_for
+from node.console.routes import ROUTES as CONSOLE_ROUTES
+from node.ledger.applied import AnnouncingMachine
+from node.ledger.committer import Committer
+from node.ledger.indexing import Indexing
+from node.ledger.own_ledgers import cluster_id
+from node.ledger.past import Past
+from node.ledger.reads import Reads
+from node.ledger.sealing import Sealing
+from node.ledger.sessions import Sessions
+from node.qldb.control_plane import Ledgers
+from node.qldb.conversions import Conversions
+from node.qldb.front import Front
+from node.qldb.properties import LedgerProperties
+from node.qldb.routes import ROUTES as QLDB_ROUTES
+from node.qldb.session_api import SessionCommands
+from node.qldb.sessions import DriverSessions
+from node.qldb.statements import DriverStatements
+from node.qldb.strand import Strands
+from node.service.proofs import Proofs
+from node.service.query_workers import QueryWorkers
+from node.service.statements import Statements
+from node.service.views import Views
+from node.service.writer import Writer
+from node.stamps import Stamps
+from node.telemetry import (
+    Measurement,
+    Metrics,
+    Readings,
+    health_readings,
+    node_readings,
+    store_readings,
+)
+from node.tracing import Tracing
+from node.trust.signing import Signing
+from node.trust.timestamping import Timestamping, Timestamps
+from node.trust.witnessing import Witnessing, read_witnesses
+from node.upkeep.backdating import Backdating
+from node.upkeep.clocks import Clocks
+from node.upkeep.disk_space import DiskSpace
+from node.upkeep.erasing import Erasing
+from node.upkeep.expiring import Expiring, check_time
+from node.upkeep.expiry import CertificateExpiry
+from node.upkeep.forgetting import Forgetting
+from node.upkeep.leadership import Leadership
+from node.upkeep.membership import MembershipWatch
+from node.upkeep.quotas import Quotas
+from node.upkeep.recovery import recovery_proof
+from node.upkeep.resources import ResourceWatch, few_open_files
+from node.upkeep.scrubbing import Scrubbing
+from node.upkeep.snapshots import Sink, Source
+from node.upkeep.upgrading import Upgrading
+from storage import directory
+from storage.commands import Command
+from storage.snapshot.made import StoreSnapshots
+from storage.snapshot.received import ReceivedSnapshot
+from storage.store import Store
+
+
+@dataclass(eq=False, repr=False)
+class Services:
+    """All parts of a node, each created once, from the lowest layer up.
+
+    A handler gets the attributes whose types its parameters name. Raises SigningKeyInvalid.
+    """
+
+    config: Config
+    store: Store
+    raft_tls: MutualTls | None
+    http_tls: HttpTls | None
+    tracing: Tracing | None
+    background: Background
+    on_fatal: Callable[[BaseException], None]
+    on_snapshot: Callable[[Snapshot], None]
+
+    def __post_init__(self) -> None:
+        self.stamps = Stamps()
+        self.metrics = Metrics()
+        if self.tracing is not None:
+            self.metrics.request = self.tracing.observed(self.metrics.request)
+        self._wire_replica(self.config, self.store)
+        for wire in (self._wire_ledger, self._wire_trust, self._wire_upkeep, self._wire_access):
+            wire(self.config, self.store, self.replica)
+        self._wire_services(self.store)
+        self._wire_api(self.config, self.store, self.replica)
+        self._wire_qldb(self.writer)
+        self.console_api = OwnApi(self.config, self.node_requests, self.http_tls)
+        self.metrics.registry.register(Readings(self._readings))
+        self.answer = self._dispatcher()
+
+    def _wire_replica(self, config: Config, store: Store) -> None:
+        store.machine.check_time = partial(check_time, accepted_until_us=config.erasures_accepted_until_us)
+        store.machine.earliest_at = Backdating(store, config.blocks_accepted_from_us).earliest_us
+        self.machine = AnnouncingMachine(store.machine)
+        self.source = Source(StoreSnapshots(store.engine, config.data_dir), self.on_fatal)
+        received = ReceivedSnapshot(config.data_dir, lambda: bool(store.machine.ledgers))
+        self.sink = Sink(received, self.on_snapshot, self.on_fatal)
+        self.replica: Replica = Replica(
+            _replica_config(config),
+            store.raft_rows,
+            self.machine,
+            self.on_fatal,
+            snapshot_source=self.source,
+            snapshot_sink=self.sink,
+            tls=self.raft_tls,
+            cluster_id=partial(cluster_id, store),
+            recovery_proof=lambda *ids: recovery_proof(self.signing.log_key(), *ids),
+        )
+
+    def _wire_ledger(self, config: Config, store: Store, replica: Replica) -> None:
+        self.clocks = Clocks(
+            config.node_id,
+            replica,
+            lambda: replica.membership.voter_ids,
+            offset_max_s=config.clock_offset_max_s,
+        )
+        replica.on_notice(self.clocks.take)
+        replica.on_leadership(self.clocks.leadership)
+        self.committer = committer = Committer(
+            replica,
+            clock=self.clocks,
+            admit=self._admit,
+            entries_in_flight_max=config.entries_in_flight_max,
+            pending_commands_max=config.pending_commands_max,
+            timeout_s=config.commit_timeout_s,
+            delay_s=config.commit_delay_s,
+            on_group=self.metrics.group,
+            on_queued=None if self.tracing is None else self.tracing.committing,
+        )
+        self.upgrading = Upgrading(store, replica, committer.submit_ahead)
+        replica.on_notice(self.upgrading.take)
+        replica.on_leadership(self.upgrading.leadership)
+        self.machine.on_applied(lambda: self.upgrading.written() if store.machine.changed else None)
+        replica.on_leadership(lambda leads: committer.unlock())
+        self.reads = Reads(replica, store, self.machine)
+        self.past = Past(store, replica, committer, self.clocks)
+        self.sealing = Sealing(
+            store,
+            self.machine,
+            committer,
+            self.stamps,
+            leads=lambda: replica.is_leader,
+            interval_s=config.seal_interval_s,
+        )
+        self.indexing = Indexing(store, replica, committer)
+        self.sessions = Sessions(replica)
+
+    def _wire_trust(self, config: Config, store: Store, replica: Replica) -> None:
+        committer, stamps = self.committer, self.stamps
+        witnesses = {} if config.witnesses_file is None else read_witnesses(config.witnesses_file)
+        signing = Signing(
+            config, store, replica, self.machine, committer, self.reads, stamps, self.background
+        )
+        self.signing: Signing = signing
+        self.witnessing = Witnessing(
+            store, signing.checkpoints, witnesses, config.witness_interval_s, on_kept=signing.wake
+        )
+        self.machine.on_applied(self.witnessing.applied)
+        self.timestamping = Timestamping(config, store, replica, committer, signing, self.witnessing, stamps)
+        self.timestamps = Timestamps(store)
+
+    def _wire_upkeep(self, config: Config, store: Store, replica: Replica) -> None:
+        self.disk_space = DiskSpace(config.node_id, config.data_dir, config.disk_reserve_mib << 20, replica)
+        replica.on_notice(self.disk_space.take)
+        # A new leader has not applied all proposals of the previous one yet.
+        self.quotas = Quotas(store, lambda key: replica.is_new_leader or self.committer.is_pending(key))
+        self.membership = MembershipWatch(replica, self.metrics.membership_changes.inc)
+        self.scrubbing = Scrubbing(store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s)
+        self.erasing = Erasing(store, replica, self.committer, self.stamps)
+        self.expiring = Expiring(store, replica, self.committer, self.stamps)
+        self.forgetting = Forgetting(store, replica, self.committer, self.stamps)
+        self.resources = ResourceWatch(self.disk_space)
+        reasons = self.signing.publishing.why_unsigned, self.clocks.alarm, self.disk_space.shortage
+        self.leadership = Leadership(replica, *reasons, few_open_files)
+        uses = {"replication": self.raft_tls, "http": self.http_tls}
+        self.expiry = CertificateExpiry({use: each for use, each in uses.items() if each is not None})
+
+    def _wire_access(self, config: Config, store: Store, replica: Replica) -> None:
+        # Token expiry and request times use the cluster's clock, so a node whose own clock is off can serve.
+        now_us = self.clocks.steady_us
+        self.approvers = Approvers(config.approvers_file, store)
+        self.registry = Registry(
+            store, self.committer, self.reads, self.stamps, now_us, is_required=config.access_control
+        )
+        self.cluster_wide = ClusterWide(self.registry, replica)
+        self.node_requests = NodeRequests(self.signing.log_key, now_us)
+        self.aws_credentials = AwsCredentials(self.registry, self.signing.log_key, now_us)
+
+    def _wire_services(self, store: Store) -> None:
+        self.writer: Writer = Writer(store, self.committer, self.stamps, self.reads, self.sessions)
+        self.views = Views(store, self.reads, self.past, self.sealing)
+        self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
+        self.workers = QueryWorkers()
+        self.statements = Statements(self.views, self.writer, self.workers)
+
+    def _wire_api(self, config: Config, store: Store, replica: Replica) -> None:
+        self.forwarder = forwarder = Forwarder(
+            config.node_id,
+            replica,
+            partial(_http_url, replica, config),
+            lambda: self.stamps.transaction_id(self.stamps.now_us()),
+            self.node_requests,
+            self.http_tls,
+            *([] if self.tracing is None else [self.tracing.inject]),
+        )
+        self.gate = gate = Gate(config, self.registry, self.node_requests, replica, self.reads, forwarder)
+        self.denials = Denials()
+        self.canonicalizer = Canonicalizer()
+        self.bodies = Bodies(self.canonicalizer, gate.check_again)
+        leaders_view = LeadersView(config, replica, self.reads, forwarder)
+        self.health = Health(
+            config,
+            replica,
+            self.signing,
+            self.timestamping,
+            self.clocks,
+            self.past,
+            self.disk_space,
+            self.expiry,
+            leaders_view,
+            self.sink,
+            store,
+            self.approvers,
+            self.upgrading,
+        )
+        self.streams = ChangeStreams(
+            config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate
+        )
+        self.deletions = Deletions(store, self.committer, self.reads, replica.status, forwarder.get)
+        self.transactions = OpenTransactions(self.sessions, self.writer, gate)
+        self.loads = Loads(self.writer, self.metrics, self.bodies, gate, self.denials)
+        self.qldb_imports = QldbImports()
+        self.erasure_progress = Progress(config, store, replica, forwarder, self.erasing)
+        self.key_holders = KeyHolders(config, replica, forwarder, self.signing)
+        self.published = Published(store, self.reads)
+        self.backups = BackupsRunning(self.metrics)
+        self.completeness = Completeness(config, gate, leaders_view, replica, store)
+        self.openapi_document = OpenApiDocument(ROUTES)
+
+    def _wire_qldb(self, writer: Writer) -> None:
+        front = Front(
+            self.bodies, self.gate, self.aws_credentials, self.replica, self.forwarder, self.denials, writer
+        )
+        strands, conversions = Strands(self.store), Conversions(self.workers)
+        properties, sessions = LedgerProperties(writer), DriverSessions(self.replica)
+        statements = DriverStatements(self.views, writer, self.statements, strands, conversions)
+        self.qldb_sessions = SessionCommands(
+            front, self.reads, writer, self.sessions, sessions, statements, conversions, properties
+        )
+        self.qldb_ledgers = Ledgers(
+            front, self.reads, writer, self.deletions, strands, properties, conversions
+        )
+
+    def _dispatcher(self) -> RequestHandler:
+        routes = (*ROUTES, *CONSOLE_ROUTES, *QLDB_ROUTES)
+        parts = {type(part): part for part in vars(self).values()}
+        dispatcher = Dispatcher(
+            self.config.node_id,
+            Router(routes),
+            {route.operation_id: route.bound(parts) for route in routes},
+            self.replica,
+            self.reads,
+            self.store,
+            self.bodies,
+            self.forwarder,
+            self.gate,
+            self.metrics,
+            WebPages(self.config, self.gate),
+            self.denials,
+            self.on_fatal,
+            problem_page_for,
+        )
+        return dispatcher if self.tracing is None else self.tracing.traced(dispatcher)
+
+    def _admit(self, command: Command) -> None:
+        if not self.config.allow_erasure:
+            refuse_erasure(self.store, command)
+        self.upgrading.admit(command)
+        self.approvers.admit(command)
+        self.quotas.admit(command)
+        self.disk_space.admit(command)
+
+    def _readings(self) -> Iterator[Measurement]:
+        yield from node_readings(
+            self.replica, self.committer, self.sessions, self.scrubbing, self.disk_space, self.clocks
+        )
+        yield from store_readings(self.store, self.signing.cosigning)
+        yield from health_readings(self.health.alarms(), self.expiry)
+
+
+def _replica_config(config: Config) -> ReplicaConfig:
+    peers = [
+        ReplicaPeer(id=peer.id, host=peer.raft_host, port=peer.raft_port, zone=peer.zone, http=peer.http_url)
+        for peer in config.peers
+    ]
+    if all(peer.id != config.node_id for peer in peers):
+        # A node that joins: the cluster learns its address when it is added (stele cluster add).
+        peers.append(
+            ReplicaPeer(config.node_id, config.raft_host, config.raft_port, config.zone or ZONE_DEFAULT)
+        )
+    return ReplicaConfig(
+        cluster=config.cluster,
+        node_id=config.node_id,
+        peers=tuple(peers),
+        # A node whose data was set aside must rejoin; it must not bootstrap a new cluster.
+        join=config.join or directory.was_set_aside(config.data_dir),
+        listen_host=config.raft_host,
+        listen_port=config.raft_port,
+        catch_up=CatchUp(config.catch_up_rate_mib_s << 20, config.log_retained_mib << 20),
+        read_lease=ReadLease(config.clock_drift_max_ppm) if config.read_lease else None,
+    )
+
+
+def _http_url(replica: Replica, config: Config, node_id: str) -> str | None:
+    """The URL of a node's HTTP API, or None if it is not known.
+
+    As for replication, the settings override the membership in the log.
+    """
+    peer = next((each for each in config.peers if each.id == node_id), None)
+    if peer is not None:
+        return peer.http_url
+    member = replica.membership.get(node_id)
+    return None if member is None else member.http or None
