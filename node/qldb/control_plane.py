@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, Any, TypeVar
 from urllib.parse import parse_qsl
@@ -16,9 +16,9 @@ from node import limits
 from node.access.aws_signature import parse_signature
 from node.access.deletions import Deletions
 from node.access.roles import require
-from node.api.edge.answers import Response, WholeAnswer
+from node.api.edge.answers import Response, answer
 from node.api.edge.parameters import RawQuery
-from node.api.edge.route import FORWARDED_REGION, JSON, Call, Routes
+from node.api.edge.route import FORWARDED_REGION, JSON, Call, Handler, HandlerType, Routes
 from node.ledger.reads import Reads
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
@@ -44,6 +44,11 @@ _ARN = re.compile(r"arn:aws[\w-]*:qldb:[\w-]*:[0-9]*:ledger/([\w-]+)(?:/table/([
 _NAME = re.compile(r"(?!.*--|[0-9]+$|-|.*-$)[A-Za-z0-9-]{1,32}")
 _NO_KEY = "AWS_OWNED_KMS_KEY"
 _CONVERSION_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
+
+_EXPORTS = "/ledgers/{name}/journal-s3-exports"
+_STREAMS = "/ledgers/{name}/journal-kinesis-streams"
+_NO_EXPORTS = "exports to S3 are not supported: use stele export and stele backup"
+_NO_STREAMS = "Kinesis streams are not supported: use Stele's change streams (docs/streams.md)"
 
 BodyType = TypeVar("BodyType", bound=msgspec.Struct)
 
@@ -87,6 +92,39 @@ class _Page(msgspec.Struct, frozen=True):
     next_token: str | None = None
 
 
+def _operation(
+    name: str,
+    method: str,
+    path: str,
+    takes: type[msgspec.Struct] | None = None,
+    work_timeout_s: float = 0.0,
+    **fixed: str,
+) -> Callable[[HandlerType], HandlerType]:
+    """Declare a method of `Ledgers` as the route of QLDB's operation `name`.
+
+    The method gets the request, the names in its path, the query string or body that it `takes`, and `fixed`.
+    """
+
+    def add(work: HandlerType) -> HandlerType:
+        async def handle(call: Call, ledgers: Ledgers) -> Response:
+            async def answered(body: bytes) -> Response:
+                asked = [] if takes is None else [call.query if takes is RawQuery else _read(body, takes)]
+                found = await work(ledgers, call, *call.names, *asked, **fixed)
+                return answer(b"" if found is None else msgspec.json.encode(found))
+
+            return await ledgers.front.answer(call, JSON, answered)
+
+        async def handle_query(call: Call, query: RawQuery, ledgers: Ledgers) -> Response:
+            return await handle(call, ledgers)
+
+        handler: Handler = handle_query if takes is RawQuery else handle
+        handler.__name__ = name
+        ROUTES(method, path, name, permission="public", work_timeout_s=work_timeout_s)(handler)
+        return work
+
+    return add
+
+
 @dataclass
 class Ledgers:
     """The operations of the control plane, on the leader.
@@ -102,6 +140,7 @@ class Ledgers:
     properties: LedgerProperties
     conversions: Conversions
 
+    @_operation("CreateLedger", "POST", "/ledgers", _NewLedger)
     async def create(self, call: Call, asked: _NewLedger) -> dict[str, Any]:
         if _NAME.fullmatch(asked.name) is None:
             detail = (
@@ -138,6 +177,7 @@ class Ledgers:
             )
         return info
 
+    @_operation("ListLedgers", "GET", "/ledgers", RawQuery)
     async def found(self, call: Call, query: RawQuery) -> dict[str, Any]:
         asked = _page(query)
         await self.reads.strong()
@@ -155,11 +195,13 @@ class Ledgers:
         )
         return {"Ledgers": page, **more}
 
+    @_operation("DescribeLedger", "GET", "/ledgers/{name}")
     async def describe(self, call: Call, name: str) -> dict[str, Any]:
         info = await self.known(call, name)
         mode = self.properties.of(key_of(info.id)).permissions_mode
         return {**_described(call, info), "PermissionsMode": mode}
 
+    @_operation("UpdateLedger", "PATCH", "/ledgers/{name}", _Settings)
     async def change(self, call: Call, name: str, asked: _Settings) -> dict[str, Any]:
         await self.known(call, name)
         require(call.principal, "define", name)
@@ -168,7 +210,9 @@ class Ledgers:
             await self.writer.submit(SetLedger(name, asked.deletion_protection))
         return _described(call, await self.known(call, name))
 
+    @_operation("UpdateLedgerPermissionsMode", "PATCH", "/ledgers/{name}/permissions-mode", _Permissions)
     async def set_mode(self, call: Call, name: str, asked: _Permissions) -> dict[str, Any]:
+        """Store the mode. Stele's grants apply in both."""
         info = await self.known(call, name)
         require(call.principal, "define", name)
         await self.properties.change(key_of(info.id), call.principal.name, mode=asked.permissions_mode)
@@ -192,35 +236,54 @@ class Ledgers:
             raise QldbError("ResourceNotFoundException", detail, ResourceType="Table", ResourceName=table_id)
         return info, key_of(info.id, table_id)
 
+    @_operation("ListTagsForResource", "GET", "/tags/{arn}")
     async def tags(self, call: Call, arn: str) -> dict[str, Any]:
         _, key = await self.tagged(call, arn)
         return {"Tags": self.properties.of(key).tags}
 
+    @_operation("TagResource", "POST", "/tags/{arn}", _Tags)
     async def tag(self, call: Call, arn: str, asked: _Tags) -> dict[str, Any]:
         info, key = await self.tagged(call, arn)
         require(call.principal, "define", info.name)
         await self.properties.change(key, call.principal.name, tags=_with_values(asked.tags))
         return {}
 
-    async def untag(self, call: Call, arn: str, names: tuple[str, ...]) -> dict[str, Any]:
+    @_operation("UntagResource", "DELETE", "/tags/{arn}", RawQuery)
+    async def untag(self, call: Call, arn: str, query: RawQuery) -> dict[str, Any]:
+        names = tuple([value for name, value in parse_qsl(query.text) if name == "tagKeys"])
         info, key = await self.tagged(call, arn)
         require(call.principal, "define", info.name)
         await self.properties.change(key, call.principal.name, without=names)
         return {}
 
-    async def nothing(self, call: Call, name: str, member: str, query: RawQuery) -> dict[str, Any]:
+    @_operation("ExportJournalToS3", "POST", _EXPORTS, detail=_NO_EXPORTS)
+    @_operation("StreamJournalToKinesis", "POST", _STREAMS, detail=_NO_STREAMS)
+    async def refuse(self, call: Call, name: str, detail: str) -> None:
+        raise QldbError("ResourcePreconditionNotMetException", detail)
+
+    @_operation("ListJournalS3Exports", "GET", "/journal-s3-exports", RawQuery)
+    async def exports(self, call: Call, query: RawQuery) -> dict[str, Any]:
+        return await self.nothing(call, "", query, "JournalS3Exports")
+
+    @_operation("ListJournalS3ExportsForLedger", "GET", _EXPORTS, RawQuery, member="JournalS3Exports")
+    @_operation("ListJournalKinesisStreamsForLedger", "GET", _STREAMS, RawQuery, member="Streams")
+    async def nothing(self, call: Call, name: str, query: RawQuery, member: str) -> dict[str, Any]:
         """An empty list of exports or streams, which Stele does not have."""
         _page(query)
         if name:
             await self.known(call, name)
         return {member: []}
 
-    async def missing(self, call: Call, name: str, kind: str, given: str) -> dict[str, Any]:
+    @_operation("DescribeJournalS3Export", "GET", _EXPORTS + "/{export}", kind="JournalS3Export")
+    @_operation("CancelJournalKinesisStream", "DELETE", _STREAMS + "/{stream}", kind="JournalKinesisStream")
+    @_operation("DescribeJournalKinesisStream", "GET", _STREAMS + "/{stream}", kind="JournalKinesisStream")
+    async def missing(self, call: Call, name: str, given: str, kind: str) -> dict[str, Any]:
         """Raise QldbError for an export or a stream, which Stele does not have."""
         await self.known(call, name)
         detail = f"The {kind} with id {given} is not found"
         raise QldbError("ResourceNotFoundException", detail, ResourceType=kind, ResourceName=given)
 
+    @_operation("DeleteLedger", "DELETE", "/ledgers/{name}")
     async def delete(self, call: Call, name: str) -> None:
         await self.known(call, name)
         require(call.principal, "define", name)
@@ -236,6 +299,7 @@ class Ledgers:
         require(call.principal, "audit", name)
         return await self.strands.of(name)
 
+    @_operation("GetDigest", "POST", "/ledgers/{name}/digest")
     async def digest(self, call: Call, name: str) -> dict[str, Any]:
         strand = await self.strand(call, name)
         return {
@@ -243,16 +307,18 @@ class Ledgers:
             "DigestTipAddress": _text(strand.address(strand.size - 1).ion()),
         }
 
+    @_operation("GetBlock", "POST", "/ledgers/{name}/block", _BlockAsked, _CONVERSION_S)
     async def block(self, call: Call, name: str, asked: _BlockAsked) -> dict[str, Any]:
         strand = await self.strand(call, name)
         require(call.principal, "read", name)
         number = _number(strand, asked.block_address, "BlockAddress")
         block = await self.conversions.execute(self.front.sender(call), ShowBlock(strand.block(number)))
-        answer = {"Block": {"IonText": block.decode()}}
+        members = {"Block": {"IonText": block.decode()}}
         if asked.digest_tip_address is not None:
-            answer["Proof"] = _text(_path(strand, number, asked.digest_tip_address))
-        return answer
+            members["Proof"] = _text(_path(strand, number, asked.digest_tip_address))
+        return members
 
+    @_operation("GetRevision", "POST", "/ledgers/{name}/revision", _RevisionAsked, _CONVERSION_S)
     async def revision(self, call: Call, name: str, asked: _RevisionAsked) -> dict[str, Any]:
         strand = await self.strand(call, name)
         require(call.principal, "read", name)
@@ -268,10 +334,10 @@ class Ledgers:
                 ParameterName="DocumentId",
             )
         found = msgspec.msgpack.decode(shown, type=ProvedRevision)
-        answer = {"Revision": {"IonText": found.revision}}
+        members = {"Revision": {"IonText": found.revision}}
         if asked.digest_tip_address is not None:
-            answer["Proof"] = _text([*found.path, *_path(strand, number, asked.digest_tip_address)])
-        return answer
+            members["Proof"] = _text([*found.path, *_path(strand, number, asked.digest_tip_address)])
+        return members
 
 
 def _region(call: Call) -> str:
@@ -350,172 +416,9 @@ def _path(strand: Strand, number: int, tip: _IonText) -> list[bytes]:
     return strand.proof(number, last + 1)
 
 
-async def _answer(
-    front: Front, call: Call, work: Callable[[bytes], Awaitable[dict[str, Any] | None]]
-) -> Response:
-    async def answered(body: bytes) -> Response:
-        found = await work(body)
-        content = b"" if found is None else msgspec.json.encode(found)
-        return WholeAnswer[Any](content, 200, {"Content-Type": JSON})
-
-    return await front.answer(call, JSON, answered)
-
-
 def _read(body: bytes, kind: type[BodyType]) -> BodyType:
     """Raises QldbError."""
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise QldbError("InvalidParameterException", f"the request cannot be read: {error}") from error
-
-
-@ROUTES("POST", "/ledgers", "The ledger is created.", permission="public")
-async def create_qldb_ledger(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """CreateLedger"""
-    return await _answer(front, call, lambda body: ledgers.create(call, _read(body, _NewLedger)))
-
-
-@ROUTES("GET", "/ledgers", "The ledgers.", permission="public")
-async def list_qldb_ledgers(call: Call, query: RawQuery, front: Front, ledgers: Ledgers) -> Response:
-    """ListLedgers"""
-    return await _answer(front, call, lambda body: ledgers.found(call, query))
-
-
-@ROUTES("GET", "/ledgers/{name}", "The ledger.", permission="public")
-async def describe_qldb_ledger(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """DescribeLedger"""
-    return await _answer(front, call, lambda body: ledgers.describe(call, call.names[0]))
-
-
-@ROUTES("PATCH", "/ledgers/{name}", "The ledger is changed.", permission="public")
-async def update_qldb_ledger(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """UpdateLedger"""
-    return await _answer(
-        front, call, lambda body: ledgers.change(call, call.names[0], _read(body, _Settings))
-    )
-
-
-@ROUTES("PATCH", "/ledgers/{name}/permissions-mode", "The mode is set.", permission="public")
-async def update_qldb_permissions(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """UpdateLedgerPermissionsMode: stores the mode. Stele's grants apply in both."""
-
-    (name,) = call.names
-    return await _answer(front, call, lambda body: ledgers.set_mode(call, name, _read(body, _Permissions)))
-
-
-@ROUTES("DELETE", "/ledgers/{name}", "The ledger is deleted.", permission="public")
-async def delete_qldb_ledger(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """DeleteLedger"""
-    return await _answer(front, call, lambda body: ledgers.delete(call, call.names[0]))
-
-
-@ROUTES("POST", "/ledgers/{name}/digest", "The digest.", permission="public")
-async def get_qldb_digest(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """GetDigest"""
-    return await _answer(front, call, lambda body: ledgers.digest(call, call.names[0]))
-
-
-@ROUTES("POST", "/ledgers/{name}/block", "The block.", permission="public", work_timeout_s=_CONVERSION_S)
-async def get_qldb_block(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """GetBlock"""
-    return await _answer(
-        front, call, lambda body: ledgers.block(call, call.names[0], _read(body, _BlockAsked))
-    )
-
-
-@ROUTES(
-    "POST", "/ledgers/{name}/revision", "The revision.", permission="public", work_timeout_s=_CONVERSION_S
-)
-async def get_qldb_revision(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """GetRevision"""
-    return await _answer(
-        front, call, lambda body: ledgers.revision(call, call.names[0], _read(body, _RevisionAsked))
-    )
-
-
-# Tags.
-
-
-@ROUTES("GET", "/tags/{arn}", "The tags.", permission="public")
-async def list_qldb_tags(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """ListTagsForResource"""
-    return await _answer(front, call, lambda body: ledgers.tags(call, call.names[0]))
-
-
-@ROUTES("POST", "/tags/{arn}", "The tags are added.", permission="public")
-async def tag_qldb_ledger(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """TagResource"""
-    return await _answer(front, call, lambda body: ledgers.tag(call, call.names[0], _read(body, _Tags)))
-
-
-@ROUTES("DELETE", "/tags/{arn}", "The tags are removed.", permission="public")
-async def untag_qldb_ledger(call: Call, query: RawQuery, front: Front, ledgers: Ledgers) -> Response:
-    """UntagResource"""
-    names = tuple([value for name, value in parse_qsl(query.text) if name == "tagKeys"])
-    return await _answer(front, call, lambda body: ledgers.untag(call, call.names[0], names))
-
-
-# Exports and streams, for which Stele has its own.
-
-_NO_EXPORTS = "exports to S3 are not supported: use stele export and stele backup"
-_NO_STREAMS = "Kinesis streams are not supported: use Stele's change streams (docs/streams.md)"
-
-
-async def _refused(front: Front, call: Call, detail: str) -> Response:
-    async def refuse(body: bytes) -> dict[str, Any]:
-        raise QldbError("ResourcePreconditionNotMetException", detail)
-
-    return await _answer(front, call, refuse)
-
-
-@ROUTES("POST", "/ledgers/{name}/journal-s3-exports", "Refused.", permission="public")
-async def export_qldb_journal(call: Call, front: Front) -> Response:
-    """ExportJournalToS3"""
-    return await _refused(front, call, _NO_EXPORTS)
-
-
-@ROUTES("POST", "/ledgers/{name}/journal-kinesis-streams", "Refused.", permission="public")
-async def stream_qldb_journal(call: Call, front: Front) -> Response:
-    """StreamJournalToKinesis"""
-    return await _refused(front, call, _NO_STREAMS)
-
-
-@ROUTES("GET", "/journal-s3-exports", "None.", permission="public")
-async def list_qldb_exports(call: Call, query: RawQuery, front: Front, ledgers: Ledgers) -> Response:
-    """ListJournalS3Exports"""
-    return await _answer(front, call, lambda body: ledgers.nothing(call, "", "JournalS3Exports", query))
-
-
-@ROUTES("GET", "/ledgers/{name}/journal-s3-exports", "None.", permission="public")
-async def list_qldb_ledger_exports(call: Call, query: RawQuery, front: Front, ledgers: Ledgers) -> Response:
-    """ListJournalS3ExportsForLedger"""
-    (name,) = call.names
-    return await _answer(front, call, lambda body: ledgers.nothing(call, name, "JournalS3Exports", query))
-
-
-@ROUTES("GET", "/ledgers/{name}/journal-s3-exports/{export}", "Not found.", permission="public")
-async def describe_qldb_export(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """DescribeJournalS3Export"""
-    name, given = call.names
-    return await _answer(front, call, lambda body: ledgers.missing(call, name, "JournalS3Export", given))
-
-
-@ROUTES("GET", "/ledgers/{name}/journal-kinesis-streams/{stream}", "Not found.", permission="public")
-async def describe_qldb_stream(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """DescribeJournalKinesisStream"""
-    name, given = call.names
-    return await _answer(front, call, lambda body: ledgers.missing(call, name, "JournalKinesisStream", given))
-
-
-@ROUTES("DELETE", "/ledgers/{name}/journal-kinesis-streams/{stream}", "Not found.", permission="public")
-async def cancel_qldb_stream(call: Call, front: Front, ledgers: Ledgers) -> Response:
-    """CancelJournalKinesisStream"""
-    name, given = call.names
-    return await _answer(front, call, lambda body: ledgers.missing(call, name, "JournalKinesisStream", given))
-
-
-@ROUTES("GET", "/ledgers/{name}/journal-kinesis-streams", "None.", permission="public")
-async def list_qldb_streams(call: Call, query: RawQuery, front: Front, ledgers: Ledgers) -> Response:
-    """ListJournalKinesisStreamsForLedger"""
-    (name,) = call.names
-    return await _answer(front, call, lambda body: ledgers.nothing(call, name, "Streams", query))
