@@ -28,7 +28,6 @@ from node.api.edge.openapi import build_document
 from node.api.edge.server import CANCEL_TIMEOUT_S, HttpServer
 from node.api.edge.starting import Opening
 from node.api.edge.tls_site import TlsSite
-from node.api.v1.operations import Health
 from node.api.v1.restarts import majority_lost_without
 from node.api.v1.routes import ROUTES
 from node.background import Background, on_thread
@@ -83,7 +82,6 @@ class Node:
         self._installing: asyncio.Task[None] | None = None
         self._http_tls: HttpTls | None
         self.services: Services
-        self.health: Health
 
     async def start(self) -> None:
         """Open the store, join the cluster, and serve requests.
@@ -117,7 +115,6 @@ class Node:
         except BaseException:
             store.close()
             raise
-        self.health = self.services.health
         replica = self.services.replica
         try:
             await _listening("raft", config.raft_host, config.raft_port, replica.start())
@@ -138,7 +135,7 @@ class Node:
         self._start_background()
         self._http.count_in(self.services.metrics)
         self._http.answer = self.services.answer
-        for alarm in self.health.alarms():
+        for alarm in self.services.health.alarms():
             _log.warning("alarm", code=alarm.code, reason=alarm.text)
         if not replica.membership.members:
             _log.warning(
@@ -229,7 +226,7 @@ class Node:
 
     def _prepare_to_stop(self) -> None:
         """Report that the node is not ready, and no longer campaign."""
-        self.health.draining = True
+        self.services.health.draining = True
         self.services.replica.prepare_to_stop()
 
     async def _drain(self) -> None:
@@ -262,7 +259,7 @@ class Node:
 
     async def _warn_of_majority(self) -> None:
         """Log a warning if the cluster loses its majority without this node."""
-        cluster = await self.health.leaders_view.ask(confirmed=False)
+        cluster = await self.services.health.leaders_view.ask(confirmed=False)
         why = None if cluster is None else majority_lost_without(cluster, self.config.node_id)
         if why is not None:
             _log.warning("without this node the cluster has no majority and takes no writes", reason=why)
@@ -302,7 +299,7 @@ class Node:
     # Snapshots received from the leader.
 
     def _snapshot_received(self, snapshot: Snapshot) -> None:
-        if self._installing is None and not self.health.draining:
+        if self._installing is None and not self.services.health.draining:
             self._installing = asyncio.get_running_loop().create_task(self._install(snapshot))
 
     async def _install(self, snapshot: Snapshot) -> None:

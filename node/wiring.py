@@ -38,7 +38,6 @@ from node.api.v1.restarts import LeadersView
 from node.api.v1.routes import ROUTES
 from node.api.v1.sessions import OpenTransactions
 from node.api.v1.streams import ChangeStreams
-from node.api.v1.tiles import Published
 from node.background import Background
 from node.config import ZONE_DEFAULT, Config
 from node.console.own_api import OwnApi
@@ -276,7 +275,6 @@ class Services:
         self.qldb_imports = QldbImports()
         self.erasure_progress = Progress(config, store, replica, forwarder, self.erasing)
         self.key_holders = KeyHolders(config, replica, forwarder, self.signing)
-        self.published = Published(store, self.reads)
         self.backups = BackupsRunning(self.metrics)
         self.completeness = Completeness(config, gate, leaders_view, replica, store)
         self.openapi_document = OpenApiDocument(ROUTES)

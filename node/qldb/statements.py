@@ -209,8 +209,7 @@ class DriverStatements:
 
         It has the id of the ledger in `view`, because another one may have its name by then.
         """
-        stamps = self.writer.stamps
-        made = tx, stamps.now_us(), by, stamps.salt(), view.ledger_id
+        made = self.writer.origin(tx, self.writer.stamps.now_us(), by, view.ledger_id)
         if not isinstance(change, Redaction):
             return command_of(view.ledger, change, made)
         erased = change.table, change.key, (change.version,), "redacted by a client of QLDB"

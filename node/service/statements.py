@@ -25,6 +25,7 @@ from node.service.views import Views
 from node.service.writer import (
     CONFLICTS,
     Definition,
+    Origin,
     Signatures,
     Writer,
     check_permissions,
@@ -269,13 +270,13 @@ class Statements:
 
     async def _define(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange) -> Done:
         """Execute a CREATE or DROP. Raises Problem."""
-        ledger, stamps = read.ledger, self.writer.stamps
+        ledger = read.ledger
         if isinstance(change, UndropTable) and "@" not in change.table_id:
             dropped = self.views.store.view(ledger).table(change.table_id)
             change = change if dropped is None else UndropTable(dropped.id)
         table = changed_table(change)
         require(sender.principal, "define", ledger, table)
-        tx, at_us = sender.stamp()
+        origin = self.writer.origin(*sender.stamp(), sender.principal.name, ledger_id)
         match change:
             case CreateTable(tags=tags):
                 if tags:
@@ -285,7 +286,7 @@ class Statements:
                 self.views.store.view(ledger).check_table(table_id)
             case CreateIndex(_, name, fields):
                 check_name(check_index, name, fields)
-        command = command_of(ledger, change, (tx, at_us, sender.principal.name, stamps.salt(), ledger_id))
+        command = command_of(ledger, change, origin)
         if isinstance(command, commands.CreateIndex):
             await self._drop_failed(sender, command)
         outcome = await self.writer.define(command, sender.principal, sender.import_id())
@@ -339,9 +340,9 @@ class Statements:
         """Drop the index that block `created_seq` has defined."""
         stamps = self.writer.stamps
         at_us = stamps.now_us()
-        made = stamps.transaction_id(at_us), at_us, command.by, stamps.salt(), command.ledger_id
+        origin = self.writer.origin(stamps.transaction_id(at_us), at_us, command.by, command.ledger_id)
         drop = commands.DropIndex(
-            command.ledger, command.table, command.index, *made, created_seq=created_seq
+            command.ledger, command.table, command.index, *origin, created_seq=created_seq
         )
         self.writer.accepted(drop, await self.writer.define(drop, sender.principal, sender.import_id()))
 
@@ -365,19 +366,19 @@ def changed_table(change: SchemaChange) -> str:
     return change.table_id.partition("@")[0] if isinstance(change, UndropTable) else change.table
 
 
-def command_of(ledger: str, change: SchemaChange, made: tuple[bytes, int, str, bytes, bytes]) -> Definition:
-    """The command for a schema change. `made` has its transaction id, time, author, salt and ledger id."""
+def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
+    """The command for a schema change."""
     match change:
         case CreateTable(table=table):
-            return commands.CreateTable(ledger, table, *made)
+            return commands.CreateTable(ledger, table, *origin)
         case DropTable(table=table):
-            return commands.DropTable(ledger, table, *made)
+            return commands.DropTable(ledger, table, *origin)
         case CreateIndex(table=table, fields=fields, unique=unique, name=name):
-            return commands.CreateIndex(ledger, table, name, fields, unique, *made)
+            return commands.CreateIndex(ledger, table, name, fields, unique, *origin)
         case DropIndex(table=table, index=index):
-            return commands.DropIndex(ledger, table, index, *made)
+            return commands.DropIndex(ledger, table, index, *origin)
         case UndropTable(table_id):
-            return commands.UndropTable(ledger, changed_table(change), table_id, *made)
+            return commands.UndropTable(ledger, changed_table(change), table_id, *origin)
         case _:
             assert_never(change)
 

@@ -12,6 +12,7 @@ from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
 from node.problems import Problem
 from stele.format.errors import InvalidTime
+from stele.format.tiles import TilePlace
 from stele.format.times import parse_time
 from storage.errors import BlockUnknown
 from storage.journal.blocks import Journal
@@ -127,6 +128,24 @@ class Views:
         if size is not None and journal.size < size and required:
             raise BlockUnknown(size - 1, journal.size)
         return journal
+
+    async def published(self, ledger: str, level: int, place: TilePlace) -> Journal:
+        """The journal, if a checkpoint covers the whole tile.
+
+        Raises NotLeader if this node must ask the leader, and Problem.
+        """
+        size = place.tree_size(level)
+        if self.store.ledger(ledger) is None or not self._covers(ledger, size):
+            await self.reads.strong()
+        journal = self.store.journal(ledger)
+        if not self._covers(ledger, size):
+            raise Problem("tile-unknown", f"no checkpoint of ledger {ledger!r} covers all of this tile")
+        return journal
+
+    def _covers(self, ledger: str, size: int) -> bool:
+        """Whether this node's newest seal, and so a checkpoint, covers `size` blocks."""
+        sealed = self.store.sealed(ledger)
+        return sealed is not None and sealed.size >= size
 
 
 def _time_us(as_of: str) -> int:

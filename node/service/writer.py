@@ -36,6 +36,9 @@ from storage.store import Store
 from storage.view import View
 
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
+Origin = tuple[bytes, int, str, bytes, bytes]
+"""The fields of every change of a table: transaction id, time, author, salt, and required ledger id."""
+
 Signatures = Mapping[tuple[str, str], tuple[bytes, SignedOperation]]
 """Salts and signatures of a transaction's writes, by table and key."""
 
@@ -72,6 +75,9 @@ class Writer:
     def __post_init__(self) -> None:
         self._forwarded: dict[bytes, None] = {}
         """Recent ids chosen by other nodes, so that none is used twice."""
+
+    def origin(self, tx: bytes, at_us: int, by: str, ledger_id: bytes) -> Origin:
+        return tx, at_us, by, self.stamps.salt(), ledger_id
 
     def reserve(self, ledger: str, tx: bytes) -> bool:
         """Reserve an id that was not generated here; False if it names an earlier transaction."""

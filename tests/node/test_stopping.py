@@ -105,7 +105,7 @@ def test_kept_connections_get_a_last_answer(tmp_path: Path, monkeypatch: pytest.
     unused.connect()
     with ThreadPoolExecutor() as threads:
         stopping = threads.submit(node.stop)
-        eventually(lambda: node.node.health.draining, "it stops")
+        eventually(lambda: node.node.services.health.draining, "it stops")
         for connection in (used, unused):
             connection.request("GET", "/readyz")
             answer = connection.getresponse()
@@ -169,7 +169,7 @@ def test_a_node_that_is_told_to_end_does(tmp_path: Path) -> None:
 
 def test_a_draining_node_is_not_ready(tmp_path: Path) -> None:
     node = ServedNode(tmp_path).start()
-    node.node.health.draining = True
+    node.node.services.health.draining = True
     answer = node.ask("GET", "/readyz")
     assert (answer.status, answer.slug) == (503, "shutting-down")
     assert node.ask("GET", "/livez").status == 200

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 
 from node.access.roles import Principal
 from node.api.edge.connection import unless_client_leaves
+from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import FORWARDED, FORWARDED_ID, Call
 from node.problems import Problem
 from node.service.sender import Sender
-from node.service.writer import Writer
+from node.service.writer import Origin, Writer
 
 
 def stamp(call: Call, writer: Writer) -> tuple[bytes, int]:
@@ -26,6 +27,11 @@ def stamp(call: Call, writer: Writer) -> tuple[bytes, int]:
     given = None if call.header(FORWARDED) is None else call.header(FORWARDED_ID)
     call.tx = writer.stamps.transaction_id(at_us) if given is None else _reserve(writer, call.names[0], given)
     return call.tx, at_us
+
+
+def origin_of(call: Call, query: LedgerQuery, writer: Writer) -> Origin:
+    """As `stamp`, for a change of a table."""
+    return writer.origin(*stamp(call, writer), call.principal.name, query.wanted_ledger)
 
 
 def _reserve(writer: Writer, ledger: str, text: str) -> bytes:

@@ -12,7 +12,7 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery
 from node.api.edge.route import Call, Routes
-from node.api.edge.sender import stamp
+from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.service.views import Views
 from node.service.writer import Writer
@@ -95,23 +95,11 @@ async def put_approval_rules(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RulesBody)
-    tx, at = stamp(call, writer)
+    origin = origin_of(call, query, writer)
     rules = tuple([ApprovalRule(each.operation, each.required, each.approvers) for each in wanted.rules])
     signed = None if isinstance(wanted.signed, UnsetType) else wanted.signed.signed()
-    by, salt = call.principal.name, writer.stamps.salt()
     await writer.submit(
-        ChangeApprovals(
-            ledger,
-            table,
-            rules,
-            signed,
-            tx,
-            at,
-            by,
-            salt,
-            query.wanted_ledger,
-            replaced=replaced(wanted.since),
-        )
+        ChangeApprovals(ledger, table, rules, signed, *origin, replaced=replaced(wanted.since))
     )
     return answer_struct(_described(call, writer.store.table_rules(ledger, table)))
 

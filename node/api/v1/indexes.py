@@ -12,11 +12,11 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, ReadQuery, Seq
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
-from node.api.edge.sender import stamp
+from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
-from node.service.writer import Writer
+from node.service.writer import Origin, Writer
 from storage.commands import CreateIndex, DropIndex
 from storage.errors import IndexUnknown
 from storage.index.definition import IndexInvalid, check
@@ -59,8 +59,8 @@ async def post_index(
     """
     wanted, _ = await bodies.parse(call, schemas.IndexSettings)
     check_settings(wanted)
-    tx, at = stamp(call, writer)
-    created = await create_index(call, writer, query.wanted_ledger, wanted, tx, at)
+    origin = origin_of(call, query, writer)
+    created = await create_index(call, writer, wanted, origin)
     view = writer.store.view(call.names[0])
     call.shows(view.ledger_id, view.seq)
     return answer_struct(_found(call, view, wanted.name), status=201 if created else 200)
@@ -92,17 +92,9 @@ async def get_index(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
 async def delete_index(call: Call, query: DropIndexQuery, writer: Writer) -> web.Response:
     """Drop an index."""
     ledger, table, index = call.names
-    tx, at = stamp(call, writer)
+    origin = origin_of(call, query, writer)
     command = DropIndex(
-        ledger,
-        table,
-        index,
-        tx,
-        at,
-        call.principal.name,
-        writer.stamps.salt(),
-        query.wanted_ledger,
-        created_seq=None if query.created_seq is UNSET else query.created_seq,
+        ledger, table, index, *origin, created_seq=None if query.created_seq is UNSET else query.created_seq
     )
     writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
     return web.Response(status=204)
@@ -116,26 +108,13 @@ def check_settings(wanted: schemas.IndexSettings) -> None:
         raise Problem("invalid-field", str(error), field=error.field) from error
 
 
-async def create_index(
-    call: Call, writer: Writer, ledger_id: bytes, wanted: schemas.IndexSettings, tx: bytes, at: int
-) -> bool:
+async def create_index(call: Call, writer: Writer, wanted: schemas.IndexSettings, origin: Origin) -> bool:
     """Create the index; return whether it is new.
 
     Raises Problem if the name belongs to an index with other settings.
     """
     ledger, table = call.names[:2]
-    command = CreateIndex(
-        ledger,
-        table,
-        wanted.name,
-        tuple(wanted.fields),
-        wanted.unique,
-        tx,
-        at,
-        call.principal.name,
-        writer.stamps.salt(),
-        ledger_id,
-    )
+    command = CreateIndex(ledger, table, wanted.name, tuple(wanted.fields), wanted.unique, *origin)
     outcome = await writer.define(command, call.principal, import_named(call))
     if isinstance(outcome, Refused) and outcome.reason == "index-exists":
         known = _found(call, writer.store.view(ledger), wanted.name)

@@ -28,6 +28,7 @@ from node.service.query_workers import TakeRows
 from node.service.statements import Commit, Done, Statements
 from node.service.views import Views
 from node.service.writer import Signatures
+from stele.format.deprecation import moved
 from stele.format.names import OWN_LEDGERS
 from stele.query.tokens import may_change
 from storage.commands import SignedOperation
@@ -188,3 +189,6 @@ async def _streamed(
     await response.write(ending)
     await response.write_eof()
     return response
+
+
+moved(__name__, "node.service.statement_reads")

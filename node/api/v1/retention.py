@@ -11,7 +11,7 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import AnyTableId, LedgerQuery, ReadQuery, table_of
 from node.api.edge.route import Call, Routes
-from node.api.edge.sender import stamp
+from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
@@ -125,24 +125,12 @@ async def put_retention(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RetentionBody)
-    tx, at = stamp(call, writer)
-    by, salt = call.principal.name, writer.stamps.salt()
+    origin = origin_of(call, query, writer)
     after, keeps_expiry = wanted.erase_after_days, False
     if isinstance(after, UnsetType):
         after, keeps_expiry = None, True
     await writer.submit(
-        SetRetention(
-            ledger,
-            table,
-            wanted.keep_days,
-            after,
-            tx,
-            at,
-            by,
-            salt,
-            query.wanted_ledger,
-            keeps_expiry=keeps_expiry,
-        )
+        SetRetention(ledger, table, wanted.keep_days, after, *origin, keeps_expiry=keeps_expiry)
     )
     return answer_struct(_rules(call, writer.store.table_rules(*call.names)))
 
@@ -170,7 +158,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
             VerifierKey.parse(each)
     except VerificationError as error:
         raise Problem("invalid-field", f"release_keys: {error}", field="release_keys") from error
-    tx, at = stamp(call, writer)
+    origin = origin_of(call, query, writer)
     table_id = "" if query.table_id is UNSET else query.table_id
     place = PlaceHoldById if table_id else PlaceHold
     outcome = await writer.commit(
@@ -182,11 +170,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
             wanted.reason,
             wanted.release_keys,
             wanted.release_quorum,
-            tx,
-            at,
-            call.principal.name,
-            writer.stamps.salt(),
-            query.wanted_ledger,
+            *origin,
             table_id,
         )
     )
@@ -214,9 +198,8 @@ async def release_hold(
     rules = writer.store.table_rules(ledger, table)
     found = next((each for each in rules.holds if each.id == int(hold)), None)
     signatures = () if found is None else _signatures(rules, found, signed.notes)
-    tx, at = stamp(call, writer)
-    by, salt = call.principal.name, writer.stamps.salt()
-    release = ledger, table, int(hold), signatures, tx, at, by, salt, query.wanted_ledger
+    origin = origin_of(call, query, writer)
+    release = ledger, table, int(hold), signatures, *origin
     try:
         await writer.submit(SignedRelease(*release))
     except UpgradeIncomplete:  # Older nodes check the signatures, but do not record them.

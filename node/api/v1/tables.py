@@ -13,7 +13,7 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery, Limit, TableId, ViewQuery
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
-from node.api.edge.sender import stamp
+from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.api.v1.indexes import check_settings, create_index, described_indexes
 from node.service.statement_reads import tables_of
@@ -71,17 +71,15 @@ async def put_table(
     settings, _ = await bodies.parse(call, schemas.TableSettings)
     for wanted in settings.indexes:
         check_settings(wanted)
-    tx, at = stamp(call, writer)
-    command = CreateTable(
-        ledger, name, tx, at, call.principal.name, writer.stamps.salt(), query.wanted_ledger
-    )
+    _, at, by, _, ledger_id = origin = origin_of(call, query, writer)
+    command = CreateTable(ledger, name, *origin)
     outcome = await writer.define(command, call.principal, import_named(call))
     existed = isinstance(outcome, Refused) and outcome.reason == "table-exists"
     if not existed:
         writer.accepted(command, outcome)
     for wanted in settings.indexes:
         tx = writer.stamps.transaction_id(at)
-        await create_index(call, writer, query.wanted_ledger, wanted, tx, at)
+        await create_index(call, writer, wanted, writer.origin(tx, at, by, ledger_id))
     return answer_struct(_changed(call, writer.store), status=200 if existed else 201)
 
 
@@ -134,9 +132,9 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[s
 async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[schemas.Table]:
     """Drop a table. Its history stays readable."""
     ledger, name = call.names
-    tx, at = stamp(call, writer)
-    salt, table_id = writer.stamps.salt(), "" if query.table_id is UNSET else query.table_id
-    command = DropTable(ledger, name, tx, at, call.principal.name, salt, query.wanted_ledger, table_id)
+    origin = origin_of(call, query, writer)
+    table_id = "" if query.table_id is UNSET else query.table_id
+    command = DropTable(ledger, name, *origin, table_id)
     writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
     return answer_struct(_changed(call, writer.store))
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gzip
 import re
-from dataclasses import dataclass
 from typing import Any
 
 from aiohttp import web
@@ -18,10 +17,9 @@ from node.api.edge.answers import WholeAnswer
 from node.api.edge.route import TEXT, Call, Content, Routes
 from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
-from node.problems import Problem
+from node.service.views import Views
 from node.trust.signing import Signing
-from stele.format.tiles import TilePlace, entry_bundle, parse_tile_place
-from storage.journal.blocks import Journal
+from stele.format.tiles import entry_bundle, parse_tile_place
 from storage.store import Store
 
 ENTRIES_AT_ONCE_MAX = 32
@@ -47,32 +45,6 @@ _FILE = {
 ROUTES = Routes("tlog", "/v1/ledgers/{ledger}/tlog")
 
 
-@dataclass
-class Published:
-    """Gives access to journals up to their newest checkpoint."""
-
-    store: Store
-    reads: Reads
-
-    async def journal(self, ledger: str, level: int, place: TilePlace) -> Journal:
-        """The journal, if a checkpoint covers the whole tile.
-
-        Raises NotLeader if this node must ask the leader, and Problem.
-        """
-        size = place.tree_size(level)
-        if self.store.ledger(ledger) is None or not self._covers(ledger, size):
-            await self.reads.strong()
-        journal = self.store.journal(ledger)
-        if not self._covers(ledger, size):
-            raise Problem("tile-unknown", f"no checkpoint of ledger {ledger!r} covers all of this tile")
-        return journal
-
-    def _covers(self, ledger: str, size: int) -> bool:
-        """Whether this node's newest seal, and so a checkpoint, covers `size` blocks."""
-        sealed = self.store.sealed(ledger)
-        return sealed is not None and sealed.size >= size
-
-
 @ROUTES(
     "GET",
     "/checkpoint",
@@ -96,11 +68,11 @@ async def get_tlog_checkpoint(
 
 
 @ROUTES("GET", "/tile/{tile_level}/{tile}", "Hashes of 32 bytes.", permission="verify", **_FILE)
-async def get_tile(call: Call, published: Published) -> WholeAnswer[Any]:
+async def get_tile(call: Call, views: Views) -> WholeAnswer[Any]:
     """Get up to 256 hashes of the Merkle tree (C2SP tlog-tiles)."""
     ledger, level_text, place_text = call.names
     level, place = int(level_text), parse_tile_place(place_text)
-    journal = await published.journal(ledger, level, place)
+    journal = await views.published(ledger, level, place)
     return _answer(call, journal.tile(level, place.index, place.width))
 
 
@@ -111,15 +83,15 @@ async def get_tile(call: Call, published: Published) -> WholeAnswer[Any]:
     permission="verify",
     **_FILE,
 )
-async def get_entry_bundle(call: Call, published: Published) -> WholeAnswer[Any]:
+async def get_entry_bundle(call: Call, views: Views) -> WholeAnswer[Any]:
     """Get up to 256 block headers, each preceded by its length (C2SP tlog-tiles)."""
     ledger, place_text = call.names
     place = parse_tile_place(place_text)
-    journal = await published.journal(ledger, 0, place)
+    journal = await views.published(ledger, 0, place)
     end = place.tree_size(0)
     headers: list[bytes] = []
     for start in range(end - place.width, end, ENTRIES_AT_ONCE_MAX):
-        async with published.reads.turn():
+        async with views.reads.turn():
             headers += map(journal.header, range(start, min(start + ENTRIES_AT_ONCE_MAX, end)))
     bundle = entry_bundle(headers)
     if not _takes_gzip(call):

@@ -314,7 +314,7 @@ def test_a_node_that_needs_a_snapshot_is_not_ready_and_ends_its_streams(tmp_path
     ledger = node.ledger("behind")
     try:
         with streamed(node, ledger) as stream:
-            node.node.health.sink.offered_index = 1 << 40
+            node.node.services.health.sink.offered_index = 1 << 40
             assert node.ask("GET", "/readyz").slug == "not-caught-up"
             assert stream.next().problem == "not-caught-up"
     finally:
