@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
 import os
 import stat
 import sys
+from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Protocol
 
+from stele.errors import InputError
 from stele.format.api_token import key_id_of
 
 if sys.platform != "win32":
@@ -184,3 +187,44 @@ def _sync_directory(path: Path) -> None:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+
+class Writable(Protocol):
+    """The part of a file object that exports use."""
+
+    def write(self, data: bytes, /) -> int: ...
+
+
+@contextlib.contextmanager
+def destination(path: str | None, *, mode: int = 0o666) -> Iterator[Writable]:
+    """Standard output, or a file.
+
+    The file appears under its name only when it is complete and synced. Devices and pipes are written to.
+    A symbolic link stays, and its target is replaced.
+    """
+    if path is None or path == "-":
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    target = os.path.realpath(path)
+    partial = target + ".part"
+    try:
+        if is_special(Path(path)):
+            with open(path, "ab") as file:
+                yield file
+            return
+        Path(partial).unlink(missing_ok=True)  # A leftover would keep its mode.
+        with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            if path.endswith(".gz"):
+                with gzip.open(file, "wb") as packed:
+                    yield packed
+            else:
+                yield file
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(partial, target)
+    except OSError as error:
+        raise InputError(f"cannot write {path}: {error.strerror or error}") from error
+    finally:
+        if os.path.exists(partial):
+            os.unlink(partial)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+from uuid import uuid4
 
 import msgspec
 import pytest
 
 from stele.cli.erasures import parse_versions
 from stele.cli.exits import UsageError
-from stele.client import BlockingLedger, Erasure
+from stele.client import Erasure, Ledger
 from stele.verify.proof import Proven
 from tests.cli.conftest import Stele
 
@@ -66,19 +66,19 @@ def test_only_the_requested_erasure_is_proved(
     command = "erasure", "create", ledger, "t", "who", "--reason", "asked for", "--no-wait", *trust
     earlier = stele(*command, "--all", "-o", "json").json["seq"] if lie == "earlier erasure" else None
     assert stele("document", "put", ledger, "t", "who", "{}").code == 0
-    erase = BlockingLedger.erase
+    erase = Ledger._send_erasure
 
-    def lying(own: BlockingLedger, table: str, key: str, _: object, **named: Any) -> Erasure:
+    async def lying(own: Ledger, table: str, key: str, _: object, reason: str, _key: str) -> Erasure:
         if earlier is not None:
-            return own.erasure(earlier)
+            return await own.erasure(earlier)
         if lie == "already erased":
             for _ in range(2):
-                erase(own, table, "other", "all", **named)
-        made = erase(own, table, "other" if lie == "other key" else key, [0], **named)
+                await erase(own, table, "other", "all", reason, uuid4().hex)
+        made = await erase(own, table, "other" if lie == "other key" else key, [0], reason, uuid4().hex)
         return msgspec.structs.replace(made, key=key)
 
     with monkeypatch.context() as patch:
-        patch.setattr(BlockingLedger, "erase", lying)
+        patch.setattr(Ledger, "_send_erasure", lying)
         assert stele(*command, chosen).code == 6
     done = stele(*command, chosen)
     assert (done.code, "warning" in done.err) == (0, False), done.err
@@ -123,17 +123,17 @@ def test_a_replayed_erasure_does_not_stand_for_later_versions(
 ) -> None:
     trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
     command = "erasure", "create", ledger, "t", "who", "--reason", "asked for", "--no-wait", *trust
-    proofs, proved_table = [], BlockingLedger.proved_table
+    proofs, proved_table = [], Ledger.proved_table
 
-    def recording(own: BlockingLedger, table: str, key: str) -> Proven:
-        proofs.append(proved_table(own, table, key))
+    async def recording(own: Ledger, table: str, key: str) -> Proven:
+        proofs.append(await proved_table(own, table, key))
         return proofs[0 if is_proof_old else -1]
 
-    monkeypatch.setattr(BlockingLedger, "proved_table", recording)
+    monkeypatch.setattr(Ledger, "proved_table", recording)
     assert stele("document", "put", ledger, "t", "who", "{}").code == 0
     earlier = stele(*command, "--all", "-o", "json").json["seq"]
     assert stele("document", "put", ledger, "t", "who", "{}").code == 0
-    monkeypatch.setattr(BlockingLedger, "erase", lambda own, *_, **__: own.erasure(earlier))
+    monkeypatch.setattr(Ledger, "_send_erasure", lambda own, *_, **__: own.erasure(earlier))
     done = stele(*command, chosen, "--idempotency-key", "new")
     if is_proof_old and chosen == "--all":
         assert "version 1" in done.err
@@ -146,16 +146,16 @@ def test_a_table_that_is_swapped_does_not_count_as_erased(
 ) -> None:
     assert stele("document", "put", ledger, "t", "who", "{}").code == 0
     trust = "--verifier-key", stele("ledger", "show", ledger, "-o", "json").json["verifier_key"]
-    erase = BlockingLedger.erase
+    erase = Ledger._send_erasure
 
-    def swapping(own: BlockingLedger, table: str, key: str, _: object, **named: Any) -> Erasure:
-        own.drop_table(table)
-        own.create_table(table)
-        own.put(table, key, {})
-        erase(own, table, key, "all", **named)
-        return erase(own, table, key, "all", **named)
+    async def swapping(own: Ledger, table: str, key: str, _: object, reason: str, _key: str) -> Erasure:
+        await own.drop_table(table)
+        await own.create_table(table)
+        await own.put(table, key, {})
+        await erase(own, table, key, "all", reason, uuid4().hex)
+        return await erase(own, table, key, "all", reason, uuid4().hex)
 
-    monkeypatch.setattr(BlockingLedger, "erase", swapping)
+    monkeypatch.setattr(Ledger, "_send_erasure", swapping)
     assert stele("erasure", "create", ledger, "t", "who", "--all", "--reason", "x", *trust).code == 6
 
 

@@ -16,6 +16,7 @@ from node.upkeep.clocks import Clocks
 from stele.client import BlockingLedger, Revision, TableRules
 from storage.retention import DAY_US
 from tests.cli.conftest import Stele
+from tests.client.malice import lie_about
 from tests.node.served import ServedNode
 
 
@@ -259,12 +260,7 @@ def test_a_node_cannot_suppress_a_question(
     setting = "retention", "set", ledger, "t", *trust
     assert stele(*setting, "--keep-days", "1", "--erase-after-days", "9", "--yes").code == 0
     hold = stele("hold", "create", ledger, "t", "--reason", "a case", "-o", "json").json["id"]
-    retention = BlockingLedger.retention
-
-    def lying(own: BlockingLedger, table: str) -> TableRules:
-        return msgspec.structs.replace(retention(own, table), keep_days=5, erase_after_days=None)
-
-    monkeypatch.setattr(BlockingLedger, "retention", lying)
+    lie_about(monkeypatch, TableRules, keep_days=5, erase_after_days=None)
     for command in (("hold", "release", ledger, "t", hold, *trust), (*setting, "--keep-days", "5")):
         asked = stele(*command)
         assert (asked.code, "--yes" in asked.err) == (2, True), asked.err

@@ -194,7 +194,7 @@ def test_an_import_says_when_its_indexes_stall(
     monkeypatch.setenv("STELE_ENDPOINTS", other.url)
     with monkeypatch.context() as stalled:
         stalled.setattr(Indexing, "_next", lambda _: None)
-        stalled.setattr("stele.cli.imports._STALLED_S", 0)
+        stalled.setattr("stele.journal.importing._STALLED_S", 0)
         ended = stele("import", export)
         assert (ended.code, "no progress" in ended.err) == (5, True)
     assert stele("import", export).code == 0

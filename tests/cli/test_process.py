@@ -103,7 +103,7 @@ def test_a_watch_shows_each_change_until_ctrl_c(stele: Stele, ledger: str) -> No
 
 _BESIDE_THE_READER = """
 import signal, threading, time
-from stele.cli.standard_input import standard_input
+from stele.load.standard_input import standard_input
 
 def interrupt():
     # To this thread: what the main one waits in is not broken off, as when a signal comes just before it.

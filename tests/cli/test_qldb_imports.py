@@ -20,12 +20,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node import limits
-from stele.cli import qldb_imports
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.models import QldbImported
 from stele.format.block import genesis_header_bytes
 from stele.format.canonical import canonicalize
 from stele.format.times import format_time
+from stele.qldb import importing
 from stele.qldb.export.block import check_block
 from stele.qldb.export.listing import list_export
 from stele.qldb.export.place import ExportPlace
@@ -190,7 +190,7 @@ def test_only_the_exact_blocks_of_the_export_are_proved(
 
     with monkeypatch.context() as forging:
         forging.setattr(BlockingLedger, "import_qldb", forge)
-        forging.setattr("stele.cli.qldb_tables.LedgerTables.check", lambda _: None)  # The node lies, too.
+        forging.setattr("stele.qldb.ledger_tables.LedgerTables.check", lambda _: None)  # The node lies, too.
         assert stele("import", "qldb", tmp_path).code == 0
     assert is_proved(stele, journal, tmp_path) == (forgery == "none")
 
@@ -259,7 +259,7 @@ def test_an_honest_import_of_any_history_of_tables_is_proved(
             writes = [(each, made_id(each, number), {"data": {"n": number}}) for each in tables]
             blocks.append(journal.commit(["INSERT INTO T ?"], writes))
     write_export(tmp_path, journal, blocks)
-    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", rng.choice([1, 1 << 20]))
+    monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", rng.choice([1, 1 << 20]))
     done = stele("import", "qldb", tmp_path)
     assert done.code == 0, done.err
     assert is_proved(stele, journal, tmp_path)
@@ -482,7 +482,7 @@ def test_an_import_goes_on_where_it_was_broken_off(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", 1)
+    monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", 1)
     *_, last = write_export(tmp_path, journal, blocks, blocks_per_file=2)
     whole = last.read_bytes()
     last.write_bytes(whole.replace(b"{b:3}", b"{b:4}"))
@@ -575,7 +575,7 @@ def test_a_ledger_that_is_deleted_during_its_import(
 ) -> None:
     """The later blocks would otherwise make another ledger, without the first ones."""
     write_export(tmp_path, journal, [journal.put("T", CAR, {"n": n}) for n in range(3)])
-    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", 1)
+    monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", 1)
     send = BlockingLedger.import_qldb
 
     def deleting(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
@@ -720,7 +720,7 @@ def test_a_table_that_was_restored_after_another_one_had_its_name(
     if is_changed:
         blocks += [journal.put("T", CAR, {"n": n}) for n in (3, 4)]
     write_export(tmp_path, journal, blocks)
-    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", 1)
+    monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", 1)
     for _ in range(2):
         done = stele("import", "qldb", tmp_path, "-o", "json")
         assert done.code == 0, done.err
@@ -856,7 +856,7 @@ def test_an_interrupted_import_goes_on_only_with_the_same_journal(
 ) -> None:
     forged = Journal(journal.name)
     others = [forged.create_table("Vehicle"), *(forged.put("Vehicle", CAR, {"n": n}) for n in range(7))]
-    monkeypatch.setattr(qldb_imports, "CHUNK_SIZE_BYTES", 1)
+    monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", 1)
     *_, last = write_export(tmp_path / "forged", forged, others)
     last.write_bytes(last.read_bytes().replace(b"{n:6}", b"{n:7}"))
     write_export(tmp_path / "true", journal, blocks)
@@ -940,7 +940,7 @@ def _interrupted(stele: Stele, folder: Path, monkeypatch: pytest.MonkeyPatch) ->
     whole = last.read_bytes()
     last.write_bytes(whole.replace(b"{b:3}", b"{b:4}"))
     with monkeypatch.context() as small:
-        small.setattr(qldb_imports, "CHUNK_SIZE_BYTES", 1)
+        small.setattr(importing, "CHUNK_SIZE_BYTES", 1)
         assert stele("import", "qldb", folder).code == 6
     last.write_bytes(whole)
 

@@ -6,9 +6,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
 from stele.client import Client, InProcessMemory, Ledger, TrustPolicy
+from stele.client.answer import Answer
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy as Policy
 from tests.client.log import Log
@@ -71,3 +73,14 @@ def history_of(log: Log) -> dict[str, Any]:
             entry["data"] = revision.pop("data")
         listed.append(entry)
     return {"revisions": listed, "proof": proof}
+
+
+def lie_about(monkeypatch, wanted, **members):
+    """Change members of every response of this type."""
+    decode = Answer.decode
+
+    def changed(answer, kind):
+        found = decode(answer, kind)
+        return msgspec.structs.replace(found, **members) if kind is wanted else found
+
+    monkeypatch.setattr(Answer, "decode", changed)

@@ -426,10 +426,10 @@ async def test_another_erasure_as_the_answer(other: dict[str, Any]) -> None:
         return web.json_response(shown, status=202)
 
     async with reading(handle, log) as cars:
-        await cars.erase("default", "k1", [0, 2], reason="asked")
+        await cars.erase("default", "k1", [0, 2], reason="asked", verify=False)
         shown |= other
         with pytest.raises(VerificationFailed, match="another erasure"):
-            await cars.erase("default", "k1", [0, 2], reason="asked")
+            await cars.erase("default", "k1", [0, 2], reason="asked", verify=False)
 
 
 async def test_a_content_hidden_by_an_erasure_that_never_was() -> None:

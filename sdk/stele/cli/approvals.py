@@ -5,23 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, Literal, get_args
 
-import msgspec
 from cyclopts import App, Parameter
 
+from stele.cli.confirmation import read_shown
 from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session, Unverified
+from stele.cli.documents import read_data
 from stele.cli.erasures import AllVersions, parse_versions
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.cli.reviews import is_confirmed
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.cli.sources import read_data, read_whole
 from stele.cli.transactions import show_transaction
 from stele.client import Approval, ApprovalRule, BlockingLedger, NotFound
 from stele.client.models import ApprovalRules
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import ED25519, Guarded, SignerKey
-from stele.verify.errors import Malformed
-from stele.verify.shape import refuse_repeated_members
 
 approval_app = App(name="approval", help="Require several people to approve writes and erasures.")
 
@@ -286,12 +284,7 @@ def _proved_expiry(session: Session, ledger: BlockingLedger, request: Approval) 
 
 def _read_shown(path: str) -> Approval:
     """A request as saved from `stele approval show -o json`. Raises InputError."""
-    try:
-        text = read_whole(path)
-        shown = msgspec.json.decode(text, type=Approval)
-        refuse_repeated_members(text, "request")
-    except (msgspec.DecodeError, Malformed) as error:
-        raise InputError(f"{path} is not a request from stele approval show -o json: {error}") from error
+    shown = read_shown(path, Approval, "request", "stele approval show")
     if shown.op == "put" and shown.data is None:
         raise InputError(f"{path} does not show the document")
     return shown

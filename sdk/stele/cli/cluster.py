@@ -195,7 +195,7 @@ def _remove(client: BlockingClient, node: str) -> None:
     try:
         client.remove_member(node)
     except NotFound as error:
-        if error.problem is None or error.problem.slug != "member-removed":
+        if error.slug != "member-removed":
             raise
 
 

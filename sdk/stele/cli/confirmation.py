@@ -4,9 +4,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from typing import TypeVar
 
-from stele.cli.exits import UsageError
+import msgspec
+
+from stele.cli.exits import InputError, UsageError
 from stele.cli.output import escaped
+from stele.load.sources import read_whole
+from stele.verify.errors import Malformed
+from stele.verify.shape import refuse_repeated_members
+
+T = TypeVar("T")
 
 
 def is_agreed(lines: Iterable[str], question: str, *, otherwise: str) -> bool:
@@ -21,3 +29,14 @@ def is_agreed(lines: Iterable[str], question: str, *, otherwise: str) -> bool:
     sys.stderr.write(escaped(f"{question} [y/N] ", signed=True))
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def read_shown(path: str, kind: type[T], what: str, command: str) -> T:
+    """What a person has reviewed in a file, instead of on the terminal. Raises InputError."""
+    try:
+        text = read_whole(path)
+        shown = msgspec.json.decode(text, type=kind)
+        refuse_repeated_members(text, what)
+    except (msgspec.DecodeError, Malformed) as error:
+        raise InputError(f"{path} is not a {what} from {command} -o json: {error}") from error
+    return shown

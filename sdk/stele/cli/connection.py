@@ -14,12 +14,12 @@ from cyclopts import Parameter, Token
 
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.output import Format, Printer
-from stele.cli.sources import read_exact
 from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.memory import state_path
 from stele.client.route import is_downgrade
 from stele.files import NotPrivate, read_private
+from stele.load.sources import read_exact
 from stele.pem import openssl_file
 from stele.text import NotText, restored
 from stele.verify.errors import VerificationError
@@ -170,7 +170,7 @@ class Connection:
             policy = read_policy(self.policy)
             if not policy.logs:
                 raise InputError(f"{self.policy} names no log")
-            return TrustPolicy.parse(str(policy))
+            return TrustPolicy.of(policy)
         if self.verifier_key is not None:
             return TrustPolicy(self.verifier_key)
         return TrustPolicy.on_first_use() if first_use else None

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import sys
+
+import msgspec
 from cyclopts import App
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
+from stele.cli.exits import UsageError
 from stele.cli.output import item_of
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.cli.sources import read_data
+from stele.load.sources import STANDARD_INPUT, read_whole
 
 REVISION_COLUMNS = ("version", "op", "seq", "at", "tx", "data")
 DOCUMENT_COLUMNS = ("key", "version", "seq", "at", "data")
@@ -192,3 +196,18 @@ def list_documents(
             table, prefix=prefix, after=after, limit=limit, **moment.options()
         )
         session.printer().items(documents, DOCUMENT_COLUMNS)
+
+
+def read_data(argument: str | None) -> msgspec.Raw:
+    """A document's JSON text from an argument.
+
+    It is the text itself, @file, or "-" for standard input. Without an argument, reads standard input unless
+    it is a terminal. The text is not checked: the server does that.
+    """
+    if argument is None:
+        if sys.stdin is None or sys.stdin.isatty():
+            raise UsageError("give the document as JSON, as @file, or on standard input")
+        argument = STANDARD_INPUT
+    if argument != STANDARD_INPUT and not argument.startswith("@"):
+        return msgspec.Raw(argument.encode("utf-8", "surrogateescape"))
+    return msgspec.Raw(read_whole(argument.removeprefix("@")))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, Output, Session
@@ -12,9 +11,7 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
-from stele.client import BlockingLedger, Erasure, ErasureReplica, Forbidden, SteleError, VerificationFailed
-from stele.format.erasure import version_ranges
-from stele.verify.proof import Proven
+from stele.client import BlockingLedger, Erasure, ErasureReplica
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
@@ -69,25 +66,15 @@ def create_erasure(
     with session.open() as client:
         reached = client.ledger(ledger)
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
-        before = None
-        if session.trusts:
-            before = reached.proved_table(table.partition("@")[0], key)
-            _check_may_prove(reached)
-        try:
-            made = reached.erase(table, key, chosen, reason=reason, idempotency_key=idempotency_key)
-        except SteleError as error:
-            if before is not None and error.problem is not None and error.problem.slug == "already-erased":
-                _check_erased(reached, table, key, chosen, before)
-            raise
-        if before is not None:
-            if idempotency_key is None and made.seq < before.checkpoint.size:
-                raise VerificationFailed(f"the server answers with an earlier erasure, in block {made.seq}")
-            try:
-                made = _present(reached, made)
-                _check_complete(reached, made, chosen, before, table)
-            except SteleError:
-                complain(f"the server reports the erasure in block {made.seq}, but that is not proved")
-                raise
+        made = reached.erase(
+            table,
+            key,
+            chosen,
+            reason=reason,
+            idempotency_key=idempotency_key,
+            verify=session.trusts,
+            warn=lambda text: complain(f"warning: {text}"),
+        )
         complain(f"erased: block {made.seq} of ledger {ledger}")
         if wait:
             made = _until_complete(reached, made, wait_s)
@@ -141,92 +128,11 @@ def parse_versions(text: str) -> list[int]:
     return list(dict.fromkeys(chosen))
 
 
-def _check_may_prove(ledger: BlockingLedger) -> None:
-    """Raise Forbidden unless the principal may read blocks, which prove an erasure."""
-    try:
-        ledger.block(0, verify=False)
-    except Forbidden as error:
-        raise Forbidden(
-            f"nothing was erased, because the proof of an erasure needs the role auditor or eraser on all of "
-            f"ledger {ledger.name!r}: ask for that role, or erase without a policy and key",
-            problem=error.problem,
-        ) from error
-
-
-def _present(ledger: BlockingLedger, erasure: Erasure) -> Erasure:
-    """The erasure with its present progress, proved if there is a policy. Raises VerificationFailed."""
-    found = ledger.erasure(erasure.seq)
-    if msgspec.structs.replace(found, complete=erasure.complete, replicas=erasure.replicas) != erasure:
-        raise VerificationFailed(f"block {erasure.seq} is another erasure than the server has answered with")
-    return found
-
-
-def _check_complete(
-    ledger: BlockingLedger, made: Erasure, chosen: list[int] | Literal["all"], before: Proven, table: str
-) -> None:
-    """Raise VerificationFailed if a chosen version still has its content, or `made` is of another table.
-
-    `before` is the document as proved before the request. Warns if the history cannot be proved.
-    """
-    if made.table != before.table and "@" not in table:
-        raise VerificationFailed(f"the server has erased from {made.table}, not from {before.table}")
-    if chosen != "all":
-        is_covered = tuple(made.versions) == version_ranges(chosen)
-    else:
-        is_covered = before.revision is not None and made.versions == [(0, before.revision.version)]
-    if is_covered and chosen != "all" and made.table == before.table:
-        return
-    _check_erased(ledger, made.table, made.key, chosen, before, made.seq, is_covered=is_covered)
-
-
-def _check_erased(
-    ledger: BlockingLedger,
-    table: str,
-    key: str,
-    chosen: list[int] | Literal["all"],
-    before: Proven,
-    erased_seq: int = 0,
-    *,
-    is_covered: bool = False,
-) -> None:
-    """Raise VerificationFailed if the history has the content of a chosen version.
-
-    `table` is a name or an id. "all" means the versions up to `before` or block `erased_seq`; later ones get
-    a warning. So does a history that cannot be proved, unless the erasure itself has covered the versions.
-    """
-    name = table.partition("@")[0]
-    if table not in (name, before.table):
-        complain("warning: for a replaced table, it is not proved that all of these versions are erased")
-        return
-    later: int | None = None
-    try:
-        for each in ledger.history(name, key):
-            if each.data is None or (chosen != "all" and each.version not in chosen):
-                continue
-            if chosen != "all" or each.seq < max(erased_seq, before.checkpoint.size):
-                raise VerificationFailed(
-                    f"the server has not erased version {each.version}. A repeated idempotency key returns "
-                    "the earlier erasure; a new key also erases the versions that were written since"
-                )
-            later = each.version
-    except Forbidden:
-        if not is_covered:
-            complain(
-                "warning: it is not proved that all of these versions are erased: the server refuses the "
-                "history, which needs the role reader"
-            )
-    present = ledger.proved_table(name, key).table
-    if present != before.table:
-        raise VerificationFailed(f"{present} has replaced {before.table} meanwhile: erase by the table's id")
-    if later is not None:
-        complain(f"warning: version {later} and later ones are newer than the erasure, and are not erased")
-
-
 def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
     """Wait until every replica has finished. Raises Unavailable after `wait_s`."""
 
     def look(bar: Bar) -> Erasure | str:
-        found = _present(ledger, erasure)
+        found = ledger.erasure(erasure.seq)
         done = sum(replica.complete for replica in found.replicas)
         bar.update(done, completed=done)
         return found if found.complete else _state(found)

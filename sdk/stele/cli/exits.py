@@ -6,6 +6,8 @@ import contextlib
 import enum
 import sys
 
+from stele.errors import InputError as InputError
+from stele.errors import UsageError as UsageError
 from stele.format.visible import make_visible
 
 
@@ -25,14 +27,6 @@ class Exit(enum.IntEnum):
     VERIFICATION_FAILED = 6
     DENIED = 7
     INTERRUPTED = 130
-
-
-class UsageError(Exception):
-    """Arguments that contradict each other or are invalid."""
-
-
-class InputError(Exception):
-    """An unusable file or standard input."""
 
 
 def complain(text: str) -> None:

@@ -6,20 +6,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 from cyclopts import App, Parameter
 
-from stele.cli.confirmation import is_agreed
+from stele.cli.confirmation import is_agreed, read_shown
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Session, Unverified
-from stele.cli.exits import Exit, InputError, UsageError, complain
-from stele.cli.journal import destination
+from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
-from stele.cli.retention import present_retention
 from stele.cli.signing_keys import signing_key
-from stele.cli.sources import read_exact, read_whole
 from stele.client import BlockingLedger, Hold, SteleError
-from stele.verify.errors import Malformed
-from stele.verify.shape import refuse_repeated_members
+from stele.files import destination
+from stele.load.sources import read_exact
 
 hold_app = App(name="hold", help="Holds, which keep contents until they are released.")
 
@@ -90,7 +86,7 @@ def list_holds(
     name = table.partition("@")[0]
     with session.open_unproved("a list of holds", unverified=unverified) as client:
         reached = client.ledger(ledger)
-        holds = reached.retention(name).holds
+        holds = reached.retention(name, verify=False).holds
         warn_if_importing(reached.info())
     session.printer().items([each for each in holds if table in (name, each.table_id)], HOLD_COLUMNS)
 
@@ -135,7 +131,7 @@ def sign_release(
     yes
         Sign without showing and asking.
     """
-    saved = _read_hold(hold[1:]) if hold.startswith("@") else None
+    saved = read_shown(hold[1:], Hold, "hold", "stele hold show") if hold.startswith("@") else None
     if saved is None and not hold.isdecimal():
         raise UsageError(f"a hold is a number, or @FILE, not {hold!r}")
     key = signing_key(name, key_file)
@@ -150,7 +146,7 @@ def sign_release(
         if saved is None and not yes:
             lines = [
                 *_review(shown, f"{ledger}, with the id {reached.info().id}"),
-                *_expiry(reached, shown, proved=connection.trusts),
+                *_expiry(reached, shown),
             ]
             if not is_agreed(
                 lines,
@@ -166,17 +162,6 @@ def sign_release(
     with destination(file) as out:
         out.write(note.encode())
     return Exit.OK
-
-
-def _read_hold(path: str) -> Hold:
-    """A hold as saved from `stele hold show -o json`. Raises InputError."""
-    try:
-        text = read_whole(path)
-        shown = msgspec.json.decode(text, type=Hold)
-        refuse_repeated_members(text, "hold")
-    except (msgspec.DecodeError, Malformed) as error:
-        raise InputError(f"{path} is not a hold from stele hold show -o json: {error}") from error
-    return shown
 
 
 def _review(hold: Hold, ledger: str) -> Iterator[str]:
@@ -219,7 +204,7 @@ def release_hold(
     notes = [read_exact(str(path), _NOTE_SIZE_BYTES_MAX) for path in signed]
     with session.open() as client:
         reached = client.ledger(ledger)
-        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold), proved=session.trusts))
+        effects = [] if yes else list(_expiry(reached, reached.hold(table, hold)))
         if effects and not is_agreed(
             effects, "Release this hold?", otherwise=f"{effects[0]} Give --yes to release the hold"
         ):
@@ -230,9 +215,9 @@ def release_hold(
     return Exit.OK
 
 
-def _expiry(ledger: BlockingLedger, hold: Hold, *, proved: bool) -> Iterator[str]:
+def _expiry(ledger: BlockingLedger, hold: Hold) -> Iterator[str]:
     """What the retention does after the release; nothing if contents do not expire."""
-    days = present_retention(ledger, hold.table_id, proved=proved).erase_after_days
+    days = ledger.retention(hold.table_id, verify=ledger.verifies).erase_after_days
     if days is not None:
         yield (
             f"Hold {hold.id} covers {_extent(hold)}. Without a hold, documents that have not changed for "

@@ -12,7 +12,7 @@ from cyclopts import App, CycloptsError
 from stele import __version__
 from stele.cli.exits import Exit, complain
 from stele.cli.given_values import check_values
-from stele.cli.streams import prepare_streams
+from stele.cli.standard_streams import prepare_streams
 from stele.cli.usage_errors import describe_usage
 
 HELP_FLAGS = ("--help", "-h")
@@ -47,7 +47,7 @@ COMMANDS = {
     "import": ("imports:import_app", "Import an export into another cluster."),
     "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
     "transact": ("transactions:transact", "Commit a transaction over several documents: all of it, or none."),
-    "bulk": ("transactions:bulk", "Load many documents from JSON or CSV, optionally compressed with gzip."),
+    "bulk": ("bulk:bulk", "Load many documents from JSON or CSV, optionally compressed with gzip."),
     "watch": (
         "watch:watch",
         "Print each change as it is committed, one block per line of JSON, until Ctrl-C.",

@@ -10,11 +10,11 @@ from cyclopts import App
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
-from stele.cli.journal import destination
 from stele.client.errors import Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
 from stele.client.models import ClusterKeys
 from stele.client.trust import parse_key
+from stele.files import destination
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.policy import Group, TrustPolicy, Witness

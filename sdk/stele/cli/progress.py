@@ -22,6 +22,9 @@ from rich.progress import (
 )
 from rich.text import Text
 
+from stele.cli.exits import complain
+from stele.observer import Meter, Observer
+
 UPDATE_S = 0.1
 
 
@@ -33,7 +36,7 @@ class _Rate(ProgressColumn):
         return Text(f"{done:,.0f} {task.fields['unit']}{rate}")
 
 
-class Bar:
+class Bar(Meter):
     """A running bar: counts items of a unit.
 
     Its length may be in another unit, such as bytes.
@@ -71,3 +74,6 @@ def progress_bar(title: str, unit: str, *, total: float | None = None) -> Iterat
     )
     with progress:
         yield Bar(progress, progress.add_task(title, total=total, done=0, unit=unit))
+
+
+TERMINAL = Observer(complain, progress_bar)

@@ -11,7 +11,7 @@ import msgspec
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
 from stele.cli.exits import UsageError, complain
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.cli.sources import read_whole
+from stele.load.sources import read_whole
 from stele.query.tokens import first_word, may_change
 
 STATEMENT_SIZE_BYTES_MAX = 1 << 20

@@ -14,9 +14,8 @@ from msgspec import UNSET
 
 from stele.cli.connection import CONNECTION, Connection, File, Flag
 from stele.cli.exits import InputError, complain
-from stele.cli.journal import destination
-from stele.cli.sources import read_whole
-from stele.files import write_whole
+from stele.files import destination, write_whole
+from stele.load.sources import read_whole
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import parse_checkpoint

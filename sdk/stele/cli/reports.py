@@ -19,8 +19,7 @@ from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
-from stele.cli.sources import read_exact
-from stele.cli.verification import except_withheld, present_checkpoint, warn_of_early_erasures
+from stele.cli.verification import except_withheld, warn_of_early_erasures
 from stele.client import (
     BlockingClient,
     Forbidden,
@@ -32,6 +31,8 @@ from stele.client.times import time_text
 from stele.client.trust import parse_key
 from stele.files import write_whole
 from stele.format.note import sign_note
+from stele.journal.verifying import present_checkpoint
+from stele.load.sources import read_exact
 from stele.report.findings import JournalReport, Period, Report, examine, now
 from stele.report.page import page
 from stele.report.timestamps import Coverage
@@ -295,7 +296,7 @@ def _journal(
 ) -> JournalReport:
     ledger = client.ledger(name)
     try:
-        checkpoint = present_checkpoint(ledger)
+        checkpoint = present_checkpoint(ledger, complain)
         log = parse_key(ledger.verifier_key())
     except VerificationFailed as error:
         return JournalReport(ledger=name, fault=str(error))

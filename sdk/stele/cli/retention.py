@@ -10,13 +10,12 @@ from typing import Literal
 
 from cyclopts import App
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
-from stele.client import BlockingLedger, NotFound, SteleError, TableRules
+from stele.client import BlockingLedger, NotFound, SteleError
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
 
@@ -55,7 +54,8 @@ def set_retention(
     with session.open() as client:
         reached = client.ledger(ledger)
         if not yes:
-            present = present_retention(reached, table, proved=session.trusts)
+            # Proved, so that a node cannot suppress the question.
+            present = reached.retention(table, verify=session.trusts)
             keeps = keep_days if keep_days > (present.keep_days or 0) else None
             expires = after if isinstance(after, int) and after < (present.erase_after_days or inf) else None
             if (keeps, expires) != (None, None) and not is_agreed(
@@ -70,24 +70,6 @@ def set_retention(
         {"table": table, "keep_days": rules.keep_days, "erase_after_days": rules.erase_after_days}
     )
     return Exit.OK
-
-
-def present_retention(ledger: BlockingLedger, table: str, *, proved: bool) -> TableRules:
-    """The retention of a table, by its name or id, to decide whether a command asks first.
-
-    `proved` takes the days from a proof, so that a node cannot suppress the question. A table whose name
-    another one has taken has no such proof. Raises NotFound, VerificationFailed.
-    """
-    rules = ledger.retention(table)
-    if not proved:
-        return rules
-    name = table.partition("@")[0]
-    proven = ledger.proved_table(name)
-    if table not in (name, proven.table):
-        return rules
-    kept = proven.retention
-    keep_days, erase_after_days = (None, None) if kept is None else (kept.keep_days, kept.erase_after_days)
-    return replace(rules, keep_days=keep_days, erase_after_days=erase_after_days)
 
 
 def _effects(ledger: BlockingLedger, table: str, keeps: int | None, expires: int | None) -> Iterator[str]:
@@ -135,7 +117,7 @@ def show_retention(
     """
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
         reached = client.ledger(ledger)
-        rules = reached.retention(table)
+        rules = reached.retention(table, verify=False)
         warn_if_importing(reached.info())
     session.printer().item(
         {
@@ -161,7 +143,7 @@ def explain_retention(
     name = table.partition("@")[0]
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
         reached = client.ledger(ledger)
-        rules = reached.retention(table)
+        rules = reached.retention(table, verify=False)
         info = reached.info()
         warn_if_importing(info)
         present = reached.approval_rules(name, verify=False)

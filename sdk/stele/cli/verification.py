@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
-import msgspec
 from cyclopts import Parameter
 
 from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
-from stele.cli.exits import InputError, UsageError, complain
-from stele.cli.progress import Bar, progress_bar
+from stele.cli.exits import UsageError, complain
+from stele.cli.progress import TERMINAL
 from stele.cli.receipts import read_authorities, verify_receipt_file
-from stele.cli.sources import Rereading, Source, opened
-from stele.client import BlockingClient, BlockingLedger, SignedCheckpoint, Unavailable
-from stele.client.export import ExportHead
 from stele.client.times import is_future, time_text
 from stele.client.trust import parse_key
+from stele.format.deprecation import moved
+from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
-from stele.spilled_puts import SpilledPuts
-from stele.verify.errors import Incomplete, Mismatch, Unsigned
-from stele.verify.export import ExportReport, ExportVerifier, verify_export
-from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
+from stele.verify.errors import Mismatch, Unsigned
+from stele.verify.export import ExportReport
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 
@@ -107,12 +103,13 @@ def verify(
         return
     if file is not None:
         policy = policy_of(session, key)
-        report = verify_export_file(file, policy, key_option="--key")
+        report = verify_export_file(file, policy, key_option="--key").report
         _check_ledger(report.name, ledger, policy)
     else:
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
-            report = _verify_ledger(client, str(what), session)
+            session.trusted_key(client, str(what))
+            report = verify_journal(client.ledger(str(what)), observer=TERMINAL)
     warn_of_future_blocks(report.last_at)
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
@@ -182,100 +179,20 @@ def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:
     return None if key is None else TrustPolicy((parse_key(key),))
 
 
-def present_checkpoint(ledger: BlockingLedger) -> SignedCheckpoint:
-    """The newest checkpoint, once it covers all acknowledged writes. Warns if they cannot be sealed."""
-    size, checkpoint = ledger.info().size, ledger.checkpoint()
-    if checkpoint.size >= size:
-        return checkpoint
-    try:
-        ledger.block(size - 1, verify=True)  # Its proof waits for a seal.
-    except Unavailable as error:
-        complain(f"warning: the last {size - checkpoint.size} blocks are not sealed, and left out: {error}")
-    return ledger.checkpoint()
-
-
-def _verify_ledger(client: BlockingClient, ledger: str, connection: Connection) -> ExportReport:
-    journal = client.ledger(ledger)
-    connection.trusted_key(client, ledger)
-    checkpoint = present_checkpoint(journal)  # Raises unless it extends the one remembered.
-    key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
-    lines = journal.export(0, checkpoint.size)
-    first = next(lines, b"")
-    head = ExportHead.parse(first)
-    verifier = ExportVerifier(key, replaced=SpilledPuts())
-    with progress_bar("verifying", "blocks", total=head.to_seq) as bar:
-        verifier.feed(first)
-        for number, line in enumerate(lines, start=1):
-            verifier.feed(line)
-            bar.update(number, completed=number)
-    report = verifier.finish()
-    if (report.size, report.root) != (checkpoint.size, checkpoint.root):
-        raise Incomplete("size of the export", expected=checkpoint.size, found=report.size)
-    erasures = verifier.check_late(
-        journal.check_withheld(report.withheld_places, report.size), journal.export
-    )
-    # An erasure that is dated in the future may have ended a retention early.
-    late = sum(len(contents) for block, contents in erasures if not is_future(block.header.at))
-    signed_by = journal.trusted_signers(checkpoint.note)
-    return replace(report, withheld=report.withheld - late, erased=report.erased + late, signed_by=signed_by)
-
-
 def verify_export_file(
-    file: str,
-    trust: TrustPolicy | None,
-    *,
-    key_option: str = "--verifier-key",
-    rereading: Rereading | None = None,
-) -> ExportReport:
-    """Verify an export. `key_option` is the command's option for a key, for the warning without one.
-
-    `rereading` records the verified lines.
-    """
+    file: str, trust: TrustPolicy | None, *, key_option: str = "--verifier-key"
+) -> VerifiedExport:
+    """Verify an export. `key_option` is the command's option for a key, for the warning without one."""
     if trust is None:
         complain(
             f"without --policy or {key_option} only inner consistency is checked, which shows damage but "
             "not forgery"
         )
-    with opened(file) as source, progress_bar("verifying", "blocks", total=source.size_bytes) as bar:
-        lines = journal_lines(source, bar)
-        try:
-            return verify_export(
-                lines if rereading is None else rereading.checked(lines), trust, replaced=SpilledPuts()
-            )
-        except Unsigned:
-            complain("if the cluster has rotated its keys, get the present ones with `stele policy update`")
-            raise
-
-
-def journal_lines(source: Source, bar: Bar | None = None) -> Iterator[bytes]:
-    """The lines of an export, beginning with its head.
-
-    Raises InputError for other files.
-    """
-    number = -1
-    stream = source.begin()
-    # One byte more than the verifier's limit, so that it detects a line that is too long.
-    while line := stream.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2):
-        if not line.strip():
-            continue
-        number += 1
-        if number == 0:
-            _check_head(line, source.name)
-        yield line.removesuffix(b"\n")
-        if bar is not None:
-            bar.update(number, completed=source.position_bytes())
-    if number < 0:
-        raise InputError(f"{source.name} is empty")
-
-
-def _check_head(line: bytes, name: str) -> None:
-    """Raises InputError if the line is not the head of an export."""
     try:
-        head = msgspec.json.decode(line)
-    except (msgspec.DecodeError, RecursionError):
-        head = None
-    if not isinstance(head, dict) or head.get("export") != 1:
-        raise InputError(f"{name} is not an export that this version reads: see stele export")
+        return VerifiedExport(file, trust, observer=TERMINAL)
+    except Unsigned:
+        complain("if the cluster has rotated its keys, get the present ones with `stele policy update`")
+        raise
 
 
 def _report_item(report: ExportReport) -> dict[str, Any]:
@@ -298,3 +215,6 @@ def _report_item(report: ExportReport) -> dict[str, Any]:
         "last_at": report.last_at,
         "signed_by": ", ".join(report.signed_by) or None,
     }
+
+
+moved(__name__, "stele.journal.verifying")

@@ -74,7 +74,7 @@ def starting_members(connection: Connection, status: ClusterStatus) -> list[str]
                 with connection.open_one_blocking(member.http, timeout_s=STARTING_TIMEOUT_S) as client:
                     client.alarms()
             except SteleError as error:
-                if error.problem is not None and error.problem.slug == "starting":
+                if error.slug == "starting":
                     found.append(f"{member.id}: {error}")
     return found
 
@@ -122,7 +122,7 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
             return client.promote_member(member_id)
         except Conflict as error:
             # It has fallen behind again since the status was read.
-            if error.problem is None or error.problem.slug != "member-not-caught-up":
+            if error.slug != "member-not-caught-up":
                 raise
             return f"{member_id}: {error}"
 

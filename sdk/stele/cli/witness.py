@@ -10,9 +10,9 @@ from aiohttp import web
 
 from stele.cli.connection import CONNECTION, Connection, File, read_policy
 from stele.cli.exits import InputError, UsageError, complain
-from stele.cli.journal import destination
 from stele.client import SteleError, Unavailable
 from stele.client.witnesses import ask_witness, has_cosigned
+from stele.files import destination
 from stele.format.cosignature import Cosigner
 from stele.format.errors import InvalidNote
 from stele.private_keys import PrivateKeyInvalid, load_or_create_key

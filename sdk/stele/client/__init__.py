@@ -83,6 +83,7 @@ from stele.client.models import (
 )
 from stele.client.transaction import Transaction
 from stele.client.trust import SignedCheckpoint, TrustPolicy
+from stele.format.deprecation import moved
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
@@ -173,3 +174,4 @@ __all__ = [
 ]
 
 work_out_structures("stele")
+moved("stele.client.access", "stele.client.ledger_base", LedgerAccess="LedgerBase")

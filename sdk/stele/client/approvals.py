@@ -92,7 +92,7 @@ class Approvals(SignedWrites):
         try:
             await self._call(request)
         except Conflict as error:
-            if error.problem is None or error.problem.slug != "approval-required":
+            if error.slug != "approval-required":
                 raise
             if self._trust is not None:
                 present = await self.approval_rules(table)

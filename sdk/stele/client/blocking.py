@@ -30,6 +30,7 @@ from stele.client.transaction import Reruns, Transaction
 from stele.client.trust import TrustPolicy
 from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
+from stele.verify.policy import TrustPolicy as Policy
 
 T = TypeVar("T")
 
@@ -87,12 +88,17 @@ class BlockingLedger(Bridged):
         name: str = self._inner.name
         return name
 
+    @property
+    def verifies(self) -> bool:
+        """Whether the client has a trust policy."""
+        return bool(self._inner.verifies)
+
     info = blocking(Ledger.info)
     create_table = blocking(Ledger.create_table)
     table = blocking(Ledger.table)
     tables = blocking(Ledger.tables)
     usage = blocking(Ledger.usage)
-    retention = blocking(Ledger.retention)
+    retention = blocking(Ledger.retention, stepwise=True)
     set_retention = blocking(Ledger.set_retention)
     place_hold = blocking(Ledger.place_hold)
     hold = blocking(Ledger.hold)
@@ -130,7 +136,7 @@ class BlockingLedger(Bridged):
     write_json = blocking(Ledger.write_json)
     transaction = blocking(Ledger.transaction)
 
-    erase = blocking(Ledger.erase)
+    erase = blocking(Ledger.erase, stepwise=True)
     erasure = blocking(Ledger.erasure)
 
     next_version = blocking(Ledger.next_version)
@@ -249,7 +255,7 @@ class BlockingClient(Bridged):
         *,
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
-        trust: TrustPolicy | None = None,
+        trust: TrustPolicy | Policy | None = None,
         memory: CheckpointMemory | None = None,
         timeout_s: float = TIMEOUT_S_DEFAULT,
         headers: Mapping[str, str] | None = None,

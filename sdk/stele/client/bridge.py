@@ -245,13 +245,13 @@ class Bridged:
 
 
 def blocking(
-    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]], *, stepwise: bool = False
 ) -> Callable[Concatenate[Any, P], T]:
-    """A coroutine method as a blocking one."""
+    """A coroutine method as a blocking one. `stepwise`: each of its requests has its own deadline."""
 
     @wraps(method)
     def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._loop.call(method(self._inner, *args, **kwargs))
+        return (self._loop.run if stepwise else self._loop.call)(method(self._inner, *args, **kwargs))
 
     return call
 

@@ -11,7 +11,6 @@ from contextlib import AsyncExitStack, aclosing
 import msgspec
 
 from stele.client import retry
-from stele.client.access import LedgerAccess
 from stele.client.errors import (
     Invalid,
     ServerFailed,
@@ -21,6 +20,7 @@ from stele.client.errors import (
     parse_problem,
 )
 from stele.client.export import lines_of
+from stele.client.ledger_base import LedgerBase
 from stele.client.limits import ATTEMPT_TIMEOUT_S, CHANGES_SILENCE_S
 from stele.client.models import Change
 from stele.client.transport import LEDGER_ID, Request
@@ -37,7 +37,7 @@ _BEGINNING = "retry"
 """A field of the first event of a connection, which carries the position where the stream begins."""
 
 
-class Changes(LedgerAccess):
+class Changes(LedgerBase):
     """Following a ledger."""
 
     async def changes(

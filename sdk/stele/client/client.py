@@ -57,7 +57,7 @@ class Client(AccessControl):
         *,
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
-        trust: TrustPolicy | None = None,
+        trust: TrustPolicy | Policy | None = None,
         memory: CheckpointMemory | None = None,
         timeout_s: float = TIMEOUT_S_DEFAULT,
         headers: Mapping[str, str] | None = None,
@@ -69,7 +69,7 @@ class Client(AccessControl):
         self._transport = Transport(
             addresses, timeout_s=timeout_s, headers=headers, tls=tls, learns=not only_these
         )
-        self._trust = trust
+        self._trust = None if trust is None else TrustPolicy.of(trust)
         self._memory = memory if memory is not None else InProcessMemory()
         self._written: dict[str, int] = {}
 
@@ -200,7 +200,7 @@ class Client(AccessControl):
         try:
             await self._transport.call(Request("DELETE", _member_path(member_id)))
         except NotFound as error:
-            removed = error.problem is not None and error.problem.slug == "member-removed"
+            removed = error.slug == "member-removed"
             if not (removed and error.may_have_happened):
                 raise
 

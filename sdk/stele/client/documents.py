@@ -10,9 +10,9 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from stele.client.access import idempotency_key_of, name_and_id
 from stele.client.encoding import encode_json
 from stele.client.errors import Gone, Invalid
+from stele.client.ledger_base import idempotency_key_of, name_and_id
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from stele.client.models import (
     Delete,
@@ -81,7 +81,7 @@ class Documents(SignedWrites, ProvedReads):
                 raise
             return replace(found, state="dropped")
         except Invalid as error:
-            if error.may_have_happened or error.problem is None or error.problem.slug != "unknown-parameter":
+            if error.may_have_happened or error.slug != "unknown-parameter":
                 raise
             # A node of the first release.
             return (await self._call(Request("DELETE", request.path, once=True))).decode(TableInfo)

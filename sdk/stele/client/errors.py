@@ -58,6 +58,11 @@ class SteleError(Exception):
         self.may_have_happened = False
 
     @property
+    def slug(self) -> str | None:
+        """The slug of the server's problem, if there is one."""
+        return None if self.problem is None else self.problem.slug
+
+    @property
     def retryable(self) -> bool:
         """Whether the same request may succeed later."""
         return self.problem is not None and self.problem.retryable

@@ -50,8 +50,7 @@ class Indexes(ProvedReads):
             if not error.may_have_happened:
                 raise
         except SteleError as error:
-            slug = None if error.problem is None else error.problem.slug
-            if error.may_have_happened or slug not in _UNKNOWN_TO_OLDER_NODES:
+            if error.may_have_happened or error.slug not in _UNKNOWN_TO_OLDER_NODES:
                 raise
             await self._call(Request("DELETE", path, once=True))
 

@@ -10,7 +10,6 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from stele.client.access import LedgerAccess
 from stele.client.answer import Answer
 from stele.client.errors import (
     ClientOutdated,
@@ -21,6 +20,7 @@ from stele.client.errors import (
     SteleError,
     VerificationFailed,
 )
+from stele.client.ledger_base import LedgerBase
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.memory import Remembered
 from stele.client.models import Document, Revision, RevisionPage
@@ -72,7 +72,7 @@ UNPROVED = ("ledger-unknown", "block-unknown")
 """Problems that come without a proof. Only what the client has seen before can refute them."""
 
 
-class ProvedReads(LedgerAccess):
+class ProvedReads(LedgerBase):
     """Requests answers with proofs, and returns them only if the proofs hold."""
 
     async def floor(self, *, strong: bool, min_seq: int | None = None) -> Floor:
@@ -114,8 +114,8 @@ class ProvedReads(LedgerAccess):
     async def check_absence(self, error: NotFound, asked: Question, floor: Floor) -> None:
         """Verify that a NotFound answer is proved. Raises VerificationFailed."""
         guard = await self.guard()
-        if error.problem is not None and error.problem.slug in UNPROVED:
-            await self.check_unproved(error.problem.slug, asked.moment, floor)
+        if error.slug in UNPROVED:
+            await self.check_unproved(error.slug, asked.moment, floor)
             return
         proof = None if error.problem is None else error.problem.proof
         if proof is None:
@@ -133,7 +133,7 @@ class ProvedReads(LedgerAccess):
         error.read_seq = _proved_seq(proven, asked)
         await self.admit_covering(guard, note, proven.checkpoint, floor)
 
-    async def check_unproved(self, slug: str, moment: Moment | None, floor: Floor) -> None:
+    async def check_unproved(self, slug: str | None, moment: Moment | None, floor: Floor) -> None:
         """Check that the server may deny the ledger or a block, given the problem's slug in `UNPROVED`.
 
         The request must have named the block, and the client must not know of it. Raises VerificationFailed.
@@ -211,7 +211,7 @@ class ProvedReads(LedgerAccess):
         try:
             answer = await self._call(replace(request, query={**(request.query or {}), **guard.query()}))
         except NotFound as error:
-            if last is not None and error.problem is not None and error.problem.slug == "table-dropped":
+            if last is not None and error.problem is not None and error.slug == "table-dropped":
                 await self._check_replaced(error.problem.proof, asked, floor, table_id)
             else:
                 await self._check_no_history(error, asked, floor, last)
@@ -377,7 +377,7 @@ def check_shown(facts: Iterable[Fact]) -> None:
 
 def _check_said(error: NotFound, asked: Question, found: Found, note: str) -> None:
     """Check that the reason given for a missing document is the proved one."""
-    slug = "" if error.problem is None else error.problem.slug
+    slug = error.slug
     # A dropped table shows its versions, so one that never existed is not hidden by it.
     proved = "not-found" if found == "table-dropped" and asked.version is not None else found
     if slug != proved or isinstance(error, Gone) != (proved in ("erased", "gone", "table-dropped")):

@@ -13,7 +13,6 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from stele.client import retry
-from stele.client.access import idempotency_key_of
 from stele.client.documents import Documents, ReadConsistency, view_query
 from stele.client.encoding import encode_json, query_parameters
 from stele.client.errors import (
@@ -27,6 +26,7 @@ from stele.client.errors import (
 )
 from stele.client.export import lines_together, open_stream
 from stele.client.frames import FrameLibrary, frame_of
+from stele.client.ledger_base import idempotency_key_of
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.models import QueryRows
 from stele.client.proved import UNPROVED, Floor
@@ -178,8 +178,8 @@ class Queries(Documents, Transactions):
         try:
             found = (await self._call(request)).decode(QueryRows)
         except NotFound as error:
-            if error.problem is not None and error.problem.slug in UNPROVED:
-                await self.check_unproved(error.problem.slug, moment, floor)
+            if error.slug in UNPROVED:
+                await self.check_unproved(error.slug, moment, floor)
             raise
         if moment is None:
             await self._check_recent(found.read_seq, floor)

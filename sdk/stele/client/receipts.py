@@ -210,7 +210,7 @@ class Receipts(ProvedReads):
         try:
             answer = await self._call(Request("GET", f"{self.path}/blocks/{seq}", query=guard.query()))
         except NotFound as error:
-            if error.problem is None or error.problem.slug not in UNPROVED:
+            if error.slug not in UNPROVED:
                 # A proof about a document says nothing about a block.
                 raise VerificationFailed(
                     f"the server denies block {seq} without a reason: {error}"
@@ -233,7 +233,7 @@ class Receipts(ProvedReads):
             answer = await self._call(Request("GET", path, query=query | guard.query() | floor.query()))
         except NotFound as error:
             proof = None if error.problem is None else error.problem.proof
-            erased = error.problem is not None and error.problem.slug == "erased"
+            erased = error.slug == "erased"
             if proof is None or (asked.version is not None and not erased):
                 await self.check_absence(error, asked, floor)
                 raise

@@ -6,31 +6,45 @@ import asyncio
 from collections.abc import Sequence
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
-from stele.client.access import name_and_id
 from stele.client.encoding import encode_json
-from stele.client.errors import NotFound, VerificationFailed
+from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
+from stele.client.ledger_base import name_and_id
 from stele.client.models import Hold, TableRules
 from stele.client.signed_writes import SignedWrites
 from stele.client.transport import Request
 from stele.format.hold import Hold as RecordedHold
 from stele.format.hold import release_text
 from stele.format.note import SigningKey, sign_note
+from stele.observer import log_warning
 
 
 class Retentions(SignedWrites):
     """Reading and changing retention rules and holds."""
 
-    async def retention(self, table: str) -> TableRules:
-        """The retention and the holds of a table. Raises NotFound.
+    async def retention(self, table: str, *, verify: bool | None = None) -> TableRules:
+        """The retention and the holds of a table. Raises NotFound, VerificationFailed.
 
         `table` is its name or id. The id also reaches a dropped table whose name another one has taken.
+        Except for such a table, the days come from a proof if the client has a trust policy; `hold` proves a
+        hold. If the server refuses the proof, the default is to log a warning, and `verify=True` raises.
         """
         name, query = name_and_id(table)
-        return (await self._call(Request("GET", self._table_path(name) + "/retention", query))).decode(
-            TableRules
-        )
+        answer = await self._call(Request("GET", self._table_path(name) + "/retention", query))
+        rules = answer.decode(TableRules)
+        try:
+            proven = await self.proved_table(name) if self._verifies(verify) else None
+        except (Forbidden, Unavailable) as error:
+            if verify:
+                raise
+            log_warning(f"the retention of table {table!r} is not proved: {error}")
+            return rules
+        if proven is None or table not in (name, proven.table):
+            return rules
+        if (kept := proven.retention) is None:
+            return replace(rules, keep_days=None, erase_after_days=None)
+        return replace(rules, keep_days=kept.keep_days, erase_after_days=kept.erase_after_days)
 
     async def set_retention(
         self, table: str, *, keep_days: int, erase_after_days: int | UnsetType | None = UNSET
@@ -110,7 +124,7 @@ class Retentions(SignedWrites):
 
         With a policy, it is proved. Raises NotFound, VerificationFailed.
         """
-        rules = await self.retention(_name_of(table))
+        rules = await self.retention(_name_of(table), verify=False)
         found = next((each for each in rules.holds if each.id == id), None)
         if found is None:
             raise NotFound(f"table {table!r} has no hold {id}")

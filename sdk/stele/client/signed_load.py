@@ -17,10 +17,10 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from stele.client.access import LedgerCopy
 from stele.client.bulk import BulkLoad, BulkReport, LoadEnded, OnAcknowledged, Refusal, parse_refusal
 from stele.client.bulk_lines import Acknowledgement, Chunk
 from stele.client.errors import Problem
+from stele.client.ledger_base import LedgerCopy
 from stele.client.limits import (
     BULK_LINE_SIZE_BYTES_MAX,
     BULK_REFUSALS_KEPT_MAX,

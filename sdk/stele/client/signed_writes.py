@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress
 from typing import Any, Literal, NamedTuple
 
-from stele.client.access import LedgerCopy, idempotency_key_of
 from stele.client.encoding import encode_json
-from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, VerificationFailed
+from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, Problem, VerificationFailed
+from stele.client.ledger_base import LedgerCopy, idempotency_key_of
 from stele.client.limits import SIGNATURE_VALID_S, SIGNED_LOOKUPS_MAX
 from stele.client.models import Committed, Delete, Json, Operation, Written
 from stele.client.proved import ProvedReads, checked, note_of, withhold
@@ -188,9 +188,8 @@ class SignedWrites(ProvedReads):
         try:
             found = (await self._call(Request("GET", self._document_path(table, key)))).decode(dict[str, Any])
         except NotFound as error:
-            slug = "" if error.problem is None else error.problem.slug
             before = None if error.problem is None else error.problem.current_version
-            if slug == "not-found":
+            if error.slug == "not-found":
                 return NextVersion(table_id, 0, replaces=False)
             if not isinstance(error, Gone) or before is None:
                 raise
@@ -226,7 +225,10 @@ class SignedWrites(ProvedReads):
         proven = checked(what, note, lambda: verifier.current(proof, table, key))
         await self.admit_covering(guard, note, proven.checkpoint, floor)
         if proven.table is None:
-            raise NotFound(f"there is no table {table!r}")
+            detail = f"there is no table {table!r}"
+            raise NotFound(
+                detail, problem=Problem("urn:stele:problem:table-unknown", status=404, detail=detail)
+            )
         return proven
 
 

@@ -28,12 +28,12 @@ def lacks_signatures(error: SteleError) -> bool:
     """
     if isinstance(error, VerificationFailed):
         return isinstance(error.__cause__, Unsigned)
-    return error.problem is not None and error.problem.slug in (COSIGNERS_UNKNOWN, NOT_COSIGNED)
+    return error.slug in (COSIGNERS_UNKNOWN, NOT_COSIGNED)
 
 
 def names_unknown_cosigners(error: SteleError) -> bool:
     """Whether the server refused the policy's quorum, because some of its keys do not sign there."""
-    return error.problem is not None and error.problem.slug == COSIGNERS_UNKNOWN
+    return error.slug == COSIGNERS_UNKNOWN
 
 
 async def follow_keys(transport: Transport, policy: TrustPolicy, memory: CheckpointMemory) -> TrustPolicy:

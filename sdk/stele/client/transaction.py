@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from stele.client.access import document_path, table_path
 from stele.client.answer import Answer
 from stele.client.encoding import encode_json, query_parameters
 from stele.client.errors import (
@@ -27,6 +26,7 @@ from stele.client.errors import (
     Unavailable,
     VerificationFailed,
 )
+from stele.client.ledger_base import document_path, table_path
 from stele.client.limits import (
     ABORT_TIMEOUT_S,
     PAGE_SIZE_DEFAULT,

@@ -8,11 +8,11 @@ from typing import Any, TypeVar, overload
 
 import msgspec
 
-from stele.client.access import idempotency_key_of
 from stele.client.bulk import BulkLoad, BulkReport, Load, OnAcknowledged, load
 from stele.client.bulk_lines import Line
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
+from stele.client.ledger_base import idempotency_key_of
 from stele.client.models import Committed, Condition, Delete, Operation, Put, Read
 from stele.client.signed_load import SignedLoad
 from stele.client.signed_writes import SignedWrites

@@ -55,6 +55,18 @@ class TrustPolicy:
             policy = Policy.parse(restored(text))
         except (NotText, VerificationError) as error:
             raise NotTrusted(f"not a trust policy: {error}") from error
+        return cls.of(policy)
+
+    @classmethod
+    def of(cls, policy: TrustPolicy | Policy) -> TrustPolicy:
+        """A policy of this class or of stele.verify, as this class. Raises TypeError, NotTrusted."""
+        if isinstance(policy, TrustPolicy):
+            return policy
+        if not isinstance(policy, Policy):
+            raise TypeError(
+                f"trust must be a TrustPolicy, not {type(policy).__name__}: pass TrustPolicy(verifier_key), "
+                "or TrustPolicy.parse(text) for a policy file"
+            )
         if not policy.logs:
             raise NotTrusted("the trust policy names no log")
         trust = cls(*map(str, policy.logs))
@@ -75,6 +87,12 @@ class TrustPolicy:
         trust = copy(self)
         trust.signers = (*self.signers, *signers)
         return trust
+
+    def offline(self) -> Policy:
+        """The policy for stele.verify. Raises NotTrusted if it needs a client to be enforced."""
+        if self.first_use or self.signers:
+            raise NotTrusted("to verify offline, pass a policy without first use and required signers")
+        return self._policy or Policy(self._logs)
 
     def key_of(self, ledger: str, shown: str | None = None) -> str | None:
         """The verifier key for a ledger; None to accept it on first use.

@@ -14,8 +14,8 @@ from stele.cli.failures import describe, exit_of
 from stele.cli.shell.script import steps_of
 from stele.cli.shell.shell import Leave, Shell
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.cli.sources import STANDARD_INPUT, opened
 from stele.client import SteleError
+from stele.load.sources import STANDARD_INPUT, opened
 
 
 def shell(

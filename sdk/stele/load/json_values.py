@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stele.cli.exits import InputError
+from stele.errors import InputError
 
 VALUE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 _PIECE_SIZE_CHARACTERS = 64 * 1024

@@ -1,30 +1,25 @@
-"""Command input: arguments, files, gzip and standard input, decoded to UTF-8."""
+"""Input from files, gzip and standard input, decoded to UTF-8."""
 
 from __future__ import annotations
 
 import gzip
-import hashlib
 import io
 import os
 import stat
-import sys
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import BinaryIO, cast
 
-import msgspec
-
-from stele.cli.exits import InputError, UsageError
-from stele.cli.standard_input import standard_input
+from stele.errors import InputError, UsageError
+from stele.load.standard_input import standard_input
 from stele.text import NotText, Utf8Stream, check_encoding, restored
 
 STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum input read into memory at once. The server's limits are lower."""
 
-_BATCH_SIZE_BYTES = 1 << 20
 _GZIP = b"\x1f\x8b"
 _UNREADABLE = {
     b"PK\x03\x04": "a workbook or another ZIP archive, not text; save it as CSV (UTF-8)",
@@ -62,48 +57,6 @@ class Source:
     def position_bytes(self) -> int | None:
         """The position in the file; None for a source without a size, such as a pipe."""
         return self.raw.tell() if self.rewindable else None
-
-
-class Rereading:
-    """Ties later readings of a file to the first one, which may have verified it.
-
-    Keeps 32 bytes for each MiB of the file.
-    """
-
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._digests: list[bytes] = []
-        self._is_first = True
-
-    def checked(self, lines: Iterable[bytes]) -> Iterator[bytes]:
-        """The lines of one reading. Raises InputError before any that the first reading did not have."""
-        is_first, self._is_first = self._is_first, False
-        known = iter(self._digests)
-        for batch in _batches(lines):
-            digest = hashlib.sha256(b"\n".join(batch)).digest()
-            if is_first:
-                self._digests.append(digest)
-            elif digest != next(known, None):
-                raise self._changed()
-            yield from batch
-        if not is_first and next(known, None) is not None:
-            raise self._changed()
-
-    def _changed(self) -> InputError:
-        return InputError(f"{self._path} has changed since it was verified: repeat the command")
-
-
-def _batches(lines: Iterable[bytes]) -> Iterator[list[bytes]]:
-    batch: list[bytes] = []
-    size_bytes = 0
-    for line in lines:
-        batch.append(line)
-        size_bytes += len(line) + 1
-        if size_bytes >= _BATCH_SIZE_BYTES:
-            yield batch
-            batch, size_bytes = [], 0
-    if batch:
-        yield batch
 
 
 @contextmanager
@@ -146,21 +99,6 @@ def _source(path: str, raw: BinaryIO, size_bytes: int | None, encoding: str) -> 
     if start.startswith(_GZIP):
         buffered = io.BufferedReader(cast("io.RawIOBase", gzip.GzipFile(fileobj=buffered)))
     return Source(path, buffered, raw, size_bytes, encoding)
-
-
-def read_data(argument: str | None) -> msgspec.Raw:
-    """A document's JSON text from an argument.
-
-    It is the text itself, @file, or "-" for standard input. Without an argument, reads standard input unless
-    it is a terminal. The text is not checked: the server does that.
-    """
-    if argument is None:
-        if sys.stdin is None or sys.stdin.isatty():
-            raise UsageError("give the document as JSON, as @file, or on standard input")
-        argument = STANDARD_INPUT
-    if argument != STANDARD_INPUT and not argument.startswith("@"):
-        return msgspec.Raw(argument.encode("utf-8", "surrogateescape"))
-    return msgspec.Raw(read_whole(argument.removeprefix("@")))
 
 
 def read_whole(path: str, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX) -> bytes:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import gzip
 import json
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -13,19 +12,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stele.cli.exits import InputError, UsageError
-from stele.cli.records import Refusals, key_rule
-from stele.cli.sources import opened
-from stele.cli.transactions import LoadFlags
+from stele.cli.exits import complain
 from stele.client.bulk_lines import chunks_of
+from stele.load import InputError, LoadOptions, Records, UsageError
+from stele.load.records import key_rule
 
 
 def load(path: Path, encoding: str | None = None, **flags: Any) -> tuple[list[Any], dict[int, str]]:
     """The lines that a load of this file sends, and why records were held back."""
-    refusals = Refusals()
-    with opened(str(path), encoding) as source:
-        text = b"".join(chunk.data for chunk in chunks_of(LoadFlags(**flags).lines(source, refusals)))
-    return [json.loads(line) for line in text.splitlines()], refusals.reasons
+    records = Records(path, LoadOptions(encoding=encoding, **flags), warn=complain)
+    text = b"".join(chunk.data for chunk in chunks_of(records))
+    return [json.loads(line) for line in text.splitlines()], records.reasons
 
 
 def saved(tmp_path: Path, content: str | bytes, name: str = "x.csv") -> Path:
@@ -52,10 +49,9 @@ def test_a_csv_file_of_text_comes_back_as_it_is(
 def test_a_repeated_load_converts_cells_as_the_first(tmp_path: Path) -> None:
     """The flags that it prints do not make types looser or stricter than those inferred."""
     path = saved(tmp_path, "a=b;v;w\n1;1.234;x\n2;12.5;3.10\n")
-    refusals = Refusals()
-    with opened(str(path)) as source:
-        first = b"".join(chunk.data for chunk in chunks_of(LoadFlags().lines(source, refusals)))
-    inferred = tuple(flag.removeprefix("--inferred=") for flag in shlex.split(refusals.type_flags))
+    records = Records(path)
+    first = b"".join(chunk.data for chunk in chunks_of(records))
+    inferred = records.inferred
     assert inferred == ("a=b=integer", "v=number", "w=text")
     lines, refused = load(path, inferred=inferred)
     assert (lines, refused) == ([json.loads(line) for line in first.splitlines()], {})
@@ -218,16 +214,15 @@ def test_faults_of_texts_are_described(tmp_path: Path) -> None:
 def test_an_empty_row_keeps_its_number(tmp_path: Path) -> None:
     """Records are known by their number when a load is repeated, and may be named by it."""
     path = saved(tmp_path, "id,n\na,1\n,\n\nd,4,x\ne,5\n,\n")
-    refusals = Refusals()
-    with opened(str(path)) as source:
-        (chunk,) = chunks_of(LoadFlags(key_template="{#}").lines(source, refusals))
+    records = Records(path, LoadOptions(key_template="{#}"))
+    (chunk,) = chunks_of(records)
     lines = chunk.data.splitlines()
     assert [line and json.loads(line) for line in lines[:3]] == [
         {"key": "1", "data": {"id": "a", "n": 1}},
         b"",
         b"",
     ]
-    assert (list(refusals.reasons), json.loads(lines[4])["key"], len(lines)) == ([4], "5", 5)
+    assert (list(records.reasons), json.loads(lines[4])["key"], len(lines)) == ([4], "5", 5)
 
 
 @pytest.mark.parametrize(
@@ -267,12 +262,10 @@ PRETTY = '{\n  "id": "a",\n  "x": 1.0e2,\r\n  "x": 2\n}'
 )
 def test_json_in_any_layout(tmp_path: Path, text: str) -> None:
     path = saved(tmp_path, text, "x.json")
-    refusals = Refusals()
-    with opened(str(path)) as source:
-        lines = [line for line in LoadFlags(key="id").lines(source, refusals) if line != Refusals.EMPTY]
-        data = [bytes(line.data).replace(b" ", b"") for line in lines]  # type: ignore[arg-type, union-attr]
+    records = Records(path, LoadOptions(key="id"))
+    data = [bytes(line.data).replace(b" ", b"") for line in records if line != b""]
     assert data == [document.replace(" ", "").encode() for document in DOCUMENTS]
-    assert refusals.reasons == {}
+    assert records.reasons == {}
 
 
 def test_a_value_larger_than_what_is_read_at_once(tmp_path: Path) -> None:

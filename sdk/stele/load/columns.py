@@ -52,7 +52,7 @@ class Column(NamedTuple):
     """None means JSON's point, and no marks between thousands."""
 
 
-Refuse = Callable[[int, str], None]
+Refuse = Callable[[int, str], object]
 """Called with the number of a record, from 1, and the reason why it is refused."""
 
 

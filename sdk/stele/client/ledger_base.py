@@ -116,7 +116,7 @@ class LedgerCopy(NamedTuple):
     copy_id: str | None
 
 
-class LedgerAccess:
+class LedgerBase:
     """Base of Ledger: sends requests about one ledger and checks its checkpoints."""
 
     def __init__(
@@ -135,6 +135,7 @@ class LedgerAccess:
             raise Invalid(str(error)) from error
         self._transport = transport
         self._trust = trust
+        self.verifies = trust is not None
         self._signer = signer
         self._memory = memory
         self._known_guard: Guard | None = None
@@ -147,7 +148,7 @@ class LedgerAccess:
         self.path = f"/v1/ledgers/{name}"
 
     def _verifies(self, verify: bool | None) -> bool:
-        return self._trust is not None if verify is None else verify
+        return self.verifies if verify is None else verify
 
     async def info(self) -> LedgerInfo:
         """The ledger's size, id and verifier key, unverified. Raises NotFound."""
@@ -283,7 +284,7 @@ class LedgerAccess:
         try:
             return await self.info()
         except NotFound as error:
-            if error.problem is not None and error.problem.slug == "ledger-unknown":
+            if error.slug == "ledger-unknown":
                 self.check_denied()
                 raise
             raise ServerFailed(

@@ -6,18 +6,21 @@ import contextlib
 import csv
 import io
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice, repeat
 
-from stele.cli.columns import Refuse
-from stele.cli.exits import InputError, UsageError
+from stele.errors import InputError, UsageError
+from stele.load.columns import Refuse
+from stele.load.options import LoadOptions, format_of
+from stele.load.sources import Source
 
 CELL_SIZE_CHARACTERS_MAX = 16 * 1024 * 1024
 LINE_SIZE_CHARACTERS_MAX = 64 * 1024 * 1024
 SAMPLE_SIZE_CHARACTERS = 64 * 1024
 """Size of the sample in which the delimiter is detected."""
 
+EMPTY_ROW = "is empty"
 _DELIMITERS = (",", ";", "\t", "|")
 _NAMES = {"\t": "tab", ",": "','", ";": "';'", "|": "'|'"}
 _SPOKEN = {"tab": "\t", "\\t": "\t"}
@@ -25,24 +28,10 @@ _declared_delimiter = re.compile(r"(?i)sep=(.)\r?\n?").fullmatch
 
 
 @dataclass(frozen=True, slots=True)
-class TableRules:
-    """How to split a file into cells.
-
-    `delimiter` None: detect it. `usual` is the delimiter of a file with a single column.
-    """
-
-    delimiter: str | None = None
-    usual: str = ","
-    columns: tuple[str, ...] = ()
-    """Column names, replacing those in the header line."""
-
-
-@dataclass(frozen=True, slots=True)
 class Table:
     """A table with named columns, and rows of equal width.
 
-    `unnamed` are generated names. An empty row between others has empty cells, and its number was passed to
-    `leave_out`.
+    `unnamed` are generated names. An empty row between others has empty cells, and is refused as EMPTY_ROW.
     """
 
     names: list[str]
@@ -59,40 +48,34 @@ def delimiter_of(given: str) -> str:
     return delimiter
 
 
-LeaveOut = Callable[[int], None]
-"""Called with the number of an empty record, from 1."""
-
-
-def read_table(
-    text: io.TextIOBase, name: str, rules: TableRules, refuse: Refuse, leave_out: LeaveOut
-) -> Table:
+def read_table(source: Source, options: LoadOptions, refuse: Refuse) -> Table:
     """Read a table.
 
     Raises InputError for malformed CSV; refuses rows of another width.
     """
     csv.field_size_limit(CELL_SIZE_CHARACTERS_MAX)
-    lines = _lines(text, name)
+    name = source.name
+    lines = _lines(io.TextIOWrapper(source.begin(), encoding="utf-8", newline=""), name)
     sample = _sample(lines)
     skipped = 0
-    delimiter = rules.delimiter
+    delimiter = None if options.delimiter is None else delimiter_of(options.delimiter)
     if sample and (declared := _declared_delimiter(sample[0])):  # A line for Excel.
         del sample[0]
         skipped = 1
         delimiter = delimiter or declared[1]
     if delimiter is None:
-        delimiter = _found_delimiter(sample, name, rules.usual)
+        delimiter = _found_delimiter(sample, name, format_of(name, "csv")[1])
     spaced = _is_spaced(sample, delimiter)
     rows = _records(chain(sample, lines), delimiter, spaced, name, skipped)
     header = next(filter(None, rows), None)
     if header is None:
         raise InputError(f"{name} has no header line")
     header = [cell.strip() for cell in header]
-    names, unnamed = _names_of(header, rules.columns, name)
+    given = next(csv.reader([options.columns or ""], skipinitialspace=True), ())
+    names, unnamed = _names_of(header, given, name)
     if unnamed:
         _check_header(header, sample, delimiter, name)
-    return Table(
-        names, unnamed, delimiter, _of_one_width(_numbered(rows), header, len(names), refuse, leave_out)
-    )
+    return Table(names, unnamed, delimiter, _of_one_width(_numbered(rows), header, len(names), refuse))
 
 
 def _lines(text: io.TextIOBase, name: str) -> Iterator[str]:
@@ -247,7 +230,7 @@ def _numbered(rows: Iterator[list[str]]) -> Iterator[list[str]]:
 
 
 def _of_one_width(
-    rows: Iterator[list[str]], header: list[str], width: int, refuse: Refuse, leave_out: LeaveOut
+    rows: Iterator[list[str]], header: list[str], width: int, refuse: Refuse
 ) -> Iterator[list[str]]:
     for number, row in enumerate(rows, start=1):
         if width > 1 and row[1:] == header[1:] and row[0].removeprefix("\ufeff") == header[0]:
@@ -256,7 +239,7 @@ def _of_one_width(
         elif len(row) == width:
             yield row
         elif not row:
-            leave_out(number)
+            refuse(number, EMPTY_ROW)
             yield [""] * width
         elif not any(row[width:]) and len(row) > width:
             yield row[:width]  # Spreadsheets add delimiters after the last column.

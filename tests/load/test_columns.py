@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stele.cli.columns import (
+from stele.format.canonical import canonicalize
+from stele.load.columns import (
     ROWS_AT_ONCE,
     Column,
     ColumnType,
@@ -20,7 +21,6 @@ from stele.cli.columns import (
     is_number,
     value_of,
 )
-from stele.format.canonical import canonicalize
 
 NULLS = frozenset({"", "NA"})
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import msgspec
 
-from stele.cli.qldb_layout import Block, ImportLayout, Line, is_of_import
 from stele.client import Conflict
 from stele.client.blocking import BlockingLedger
 from stele.format.canonical import canonicalize
@@ -18,6 +17,7 @@ from stele.qldb.errors import QldbFormatError
 from stele.qldb.export.block import check_block
 from stele.qldb.export.definitions import Definitions
 from stele.qldb.ids import id_bytes
+from stele.qldb.import_layout import Block, ImportLayout, Line, is_of_import
 from stele.qldb.ion import read_text
 from stele.qldb.original import REDACTED, original_block, with_documents
 from stele.qldb.outline import imported_block_hash
@@ -49,7 +49,8 @@ class HeldBlocks:
         self._next = first
         self._following = following
         self._finished = finished
-        self._blocks = ledger.blocks(0)
+        # Replicas do not cosign an unfinished import.
+        self._blocks = ledger.blocks(0) if finished else ledger.blocks(0, verify=False)
         self._imported = self._only_imported()
         self._latest_us = 0
         self._layout = ImportLayout(strand)

@@ -22,7 +22,8 @@ def named(names: Sequence[str]) -> str:
 class LedgerTables:
     """The tables of a ledger that has all blocks of an export."""
 
-    def __init__(self, ledger: BlockingLedger, wanted: Definitions) -> None:
+    def __init__(self, ledger: BlockingLedger, wanted: Definitions, *, verify: bool | None = None) -> None:
+        self._verify = verify
         self._ledger = ledger
         self._wanted = wanted
         self._active = {each.name: each.created_seq for each in ledger.tables() if each.state == "active"}
@@ -36,7 +37,9 @@ class LedgerTables:
     def _creator(self, name: str) -> bytes | None:
         """The transaction that created a table; None if there is no such table."""
         seq = self._active.get(name)
-        return None if seq is None else bytes.fromhex(self._ledger.block(seq)["header"]["tx"])
+        if seq is None:
+            return None
+        return bytes.fromhex(self._ledger.block(seq, verify=self._verify)["header"]["tx"])
 
     def differences(self) -> Iterator[str]:
         """Notes on how the tables of a finished ledger differ from those of the export."""

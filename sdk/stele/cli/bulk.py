@@ -1,0 +1,110 @@
+"""stele bulk"""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from typing import Annotated, Any
+
+from cyclopts import Parameter
+
+from stele.cli.connection import SESSION, InputArgument, Output, Session
+from stele.cli.exits import Exit, complain
+from stele.cli.progress import progress_bar
+from stele.cli.signing_keys import AUTHOR, Author
+from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused
+from stele.client.ledger_base import idempotency_key_of
+from stele.load.options import DEFAULTS, LoadOptions
+from stele.load.records import Records
+
+REFUSALS_SHOWN_MAX = 10
+
+
+def bulk(
+    ledger: str,
+    table: str,
+    file: InputArgument,
+    /,
+    *,
+    flags: Annotated[LoadOptions, Parameter(name="*", negative="")] = DEFAULTS,
+    idempotency_key: str | None = None,
+    author: Author = AUTHOR,
+    session: Session = SESSION,
+) -> int:
+    """Load many documents from JSON or CSV, optionally compressed with gzip.
+
+    The load resumes after disconnects. Refused records do not stop it, but the ledger's quota does. In both
+    cases, the command ends with exit code 4. To finish an interrupted load, or to load corrected records,
+    repeat the command with the flags that it printed: nothing is written twice. Correct records in place; do
+    not remove any.
+
+    A CSV column is loaded as numbers if each of its cells is exactly what JSON writes for its value.
+    Otherwise it is loaded as text, as for 007, 3.10, 1e5, +49 30, 1,5, TRUE and dates.
+
+    Parameters
+    ----------
+    file
+        The file; - is standard input.
+    idempotency_key
+        Identifies this load, so that it can be finished later; by default random.
+    """
+    load_key, signer = idempotency_key_of(idempotency_key, expires=False), author.key()
+    records = Records(file, flags, warn=complain)
+    started = False
+
+    def acknowledged(acknowledgements: list[Acknowledgement]) -> None:
+        nonlocal started
+        if not started and idempotency_key is None:  # The process may be killed before it prints more.
+            complain(
+                f"if this load is interrupted, repeat it with {_again(load_key, records)} to load the rest"
+            )
+        started = True
+        bar.update(acknowledgements[-1].line, completed=source.position_bytes())
+
+    try:
+        with (
+            records.open() as source,
+            progress_bar("loading", "documents", total=source.size_bytes) as bar,
+            session.open() as client,
+        ):
+            report = client.ledger(ledger, signer=signer).bulk(
+                records.lines(source), table=table, idempotency_key=load_key, on_acknowledged=acknowledged
+            )
+    except BaseException as error:
+        if isinstance(error, IdempotencyKeyReused) and records.inferred:
+            complain(
+                "if the line has not changed, a correction has changed the type of a CSV column: repeat the "
+                "load with the flags --inferred that it printed at first"
+            )
+        if started or isinstance(error, KeyboardInterrupt):  # Lines may have been committed.
+            complain(f"what was loaded stays; repeat with {_again(load_key, records)} to load the rest")
+        raise
+    return _print_report(report, records, session)
+
+
+def _print_report(report: BulkReport, records: Records, output: Output) -> int:
+    refused = records.refusals(report)
+    item: dict[str, Any] = {
+        "accepted": report.accepted,
+        "refused": report.refused,
+        "duplicates": report.duplicates,
+        "reconnections": report.reconnections,
+        "idempotency_key": report.idempotency_key,
+    }
+    if output.format == "json":
+        item["refusals"] = refused
+    output.printer().item(item)
+    sys.stdout.flush()
+    for refusal in refused[:REFUSALS_SHOWN_MAX]:
+        complain(f"record {refusal.line} was refused: {refusal.problem.detail}")
+    if report.refused > REFUSALS_SHOWN_MAX:
+        complain(f"{report.refused - REFUSALS_SHOWN_MAX} more records were refused")
+    if report.refused:
+        again = _again(report.idempotency_key, records)
+        complain(f"correct them in place, and repeat with {again} to load only them")
+    return Exit.REFUSED if report.refused else Exit.OK
+
+
+def _again(load_key: str, records: Records) -> str:
+    """The flags that repeat a load, to add to its command."""
+    return shlex.join(["--idempotency-key", load_key, *(f"--inferred={each}" for each in records.inferred)])

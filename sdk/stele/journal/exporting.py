@@ -1,0 +1,176 @@
+"""Export a journal to a file.
+
+Revisions that are erased meanwhile look withheld, because their erasure is after the last block, and no
+cluster imports them. The export is therefore extended by the later blocks, and the revisions get their marks.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from itertools import chain, islice
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import TypeVar
+
+import msgspec
+from msgspec import UNSET, Raw, UnsetType
+
+from stele.client import BlockingLedger, ServerFailed, Unavailable
+from stele.client.export import ExportHead
+from stele.files import destination, is_special
+from stele.load.sources import opened
+from stele.observer import LOGGING, Observer
+from stele.verify import shape
+from stele.verify.erasures import is_named
+
+_EXPORT_MODE = 0o600
+"""An export has contents, which other users must not read."""
+
+_EXTENSIONS_MAX = 5
+"""How often an export is extended at most. Further erasures may overtake each extension."""
+
+
+def export_journal(
+    journal: BlockingLedger,
+    file: str | os.PathLike[str],
+    from_seq: int = 0,
+    to_seq: int | None = None,
+    *,
+    observer: Observer = LOGGING,
+) -> int:
+    """Export as `stele export` does, proved if the client has a trust policy.
+
+    Returns the number of revisions that lack their contents. Raises Unavailable if erasures have overtaken
+    the export, InputError, VerificationFailed.
+    """
+    file, withheld = os.fspath(file), 0
+    with destination(file, mode=_EXPORT_MODE) as out:
+        lines = journal.export(from_seq, to_seq, verify=journal.verifies)
+        first = next(lines)
+        head = ExportHead.parse(first)
+        out.write(first + b"\n")
+        with observer.progress("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
+            for number, line in enumerate(lines, start=1):
+                out.write(line + b"\n")
+                withheld += withheld_in(line, head.to_seq)
+                bar.update(number, completed=number)
+    is_whole, end_seq = (from_seq, to_seq) == (0, None), head.to_seq
+    if withheld and is_whole and file != "-" and not is_special(Path(file)):
+        withheld, end_seq = _extend(journal, file, withheld, end_seq)
+    # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
+    if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
+        raise Unavailable(
+            f"the export cannot be imported, because {withheld} revisions were erased while it ran: "
+            "repeat it. A whole export with -o FILE includes such erasures"
+        )
+    return withheld
+
+
+def _erased_from(journal: BlockingLedger, from_seq: int) -> int:
+    """The number of revisions that the blocks from `from_seq` on have erased."""
+    erasures = LateErasures()
+    for line in islice(journal.export(from_seq), 1, None):
+        erasures.note(line)
+    return erasures.revision_count
+
+
+def _extend(journal: BlockingLedger, file: str, withheld: int, end_seq: int) -> tuple[int, int]:
+    """Extend an export by the erasures that were committed meanwhile.
+
+    Returns how many contents it still lacks, and its new end.
+    """
+    for _ in range(_EXTENSIONS_MAX):
+        with opened(file) as source, TemporaryFile(dir=Path(file).parent) as tail:
+            former = source.begin()
+            former.readline()  # The head is replaced.
+            lines = journal.export(end_seq, verify=journal.verifies)
+            head, erasures = from_first_block(next(lines)), LateErasures()
+            for line in lines:
+                erasures.note(line)
+                tail.write(line + b"\n")
+            if not erasures:
+                break
+            tail.seek(0)
+            withheld, end_seq = 0, ExportHead.parse(head).to_seq
+            with destination(file, mode=_EXPORT_MODE) as out:
+                out.write(head + b"\n")
+                for line in chain(former, tail):
+                    marked = erasures.marked(line.removesuffix(b"\n"))
+                    withheld += withheld_in(marked, end_seq)
+                    out.write(marked + b"\n")
+        if not withheld:
+            break
+    return withheld, end_seq
+
+
+class _Revision(msgspec.Struct):
+    leaf: Raw
+    salt: str | UnsetType = UNSET
+    data: Raw | UnsetType = UNSET
+    erased: int | UnsetType = UNSET
+
+    @property
+    def is_withheld(self) -> bool:
+        return self.salt is UNSET and self.erased is UNSET
+
+
+class _Block(msgspec.Struct):
+    header: Raw
+    info: Raw
+    revisions: list[_Revision]
+
+
+_Shape = TypeVar("_Shape")
+
+
+def _decoded(line: bytes, kind: type[_Shape]) -> _Shape:
+    try:
+        return msgspec.json.decode(line, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ServerFailed(f"a block of the export cannot be read: {error}") from error
+
+
+def withheld_in(line: bytes, to_seq: int) -> int:
+    """Count a block's revisions without content or an erasure before `to_seq`."""
+    return sum(each.is_withheld or (each.erased or 0) >= to_seq for each in _decoded(line, _Block).revisions)
+
+
+def from_first_block(head: bytes) -> bytes:
+    """The first line of an export of the last blocks, changed for one of all blocks."""
+    return msgspec.json.encode(msgspec.json.decode(head) | {"from": 0})
+
+
+class LateErasures:
+    """The erasures in the blocks after an export's end."""
+
+    def __init__(self) -> None:
+        self._found: defaultdict[tuple[str, str], list[tuple[int, shape.Erasure]]] = defaultdict(list)
+
+    def __bool__(self) -> bool:
+        return bool(self._found)
+
+    @property
+    def revision_count(self) -> int:
+        """The number of revisions that these erasures name."""
+        erasures = (erasure for found in self._found.values() for _, erasure in found)
+        return sum(last - first + 1 for erasure in erasures for first, last in erasure.versions)
+
+    def note(self, line: bytes) -> None:
+        """Read one of these blocks."""
+        if b'"erasure"' in line:
+            block = _decoded(line, shape.Block)
+            erasure = block.info.erasure
+            if isinstance(erasure, shape.Erasure):
+                self._found[erasure.table, erasure.key].append((block.header.seq, erasure))
+
+    def marked(self, line: bytes) -> bytes:
+        """An exported block, in which withheld revisions that were erased name their erasure."""
+        block = _decoded(line, _Block)
+        withheld = [each for each in block.revisions if each.is_withheld]
+        for revision in withheld:
+            leaf = msgspec.json.decode(revision.leaf, type=shape.Leaf)
+            for seq, erasure in self._found.get((leaf.table, leaf.key), ()):
+                if is_named(erasure, leaf.table, leaf.key, leaf.version):
+                    revision.erased = seq
+        return msgspec.json.encode(block) if withheld else line

@@ -1,0 +1,281 @@
+"""Import an exported journal into a cluster, and prove the result."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from stele.client import (
+    BlockingClient,
+    BlockingLedger,
+    Conflict,
+    IndexInfo,
+    LedgerInfo,
+    NotFound,
+    Unavailable,
+    VerificationFailed,
+)
+from stele.client.export import ExportHead
+from stele.client.times import is_future
+from stele.client.trust import name_of
+from stele.errors import InputError, UsageError
+from stele.format.errors import InvalidTime
+from stele.format.times import parse_time
+from stele.journal.verifying import VerifiedExport
+from stele.load.sources import opened
+from stele.observer import LOGGING, Observer
+
+_POLL_S = 0.1
+_STALLED_S = 300.0
+
+CHUNK_SIZE_BYTES = 1 << 20
+"""Of lines per request."""
+
+
+class _Header(msgspec.Struct):
+    seq: int
+    at: str
+    kind: str
+
+
+class _Revision(msgspec.Struct):
+    erased: int = -1
+
+
+class _Block(msgspec.Struct):
+    header: _Header
+    revisions: list[_Revision]
+
+
+_decode = msgspec.json.Decoder(_Block).decode
+
+
+class ImportedLedger(msgspec.Struct, frozen=True):
+    """The result of an import. Unless it is `proved`, it is what one node says."""
+
+    ledger: str
+    ledger_id: str
+    size: int
+    proved: bool
+
+
+class Until:
+    """The last block to import, by its number or by a time (RFC 3339). Raises UsageError."""
+
+    def __init__(self, seq: int | None = None, at: str | None = None) -> None:
+        if seq is not None and at is not None:
+            raise UsageError("give either --until-seq or --until-time")
+        if seq is not None and seq < 0:
+            raise UsageError("--until-seq is the number of a block, from 0 on")
+        try:
+            self.at_us = None if at is None else parse_time(at)
+        except InvalidTime as error:
+            raise UsageError(f"--until-time: {error}") from error
+        self.seq = seq
+
+
+def import_export(
+    client: BlockingClient,
+    export: VerifiedExport,
+    until: Until | None = None,
+    *,
+    observer: Observer = LOGGING,
+) -> ImportedLedger:
+    """Import or resume as `stele import` does. The client's trust policy, if any, proves the result.
+
+    Raises InputError, Conflict, Unavailable, VerificationFailed.
+    """
+    file, report = export.path, export.report
+    until_seq, until_us = (None, None) if until is None else (until.seq, until.at_us)
+    withheld, end_seq = report.withheld, report.first_seq + report.blocks - 1
+    if until_seq is not None and until_seq > end_seq:
+        raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until_seq}: export again")
+    if until_us is not None and report.last_at and until_us > parse_time(report.last_at):
+        observer.warn(
+            f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time"
+        )
+    is_whole = until_seq is None and until_us is None
+    if withheld and is_whole:
+        raise InputError(
+            f"{file} lacks the contents of {withheld} revisions: export again to a file, with the permission "
+            "to read all tables. Nothing was imported"
+        )
+    with opened(file) as source:
+        if not source.rewindable:
+            raise InputError("an export is read twice: give a file")
+        last_seq = None if is_whole else _last_seq(export.reread(source), until_seq, until_us)
+    with opened(file) as source:
+        lines = export.reread(source)
+        head = ExportHead.parse(next(lines))
+        ledger = client.ledger(head.name)
+        try:
+            info = ledger.info()
+        except NotFound:
+            size = 0
+        else:
+            size = info.size
+            _check_not_original(info, head)
+        if head.from_seq > size:
+            raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
+        last_line = b""
+        with observer.progress(f"Importing {head.name}", "blocks", total=source.size_bytes) as bar:
+            for chunk, seq in _chunks(lines, size, last_seq):
+                ledger.import_blocks(chunk)
+                last_line = chunk.rpartition(b"\n")[2]
+                bar.update(seq, completed=source.position_bytes())
+            if not last_line:
+                raise InputError(f"{file} has no block from before that end")
+            # The last block once more: the cluster finishes the ledger only if it ends with this block.
+            size = ledger.import_blocks(last_line, finish=True)
+        last = msgspec.json.decode(last_line)["header"]
+        if ledger.verifies:
+            _prove_result(ledger, last)
+        else:
+            _check_only_seals(ledger, last["seq"], size)
+        _wait_for_unique_indexes(ledger, observer)
+    return ImportedLedger(head.name, head.ledger, size, ledger.verifies)
+
+
+def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
+    """Raise Conflict if the ledger is the exported one itself, which its owner may be about to delete."""
+    origin = (head.checkpoint or "").partition("\n")[0]
+    if (
+        info.id == head.ledger
+        and not (info.importing or info.copy_id)
+        and origin == name_of(info.verifier_key)
+    ):
+        raise Conflict(
+            f"ledger {head.name!r} of this cluster is the original of the export, so there is nothing to "
+            "import: give the other cluster's addresses with --endpoints"
+        )
+
+
+def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
+    """Prove that the ledger has the block with the header `last`, and only seals after it.
+
+    A header has the hash of the block before it, so this covers the whole file. Replicas cosign only
+    a finished import, with all its blocks and contents, so a node cannot hide any behind an old checkpoint.
+    Raises VerificationFailed, Conflict, Unavailable.
+    """
+    seq, advice = last["seq"], "Keep the original ledger"
+    try:
+        if ledger.block(seq)["header"] != last:
+            raise VerificationFailed(f"the cluster has another block {seq} than the file")
+        _check_only_seals(ledger, seq, None)
+    except (VerificationFailed, NotFound) as error:
+        raise VerificationFailed(
+            f"the import is not proved: {error}. {advice}. If --target-policy is of this cluster, the node "
+            "that took the import may be compromised"
+        ) from error
+    except Unavailable as error:
+        raise Unavailable(
+            f"the import is not proved yet: {error}. {advice}, check that --target-policy is of this "
+            "cluster, and repeat the command"
+        ) from error
+
+
+def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
+    """Raise Conflict unless only seals of the present follow `last_seq`, among `size` or all blocks.
+
+    Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
+    import has ended. An administrator could import the file first, with blocks of their own added.
+    """
+    last_us = 0
+    for block in ledger.blocks(last_seq, limit=None if size is None else size - last_seq):
+        header = block["header"]
+        at_us = parse_time(header["at"])
+        # A seal with a later time would make signatures expire, and prolong retentions.
+        is_ahead = is_future(header["at"]) and at_us > last_us + 1
+        # Other information could pose as a block of QLDB, or use up an idempotency key.
+        is_plain_seal = header["kind"] == "seal" and block["info"].keys() == {"by"}
+        if header["seq"] > last_seq and (not is_plain_seal or is_ahead):
+            raise Conflict(
+                f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
+                f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
+                "them, keep the original ledger, and import into another cluster"
+            )
+        last_us = at_us
+
+
+def _wait_for_unique_indexes(ledger: BlockingLedger, observer: Observer) -> None:
+    """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
+    indexes = {each.name: ledger.indexes(each.name) for each in ledger.tables() if each.state == "active"}
+    with observer.progress(f"Indexing {ledger.name}", "documents") as bar:
+        done, progress_s = 0, time.monotonic()
+        while waiting := [
+            table for table, found in indexes.items() if any(each.unique for each in _building(found))
+        ]:
+            # Indexes are built one after another, so progress of any counts.
+            before, done = done, sum(each.documents_done for found in indexes.values() for each in found)
+            if done != before:
+                progress_s = time.monotonic()
+            elif time.monotonic() > progress_s + _STALLED_S:
+                raise Unavailable(
+                    f"all blocks are imported, but the indexes made no progress for {_STALLED_S:.0f} s. "
+                    f"Table {waiting[0]} takes writes once its unique indexes are ready: see stele index list"
+                )
+            bar.update(done)
+            for table in [table for table, found in indexes.items() if _building(found)]:
+                time.sleep(_POLL_S)
+                indexes[table] = ledger.indexes(table)
+    for table, found in indexes.items():
+        for each in found:
+            if each.unique and each.state == "failed":
+                observer.warn(f"warning: unique index {each.name} of {table} is not in force: {each.detail}")
+
+
+def _building(indexes: list[IndexInfo]) -> list[IndexInfo]:
+    return [each for each in indexes if each.state == "building"]
+
+
+def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | None) -> int:
+    """The last block to import; -1 if there is none. `until_us` is in microseconds since the epoch.
+
+    Raises Conflict if a later block has erased contents before it: the file lacks them.
+    """
+    next(lines)
+    last_seq, erased_by, needed_seq, is_within = -1, -1, -1, True
+    for block in map(_decode, lines):
+        header = block.header
+        if until_seq is not None and header.seq > until_seq:
+            break
+        erased_by = max([erased_by, *(each.erased for each in block.revisions)])
+        # Blocks that a wrong clock has dated later count as committed at the time of their correction.
+        is_in_time = until_us is None or parse_time(header.at) <= until_us
+        is_within = is_in_time and (is_within or header.kind == "correction")
+        if is_within:
+            last_seq, needed_seq = header.seq, erased_by
+    if needed_seq > last_seq:
+        raise Conflict(
+            f"block {needed_seq} has erased contents of earlier ones: import at least up to it. Nothing was "
+            "imported"
+        )
+    return last_seq
+
+
+def _chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
+    """The blocks that the cluster lacks, or the last block if it lacks none.
+
+    Its own last one comes first, which shows whether they fit.
+    """
+    pending: list[bytes] = []
+    known = b""
+    size_bytes, last = 0, 0
+    for line in lines:
+        header = _decode(line).header
+        if last_seq is not None and header.seq > last_seq:
+            break
+        if header.seq < size - 1:
+            known, last = line, header.seq
+            continue
+        if pending and size_bytes + len(line) > CHUNK_SIZE_BYTES:
+            yield b"\n".join(pending), last
+            pending, size_bytes = [], 0
+        pending.append(line)
+        size_bytes += len(line)
+        last = header.seq
+    if pending or known:
+        yield b"\n".join(pending) or known, last

@@ -1,0 +1,147 @@
+"""Verify a whole journal, in its cluster or in an exported file."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from itertools import zip_longest
+
+import msgspec
+
+from stele.client import BlockingLedger, SignedCheckpoint, TrustPolicy, Unavailable
+from stele.client.export import ExportHead
+from stele.client.times import is_future
+from stele.client.trust import parse_key
+from stele.errors import InputError
+from stele.load.sources import Source, opened
+from stele.observer import LOGGING, Meter, Observer, Warn, log_warning
+from stele.spilled_puts import SpilledPuts
+from stele.verify.errors import Incomplete
+from stele.verify.export import ExportReport, ExportVerifier, verify_export
+from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
+from stele.verify.policy import TrustPolicy as Policy
+
+_BATCH_SIZE_BYTES = 1 << 20
+
+
+def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> SignedCheckpoint:
+    """The newest checkpoint, once it covers all acknowledged writes. Warns if they cannot be sealed."""
+    size, checkpoint = ledger.info().size, ledger.checkpoint()
+    if checkpoint.size >= size:
+        return checkpoint
+    try:
+        ledger.block(size - 1, verify=True)  # Its proof waits for a seal.
+    except Unavailable as error:
+        warn(f"warning: the last {size - checkpoint.size} blocks are not sealed, and left out: {error}")
+    return ledger.checkpoint()
+
+
+def verify_journal(journal: BlockingLedger, *, observer: Observer = LOGGING) -> ExportReport:
+    """Verify all blocks, and erasures that overtake this. Raises VerificationFailed, VerificationError."""
+    checkpoint = present_checkpoint(journal, observer.warn)  # Raises unless it extends the one remembered.
+    key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
+    lines = journal.export(0, checkpoint.size)
+    first = next(lines, b"")
+    head = ExportHead.parse(first)
+    verifier = ExportVerifier(key, replaced=SpilledPuts())
+    with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
+        verifier.feed(first)
+        for number, line in enumerate(lines, start=1):
+            verifier.feed(line)
+            bar.update(number, completed=number)
+    report = verifier.finish()
+    if (report.size, report.root) != (checkpoint.size, checkpoint.root):
+        raise Incomplete("size of the export", expected=checkpoint.size, found=report.size)
+    erasures = verifier.check_late(
+        journal.check_withheld(report.withheld_places, report.size), journal.export
+    )
+    # An erasure that is dated in the future may have ended a retention early.
+    late = sum(len(contents) for block, contents in erasures if not is_future(block.header.at))
+    signed_by = journal.trusted_signers(checkpoint.note)
+    return replace(report, withheld=report.withheld - late, erased=report.erased + late, signed_by=signed_by)
+
+
+class VerifiedExport:
+    """An exported file that was verified, with the `report` of that.
+
+    Keeps 32 bytes for each MiB of the file, which tie later readings to the verified one.
+    """
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        trust: TrustPolicy | Policy | None,
+        *,
+        observer: Observer = LOGGING,
+    ) -> None:
+        """Without `trust`, only inner consistency is checked. Raises InputError, VerificationError."""
+        self.path = os.fspath(path)
+        self._digests: list[bytes] = []
+        policy = trust if trust is None or isinstance(trust, Policy) else TrustPolicy.of(trust).offline()
+        with (
+            opened(self.path) as source,
+            observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
+        ):
+            self.report = verify_export(self._recorded(source, bar), policy, replaced=SpilledPuts())
+
+    def _recorded(self, source: Source, bar: Meter) -> Iterator[bytes]:
+        for batch in _batches(journal_lines(source, bar)):
+            self._digests.append(_digest(batch))
+            yield from batch
+
+    def reread(self, source: Source) -> Iterator[bytes]:
+        """The lines of the open file. Raises InputError before any that was not verified."""
+        for batch, digest in zip_longest(_batches(journal_lines(source)), self._digests):
+            if batch is None or _digest(batch) != digest:
+                raise InputError(f"{self.path} has changed since it was verified: repeat the command")
+            yield from batch
+
+
+def _digest(batch: list[bytes]) -> bytes:
+    return hashlib.sha256(b"\n".join(batch)).digest()
+
+
+def _batches(lines: Iterable[bytes]) -> Iterator[list[bytes]]:
+    batch: list[bytes] = []
+    size_bytes = 0
+    for line in lines:
+        batch.append(line)
+        size_bytes += len(line) + 1
+        if size_bytes >= _BATCH_SIZE_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
+
+
+def journal_lines(source: Source, bar: Meter | None = None) -> Iterator[bytes]:
+    """The lines of an export, beginning with its head.
+
+    Raises InputError for other files.
+    """
+    number = -1
+    stream = source.begin()
+    # One byte more than the verifier's limit, so that it detects a line that is too long.
+    while line := stream.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2):
+        if not line.strip():
+            continue
+        number += 1
+        if number == 0:
+            _check_head(line, source.name)
+        yield line.removesuffix(b"\n")
+        if bar is not None:
+            bar.update(number, completed=source.position_bytes())
+    if number < 0:
+        raise InputError(f"{source.name} is empty")
+
+
+def _check_head(line: bytes, name: str) -> None:
+    """Raises InputError if the line is not the head of an export."""
+    try:
+        head = msgspec.json.decode(line)
+    except (msgspec.DecodeError, RecursionError):
+        head = None
+    if not isinstance(head, dict) or head.get("export") != 1:
+        raise InputError(f"{name} is not an export that this version reads: see stele export")

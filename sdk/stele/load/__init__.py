@@ -1,0 +1,7 @@
+"""Read CSV and JSON files: `ledger.bulk(Records("cars.csv", LoadOptions(key="vin")))`."""
+
+from stele.errors import InputError, UsageError
+from stele.load.options import LoadOptions
+from stele.load.records import Records
+
+__all__ = ["InputError", "LoadOptions", "Records", "UsageError"]

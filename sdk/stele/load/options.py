@@ -1,0 +1,106 @@
+"""How to read a file. The options are the flags of `stele bulk`, as messages spell them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Literal
+
+from stele.errors import UsageError
+from stele.load.columns import ColumnType, Empty
+
+BulkFormat = Literal["ndjson", "csv"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class LoadOptions:
+    """How to convert the input to documents and keys."""
+
+    format: BulkFormat | None = None
+    """ndjson or csv; by default from the file's name, otherwise ndjson, which accepts JSON in any layout: one
+    value per line, one array, or consecutive values. With --key or --key-template each value is a document;
+    without, it is {"key": …, "data": {…}}."""
+
+    encoding: str | None = None
+    """Encoding of a file without a byte order mark, such as cp1252; by default UTF-8."""
+
+    key: str | None = None
+    """Field of the document that is its key; within an object its path, such as '_id.$oid'."""
+
+    key_template: str | None = None
+    """Key from several fields, such as "{carrier}-{flight}"; {#} is the number of the record from 1."""
+
+    delimiter: str | None = None
+    """Delimiter of CSV cells: a character, or tab. By default detected in the file."""
+
+    columns: str | None = None
+    """Names of all CSV columns, separated by commas, replacing those in the header line."""
+
+    text: tuple[str, ...] = ()
+    """CSV column to load as text even if it looks like numbers. May be repeated, like the next three."""
+
+    integer: tuple[str, ...] = ()
+    """CSV column to load as integers, in any notation: 007 is 7."""
+
+    number: tuple[str, ...] = ()
+    """CSV column to load as numbers, in any notation: 3.10 is 3.1."""
+
+    decimal: Literal[".", ","] | None = None
+    """Decimal mark in the columns of --number and --integer. With a comma, 1.234,5 is 1234.5; with a point,
+    1,234.5 is."""
+
+    boolean: tuple[str, ...] = ()
+    """CSV column to load as true and false."""
+
+    inferred: tuple[str, ...] = ()
+    """CSV column and the type that an earlier run has inferred for it, such as price=number. A load prints
+    these flags, so that its repetition converts all cells in the same way."""
+
+    all_text: bool = False
+    """Load all CSV columns as text."""
+
+    null: tuple[str, ...] = ()
+    """CSV cell that counts as empty, such as NA. May be repeated."""
+
+    empty: Empty = "absent"
+    """How to load an empty CSV cell: absent leaves the member out, null writes null."""
+
+    def inferred_types(self) -> dict[str, ColumnType]:
+        """The types of --inferred by column. Raises UsageError."""
+        types: dict[str, ColumnType] = {}
+        for each in self.inferred:
+            name, _, kind = each.rpartition("=")
+            if kind not in _INFERRED:
+                raise UsageError(
+                    f"--inferred takes a column and text, integer or number, as in price=number, not {each!r}"
+                )
+            types[name] = _INFERRED[kind]
+        return types
+
+    def column_types(self) -> dict[str, ColumnType]:
+        """The types given by column, and those inferred. Raises UsageError for a column with two."""
+        types = self.inferred_types()
+        given: tuple[tuple[ColumnType, tuple[str, ...]], ...] = (
+            ("text", self.text),
+            ("integer", self.integer),
+            ("number", self.number),
+            ("boolean", self.boolean),
+        )
+        for kind, names in given:
+            for name in names:
+                if types.setdefault(name, kind) != kind:
+                    raise UsageError(f"column {name!r} is given as {types[name]} and as {kind}")
+        return types
+
+
+_INFERRED: Mapping[str, ColumnType] = {"text": "text", "integer": "integer", "number": "number"}
+
+DEFAULTS = LoadOptions()
+
+
+def format_of(file: str, given: BulkFormat | None) -> tuple[BulkFormat, str]:
+    """The format of a file and its usual delimiter, by its name unless it is given."""
+    suffix = PurePath(file.lower().removesuffix(".gz")).suffix
+    delimiter = "\t" if suffix in {".tsv", ".tab"} else ","
+    return given or ("csv" if suffix in {".csv", ".tsv", ".tab"} else "ndjson"), delimiter

@@ -1,0 +1,28 @@
+"""Files are loaded from Python, with both clients."""
+
+import pytest
+
+from stele.client import BlockingClient, Client
+from stele.load import InputError, LoadOptions, Records
+from tests.node.served import ServedNode
+
+
+async def test_a_file_is_loaded_and_repeated(tmp_path):
+    path, notices = tmp_path / "cars.csv", []
+    path.write_text("vin,price\na,3.10\n,4\nb,5\n")
+    records = Records(path, LoadOptions(key="vin"), warn=notices.append)
+    with ServedNode(tmp_path) as node:
+        name = node.ledger("shop")
+        with BlockingClient(node.url) as client:
+            report = client.ledger(name).bulk(records, table="cars")
+            assert client.ledger(name).get("cars", "a").data == {"vin": "a", "price": "3.10"}
+        (refusal,) = records.refusals(report)
+        assert (report.accepted, refusal.line, len(notices)) == (2, 2, 1)
+        assert "'vin'" in refusal.problem.detail
+        async with Client(node.url) as client:
+            again = await client.ledger(name).bulk(
+                records, table="cars", idempotency_key=report.idempotency_key
+            )
+            assert again.duplicates == 2
+            with pytest.raises(InputError):
+                await client.ledger(name).bulk(Records(tmp_path / "absent.csv"), table="cars")
