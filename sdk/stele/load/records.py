@@ -130,7 +130,7 @@ class Records:
     ) -> None:
         """`path` may be "-" for standard input. `warn` gets notices of surprising types and repeated keys."""
         self._path, self._options, self._warn = os.fspath(path), options, warn
-        self._rule = key_rule(options.key, options.key_template)
+        self._rule: KeyRule | None = None
         self.reasons: dict[int, str] = {}
         """Why the first records were refused before they were sent, by their numbers from 1."""
         self.inferred: tuple[str, ...] = ()
@@ -154,6 +154,7 @@ class Records:
 
     def lines(self, source: Source) -> Iterator[Line]:
         """One line for each record of the open file."""
+        self._rule = key_rule(self._options.key, self._options.key_template)
         self.reasons, self._keys = {}, set()
         is_csv = format_of(source.name, self._options.format)[0] == "csv"
         return self._csv_lines(source) if is_csv else self._json_lines(source)
