@@ -565,7 +565,7 @@ async def test_a_signer_releases_only_the_hold_that_is_shown(
         await here.sign_release("cars", structs.replace(shown, reason="case 16"), BEN)
     retention = Ledger.retention
 
-    async def altered(self: Ledger, table: str) -> TableRules:
+    async def altered(self: Ledger, table: str, **_: object) -> TableRules:
         rules = await retention(self, table)
         return structs.replace(rules, holds=[structs.replace(each, reason="case 16") for each in rules.holds])
 

@@ -56,7 +56,8 @@ class QldbExport:
         self._listing = listing = list_export(self._source)
         if not json and any(each.item.name.endswith(".json") for each in listing.files):
             raise InputError(
-                "the export is in JSON, which has lost the types of documents: import it with --json"
+                "the journal was exported as JSON, which has lost the types of documents: import it "
+                "with --json"
             )
         if not partial:
             _check_complete(listing)
