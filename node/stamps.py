@@ -61,3 +61,18 @@ class Stamps:
             end = size_bytes
         self._used = end
         return self._pool[end - size_bytes : end]
+
+
+def next_id() -> bytes:
+    """An id of 16 bytes for a new document, greater than all earlier ones.
+
+    So documents are stored in the order of their insertion.
+    """
+    global _last_id
+    made = int.from_bytes(_stamps.transaction_id(_stamps.now_us()), "big")
+    _last_id = max(made, _last_id + 1)
+    return _last_id.to_bytes(16, "big")
+
+
+_last_id = 0
+_stamps = Stamps()

@@ -12,7 +12,7 @@ from typing import Any, Literal, Protocol
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from node.stamps import Stamps
+from node.stamps import next_id
 from stele.query.values.answers import document_of, json_of
 from stele.query.values.model import Literals, Value
 from stele.query.values.ranges import Range
@@ -21,7 +21,6 @@ from stele.query.values.timestamps import Timestamp
 CodecName = Literal["json", "ion"]
 
 _decode = msgspec.json.Decoder().decode
-_stamps = Stamps()
 
 
 class Codec(Protocol):
@@ -111,20 +110,6 @@ class JsonCodec:
 
     def new_key(self) -> str:
         return next_id().hex()
-
-
-def next_id() -> bytes:
-    """An id of 16 bytes for a new document, greater than all earlier ones.
-
-    So documents are stored in the order of their insertion.
-    """
-    global _last_id
-    made = int.from_bytes(_stamps.transaction_id(_stamps.now_us()), "big")
-    _last_id = max(made, _last_id + 1)
-    return _last_id.to_bytes(16, "big")
-
-
-_last_id = 0
 
 
 def codec(name: CodecName) -> Codec:

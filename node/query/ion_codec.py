@@ -16,8 +16,8 @@ from amazon.ion.core import IonType
 from amazon.ion.simple_types import IonPyDict, IonPyList, IonPyNull
 from amazon.ion.symbols import SymbolToken
 
-from node.query.codec import next_id
 from node.query.qldb_blocks import decode_revision, parameter
+from node.stamps import next_id
 from stele.format.errors import CanonicalError
 from stele.qldb.document import from_json, split, to_json
 from stele.qldb.errors import InvalidIon

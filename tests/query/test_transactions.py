@@ -13,9 +13,9 @@ from unittest.mock import patch
 import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from node.api.v1.statement_reads import StatementReads
 
 from node import limits
-from node.api.v1.statement_reads import StatementReads
 from node.ledger.transaction import Transaction
 from node.query.codec import codec
 from node.query.reading import Page, Tables, Wanted

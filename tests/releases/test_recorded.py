@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from stele.client import BlockingClient, Gone, TrustPolicy
+from stele.verify import verify_export, verify_receipt
 from storage.check import fsck
 from storage.store import Store
 from tests.cluster.members import LEDGER, Members
@@ -27,6 +28,15 @@ def test_receipts_and_exports_verify(old):
     ):
         done = stele("verify", *what, "--policy", old / "policy")
         assert done.code == 0, done.err
+
+
+def test_offline_verifiers_take_the_policy_of_a_client(old):
+    text, receipt = (old / "policy").read_text(), (old / "receipt-0.json").read_bytes()
+    lines = (old / "export.ndjson").read_bytes().splitlines()
+    assert len(verify_export(lines, TrustPolicy.parse(text)).signed_by) > 1
+    assert verify_receipt(receipt, TrustPolicy.parse(text)).checkpoint.size > 0
+    with pytest.raises(TypeError):
+        verify_receipt(receipt, text)
 
 
 def test_stores_open(old):

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
+from stele.query.advice import Observed
 
 from node.api.edge.parameters import NUMBER_MAX
 from node.limits import ERASURE_REASON_LENGTH_MAX, ERASURE_VERSIONS_MAX, QUERY_SIZE_BYTES_MAX
@@ -22,7 +23,6 @@ from stele.format.limits import (
 )
 from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
-from stele.query.advice import Observed
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
 from storage.limits import (
     CONDITIONS_PER_TRANSACTION_MAX,

@@ -55,7 +55,7 @@ class Indexes(ProvedReads):
             await self._call(Request("DELETE", path, once=True))
 
     async def query_statistics(self) -> QueryStatistics:
-        """How statements have read tables through the answering node (stele.query.advice)."""
+        """How statements have read tables through the answering node (stele.query.plan.advice)."""
         return await self._get("/query-statistics", QueryStatistics, {})
 
     def _index_path(self, table: str, name: str | None = None) -> str:

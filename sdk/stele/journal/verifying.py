@@ -79,12 +79,11 @@ class VerifiedExport:
         """Without `trust`, only inner consistency is checked. Raises InputError, VerificationError."""
         self.path = os.fspath(path)
         self._digests: list[bytes] = []
-        policy = trust if trust is None or isinstance(trust, Policy) else TrustPolicy.of(trust).offline()
         with (
             opened(self.path) as source,
             observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
         ):
-            self.report = verify_export(self._recorded(source, bar), policy, replaced=SpilledPuts())
+            self.report = verify_export(self._recorded(source, bar), trust, replaced=SpilledPuts())
 
     def _recorded(self, source: Source, bar: Meter) -> Iterator[bytes]:
         for batch in _batches(journal_lines(source, bar)):

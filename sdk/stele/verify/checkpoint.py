@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
 
 from stele.verify.errors import Malformed, MalformedNote, Mismatch, Unsigned
 from stele.verify.limits import CHECKPOINT_SIZE_MAX
@@ -16,6 +17,16 @@ _ROOT_SIZE_BYTES = 32
 _size_matches = re.compile("0|[1-9][0-9]{0,18}").fullmatch
 
 
+@runtime_checkable
+class ClientPolicy(Protocol):
+    """A `stele.client.TrustPolicy`."""
+
+    def offline(self) -> TrustPolicy: ...
+
+
+Trust = VerifierKey | TrustPolicy | ClientPolicy
+
+
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
     """The root of a log at a size. `origin` names the log."""
@@ -25,7 +36,7 @@ class Checkpoint:
     root: bytes
 
 
-def parse_checkpoint(note: str, trust: VerifierKey | TrustPolicy, origin: str | None = None) -> Checkpoint:
+def parse_checkpoint(note: str, trust: Trust, origin: str | None = None) -> Checkpoint:
     """Verify a signed checkpoint under a policy, and parse it.
 
     `origin` is the log's identity; None means the log key's name, as C2SP recommends and Stele does.
@@ -48,9 +59,13 @@ def parse_checkpoint(note: str, trust: VerifierKey | TrustPolicy, origin: str | 
     return checkpoint
 
 
-def policy_of(trust: VerifierKey | TrustPolicy) -> TrustPolicy:
+def policy_of(trust: Trust) -> TrustPolicy:
     """A log's key alone becomes a policy without cosigners."""
-    return TrustPolicy((trust,)) if isinstance(trust, VerifierKey) else trust
+    if isinstance(trust, VerifierKey | TrustPolicy):
+        return TrustPolicy((trust,)) if isinstance(trust, VerifierKey) else trust
+    if not isinstance(trust, ClientPolicy):
+        raise TypeError(f"trust must be a TrustPolicy or a VerifierKey, not {type(trust).__name__}")
+    return trust.offline()
 
 
 def parse_checkpoint_text(text: str) -> Checkpoint:

@@ -13,7 +13,7 @@ from stele.format.errors import FormatError
 from stele.format.names import check_ledger_name
 from stele.verify import shape
 from stele.verify.chain import Chain
-from stele.verify.checkpoint import Checkpoint, parse_checkpoint
+from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
 from stele.verify.corrections import Corrections
 from stele.verify.errors import (
     Incomplete,
@@ -82,7 +82,7 @@ class ExportReport:
 
 def verify_export(
     lines: Iterable[bytes],
-    trust: VerifierKey | TrustPolicy | None,
+    trust: Trust | None,
     *,
     ledger_id: str | None = None,
     history: bool = True,
@@ -117,13 +117,13 @@ class ExportVerifier:
 
     def __init__(
         self,
-        trust: VerifierKey | TrustPolicy | None,
+        trust: Trust | None,
         *,
         ledger_id: str | None = None,
         history: bool = True,
         replaced: ReplacedPuts | None = None,
     ) -> None:
-        self._trust = trust
+        self._trust = trust if trust is None or isinstance(trust, VerifierKey) else policy_of(trust)
         self._ledger_id = ledger_id
         self._keeps_history = history
         self._replaced = replaced

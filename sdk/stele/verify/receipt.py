@@ -20,7 +20,7 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.names import check_document_key, check_table_name
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, signers_of_erasure
-from stele.verify.checkpoint import Checkpoint, parse_checkpoint
+from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
 from stele.verify.document import found_in
 from stele.verify.entry import Moment
 from stele.verify.errors import Incomplete, Malformed, Mismatch, UnknownForm, VerificationError
@@ -104,7 +104,7 @@ _decoder = msgspec.json.Decoder(Receipt)
 
 def verify_receipt(
     text: bytes,
-    policy: TrustPolicy,
+    policy: Trust,
     authorities: Sequence[Certificate] = (),
     signers: Sequence[RequiredSigners] = (),
 ) -> ReceiptReport:
@@ -126,7 +126,7 @@ def verify_receipt(
         check_stamped(timestamp.token, stamped)
         return report
     at = verify_timestamp(timestamp.token, stamped, authorities)
-    was_signed = note is not None and is_signed(note, policy, report.receipt.ledger)
+    was_signed = note is not None and is_signed(note, policy_of(policy), report.receipt.ledger)
     return replace(report, existed_at=at, signed_at=at if was_signed else None)
 
 
@@ -163,8 +163,8 @@ class ReceiptVerifier:
     Verifies the signatures of each checkpoint only once.
     """
 
-    def __init__(self, policy: TrustPolicy, signers: Sequence[RequiredSigners] = ()) -> None:
-        self._policy = policy
+    def __init__(self, policy: Trust, signers: Sequence[RequiredSigners] = ()) -> None:
+        self._policy = policy_of(policy)
         self._signers = signers
         self._verifiers: dict[tuple[str, str], ProofVerifier] = {}
 
