@@ -8,14 +8,14 @@ from typing import NamedTuple
 import msgspec
 
 from stele.format.signed_write import ApprovalRule, Approvals, Signature, SignerKey, lacking
-from storage.command_versions import LONG_NONCE_VERSION, MARKED_REQUEST_VERSION
+from stele.rules.changes import rules_to_agree
 from storage.commands import ChangeApprovals, Erase, SetApprovals, Transact
+from storage.legacy import waived_for
 
 Wanted = Transact | Erase | SetApprovals | ChangeApprovals
 """Here a transaction has exactly one operation, and an erasure lists its versions."""
 
 _NONCE_PREFIX_LENGTH = 32
-_SHORT_NONCE_PREFIX_LENGTH = 12
 
 
 class _Statement(msgspec.Struct, frozen=True):
@@ -98,10 +98,7 @@ def demanded(approvals: Approvals | None, wanted: Wanted) -> tuple[ApprovalRule,
     """The table's rules whose approvers must sign the command."""
     rules = () if approvals is None else approvals.rules
     if isinstance(wanted, SetApprovals):
-        added = {rule.operation for rule in wanted.rules} - {rule.operation for rule in rules}
-        if added and isinstance(wanted, ChangeApprovals):
-            return rules
-        return tuple([rule for rule in rules if rule not in wanted.rules])
+        return rules_to_agree(rules, wanted.rules, waived_for(wanted))
     operation = "erase" if isinstance(wanted, Erase) else wanted.operations[0].op
     return tuple([rule for rule in rules if rule.operation == operation])
 
@@ -110,13 +107,11 @@ encode_request = msgspec.msgpack.Encoder().encode
 decode_request = msgspec.msgpack.Decoder(ApprovalRequest).decode
 
 
-def nonce_prefix(copy_id: str | None, required_version: int) -> str:
-    """The beginning of the nonces of all requests in one copy of a ledger, by the version of the log.
+def nonce_prefix(copy_id: str | None) -> str:
+    """The beginning of the nonces of all requests in one copy of a ledger.
 
     A snapshot has no trace of a request that was carried out. Only this prefix tells its signatures from
     those of another copy, or of a part of a transaction. Their nonces are hex digits, so none begins with r.
     """
     digest = hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()
-    if required_version >= LONG_NONCE_VERSION:
-        return f"r{digest[:_NONCE_PREFIX_LENGTH]}"
-    return digest[:_SHORT_NONCE_PREFIX_LENGTH] if required_version >= MARKED_REQUEST_VERSION else ""
+    return f"r{digest[:_NONCE_PREFIX_LENGTH]}"

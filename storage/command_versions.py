@@ -26,7 +26,6 @@ from storage.commands import (
     Erase,
     ForgetRequests,
     Import,
-    ImportedBlock,
     Load,
     PlaceHold,
     PlaceHoldById,
@@ -46,6 +45,7 @@ from storage.commands import (
     Transact,
     UndropTable,
 )
+from storage.legacy import version_of_block
 
 COMMAND_VERSIONS: dict[type[Command], int] = {
     CreateLedger: 3,
@@ -83,41 +83,8 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 11
+LATEST_VERSION = 12
 """The version whose commands and fields this code knows."""
-
-STRICT_VERSION = 6
-"""Once the log requires this version, replicas refuse commands that are obsolete, and signatures of approvers
-under other names than the rules give them. Before, older replicas would accept them."""
-
-OWN_AGE_VERSION = 7
-"""Once the log requires this version, a revision expires without approvals only by its own age."""
-
-IMPORT_DELETION_VERSION = 7
-"""Once the log requires this version, the rules in an unfinished import do not prevent its deletion."""
-
-UNIQUE_ID_VERSION = 8
-"""Once the log requires this version, no block gets the transaction id of another one."""
-
-HELD_IMPORT_VERSION = 8
-"""Once the log requires this version, imported blocks cannot drop or replace a table with holds."""
-
-QUOTA_ENDS_STREAM_VERSION = 8
-"""Once the log requires this version, no part of a bulk stream follows one that exceeded the quota."""
-
-MARKED_REQUEST_VERSION = 9
-"""Once the log requires this version, the nonce of a new request shows that it is one, and of which copy."""
-
-LATEST_TIME_VERSION = 9
-"""Once the log requires this version, a ledger's retention counts from the latest time of its blocks."""
-
-LONG_NONCE_VERSION = 10
-"""Once the log requires this version, no search finds a copy whose requests seem to have a given nonce."""
-
-OWN_STATEMENT_VERSION = 11
-"""Once the log requires this version, the nonce of a request is valid only in that request's statement."""
-
-_OBSOLETE = (SetApprovals, ReleaseHold, RequestApproval)
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")
 """Names of tables in version 3, which cannot erase from tables with other names."""
@@ -128,20 +95,11 @@ def least_version(command: Command) -> int:
     return max(COMMAND_VERSIONS[type(command)], _version_of_fields(command))
 
 
-def is_obsolete(command: Command) -> bool:
-    """Whether nodes from STRICT_VERSION on propose another command instead, which is checked more strictly.
-
-    A compromised leader could otherwise choose the former one.
-    """
-    wanted = command.wanted if isinstance(command, RequestApproval) else command
-    return type(command) in _OBSOLETE or type(wanted) in _OBSOLETE
-
-
 def _version_of_fields(command: Command) -> int:
     """The first version that knows all fields in use that a command has got since it was added."""
     match command:
         case Import():
-            return 6 if command.copy_nonce else max(map(_version_of_block, command.blocks), default=0)
+            return 6 if command.copy_nonce else max(map(version_of_block, command.blocks), default=0)
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
         case Load() if command.signed and any(each.op == "delete" for each in command.operations):
@@ -169,23 +127,6 @@ def _version_of_fields(command: Command) -> int:
         case _:
             is_later = False
     return 4 if is_later else 0
-
-
-def _version_of_block(block: ImportedBlock) -> int:
-    """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
-
-    Also 6 if it lacks contents: earlier versions do not check that a later block has erased them.
-    """
-    nonce, found = b'"nonce":', 0
-    if nonce in block.information:
-        found = 5
-    for each in block.revisions:
-        is_entry = b'"table":"$tables@0"' in each.leaf
-        if each.erased_by is not None or (is_entry and b'"released_in":' in each.payload):
-            return 6
-        if nonce in each.leaf or (is_entry and (nonce in each.payload or b'"released_by":' in each.payload)):
-            found = 5
-    return found
 
 
 def _is_later(condition: Condition) -> bool:

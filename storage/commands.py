@@ -153,7 +153,7 @@ class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
 
 
 class SetRetention(msgspec.Struct, array_like=True, frozen=True, tag="set-retention"):
-    """How long contents of a table are kept (storage/retention.py). `table_id` as in `DropTable`.
+    """How long contents of a table are kept (stele.rules). `table_id` as in `DropTable`.
 
     With `keeps_expiry`, the table's present `erase_after_days` stays instead.
     """
@@ -172,7 +172,7 @@ class SetRetention(msgspec.Struct, array_like=True, frozen=True, tag="set-retent
 
 
 class PlaceHold(msgspec.Struct, array_like=True, frozen=True, tag="place-hold"):
-    """Keep contents of a table until the hold is released (storage/retention.py)."""
+    """Keep contents of a table until the hold is released (stele.rules)."""
 
     ledger: str
     table: str
@@ -469,7 +469,7 @@ class RequireVersion(msgspec.Struct, array_like=True, frozen=True, tag="require-
     """Stop nodes that do not speak this version of the protocol.
 
     They would ignore new fields of later commands, and compute another state. The others apply later commands
-    more strictly (`command_versions.STRICT_VERSION`).
+    more strictly (storage/legacy.py).
     """
 
     ledger: ClassVar[str] = ""

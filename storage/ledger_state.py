@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Literal
 
 import msgspec
 
 from stele.format.block import leaf_end, parse_header
 from stele.format.erasure import parse_erasure
 from stele.format.errors import FormatError
-from stele.format.hold import Hold
-from stele.format.signed_write import Approvals, Signature
 from stele.format.state_map import key_hash_prefix
+from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import keys, limits, rows
 from storage.approval_requests import Pending
 from storage.disk import Disk
 from storage.errors import InvariantBroken, LedgerUnknown
 from storage.index.change_log import NO_LOG, Bounds
-from storage.index.definition import Index, IndexDefinition
+from storage.index.definition import Index
 from storage.journal.tree import TILE_SIZE_BYTES, JournalTree
+from storage.lifecycle import Phase
 from storage.outcomes import Committed
-from storage.retention import Retention
 from storage.statemap.state_map import StateMap
 
 CATALOGUE_TABLE = "$tables"
@@ -37,26 +35,23 @@ def table_id(name: str, created_seq: int) -> str:
     return f"{name}@{created_seq}"
 
 
-class CatalogueEntry(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A document of the catalogue table; its key is the table's name.
+class _Index(IndexDefinition, frozen=True, forbid_unknown_fields=True): ...
 
-    `created_seq` is the block that created the table. It is left out where that is this revision's own block
-    or, in the revision that drops a table, the previous one's. A dropped table keeps its retention.
-    """
 
-    name: str
-    indexes: tuple[IndexDefinition, ...]
-    state: Literal["active", "dropped"]
-    created_seq: int | None = None
-    retention: Retention | None = None
-    holds: tuple[Hold, ...] = ()
-    undropped_seq: int | None = None
-    """The newest block that restored the table."""
-    approvals: Approvals | None = None
-    released_by: tuple[Signature, ...] = ()
-    """The signatures of the hold that this revision releases."""
-    released_in: str | None = None
-    """The id of the copy of the ledger for which these signatures were given (`LedgerRow.copy_id`)."""
+class _Retention(Retention, frozen=True, forbid_unknown_fields=True): ...
+
+
+class CatalogueEntry(TableEntry, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The form that nodes require of an entry. They could not enforce a member that they do not know."""
+
+    indexes: tuple[_Index, ...]
+    retention: _Retention | None = None
+
+
+def decode_entry(payload: bytes) -> TableEntry:
+    """Decode a document of the catalogue. Raises msgspec.MsgspecError."""
+    msgspec.json.decode(payload, type=CatalogueEntry)
+    return msgspec.json.decode(payload, type=TableEntry)
 
 
 class _Information(msgspec.Struct, frozen=True):
@@ -68,7 +63,6 @@ class _Leaf(msgspec.Struct, frozen=True):
     version: int
 
 
-_decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 _decode_information = msgspec.json.Decoder(_Information).decode
 _decode_leaf = msgspec.json.Decoder(_Leaf).decode
 
@@ -88,7 +82,7 @@ class TableState:
     name: str
     number: int
     ledger: rows.LedgerRow
-    active: bool = True
+    entry: TableEntry
     last_seq: int = 0
     documents: int = 0
     revisions: int = 0
@@ -105,11 +99,6 @@ class TableState:
     kept_indexes: tuple[Index, ...] = ()
     """Indexes that writes maintain."""
     index_log: Bounds = NO_LOG
-    retention: Retention | None = None
-    holds: tuple[Hold, ...] = ()
-    undropped_seq: int = 0
-    """The newest block that restored the table, 0 if none did."""
-    approvals: Approvals | None = None
 
     def __post_init__(self) -> None:
         self.id = table_id(self.name, self.number)
@@ -118,18 +107,23 @@ class TableState:
         self.tag = hashlib.sha256(self.key_hash_prefix).hexdigest()[:_TAG_LENGTH]
         self.current_prefix = keys.current_of_table(self.ledger.number, self.number)
         self.revisions_prefix = keys.revisions_of_table(self.ledger.number, self.number)
+        self.take(self.entry)
 
     @property
-    def erase_after_days(self) -> int | None:
-        """Days without a change after which a document's contents are erased."""
-        return None if self.retention is None else self.retention.erase_after_days
+    def active(self) -> bool:
+        return self.entry.state == "active"
 
-    def define_indexes(self, definitions: Iterable[IndexDefinition]) -> None:
-        """Take the indexes of a catalogue document; those that are new are not built yet."""
+    @property
+    def definition(self) -> Table:
+        return Table(self.id, self.entry)
+
+    def take(self, entry: TableEntry) -> None:
+        """Take the table's next entry. New indexes are not built yet."""
+        self.entry = entry
         known = {each.number: each for each in self.indexes.values()}
         self.indexes = {
             each.name: known.get(each.created_seq) or Index(each, self.ledger.number, self.number)
-            for each in definitions
+            for each in entry.live_indexes
         }
 
 
@@ -187,7 +181,7 @@ class LedgerState:
 
     def __post_init__(self) -> None:
         self.number = self.row.number
-        self.tables[CATALOGUE_TABLE] = TableState(CATALOGUE_TABLE, CATALOGUE_NUMBER, self.row)
+        self.take_entry(CATALOGUE_NUMBER, TableEntry(CATALOGUE_TABLE, "active"))
 
     @property
     def size(self) -> int:
@@ -195,17 +189,25 @@ class LedgerState:
         return self.tree.size
 
     @property
+    def size_bytes(self) -> int:
+        """The size that a quota limits."""
+        return self.content_size_bytes + self.blocks_size_bytes
+
+    @property
+    def phase(self) -> Phase:
+        if not self.row.importing:
+            return "live"
+        return "copying" if self.replayed is None else "replaying"
+
+    @property
     def is_copy(self) -> bool:
         """Whether all blocks, seals and table changes too, come from another cluster for now."""
-        return self.row.importing and self.replayed is None
+        return self.phase == "copying"
 
     @property
     def has_rules(self) -> bool:
         """Whether a table has holds or approval rules, or one ever had to keep its contents."""
-        return bool(self.row.keep_days) or any(
-            each.holds or (each.approvals is not None and each.approvals.rules)
-            for each in self.tables.values()
-        )
+        return bool(self.row.keep_days) or any(each.entry.is_protected for each in self.tables.values())
 
     @property
     def unsealed_keys(self) -> int:
@@ -217,17 +219,21 @@ class LedgerState:
         """Whether no table with a new name can be created. The catalogue does not count."""
         return len(self.tables) > limits.TABLES_PER_LEDGER_MAX
 
-    def add_table(self, table: TableState) -> None:
-        """Take in a table that was created."""
-        before = self.tables.get(table.name)
-        if before is not None and before.erase_after_days is not None and before.size_bytes:
-            self.replaced[before.id] = before
-        self.tables[table.name] = table
+    def take_entry(self, seq: int, entry: TableEntry) -> TableState:
+        """Create or change a table by its checked entry in block `seq`."""
+        table = self.tables.get(entry.name)
+        if table is not None and not entry.is_creation:
+            table.take(entry)
+            return table
+        if table is not None and table.entry.erase_after_days is not None and table.size_bytes:
+            self.replaced[table.id] = table
+        self.tables[entry.name] = TableState(entry.name, seq, self.row, entry)
+        return self.tables[entry.name]
 
     def note_indexes(self) -> None:
         """Call when a table's indexes have changed. Those of an import are built after it."""
         for table in self.tables.values():
-            found = () if self.row.importing else table.indexes.values()
+            found = table.indexes.values() if self.phase == "live" else ()
             table.kept_indexes = tuple([each for each in found if each.is_kept])
         self.indexed = {name: table for name, table in self.tables.items() if table.kept_indexes}
 
@@ -243,7 +249,7 @@ class LedgerState:
         time never changes once it was reported. While transactions with earlier times are replayed, their
         times count.
         """
-        if self.row.importing:
+        if self.phase != "live":
             return self.last_at + 1
         return max(proposed_at, self.last_at + 1, self.closed_at + 1)
 
@@ -336,17 +342,10 @@ def first_outcome(block: rows.StoredBlock) -> Committed:
 def catalogue_table(disk: Disk, ledger: rows.LedgerRow, name: str, current: rows.Current) -> TableState:
     """The table described by the catalogue's revision at `current`. No index is built yet."""
     entry, prev_seq = _catalogue_entry(disk, ledger.number, name, current.seq, current.leaf_index)
-    created_seq = entry.created_seq
-    if created_seq is None:
-        created_seq = current.seq if entry.state == "active" else prev_seq
+    created_seq = entry.number(current.seq, prev_seq)
     if created_seq is None:
         raise InvariantBroken(f"ledger {ledger.number}: table {name!r} was dropped but never created")
-    table = TableState(name, created_seq, ledger, active=entry.state == "active")
-    table.retention, table.holds = entry.retention, entry.holds
-    table.undropped_seq, table.approvals = entry.undropped_seq or 0, entry.approvals
-    if table.active:
-        table.define_indexes(entry.indexes)
-    return table
+    return TableState(name, created_seq, ledger, entry)
 
 
 def replaced_table(disk: Disk, ledger: rows.LedgerRow, number: int) -> TableState:
@@ -384,22 +383,19 @@ def last_change(disk: Disk, stem: bytes, number: int) -> bytes | None:
 
 def table_changed(revision: rows.RevisionRow, seq: int) -> int | None:
     """The number of the table that a revision of the catalogue, in block `seq`, is about."""
-    entry = _decode_entry(revision.payload)
-    if entry.created_seq is not None:
-        return entry.created_seq
-    return seq if entry.state == "active" else revision.prev_seq
+    return decode_entry(revision.payload).number(seq, revision.prev_seq)
 
 
 def _catalogue_entry(
     disk: Disk, number: int, name: str, seq: int, leaf_index: int
-) -> tuple[CatalogueEntry, int | None]:
+) -> tuple[TableEntry, int | None]:
     key = keys.revisions_of_table(number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     stored = disk.get(key + keys.revision_suffix(seq, leaf_index))
     if stored is None:
         raise InvariantBroken(f"ledger {number}: the catalogue's entry for table {name!r} is missing")
     revision = rows.decode_revision(stored)
     try:
-        entry = msgspec.json.decode(revision.payload, type=CatalogueEntry)
+        entry = decode_entry(revision.payload)
     except msgspec.MsgspecError as error:
         raise InvariantBroken(f"ledger {number}: table {name!r} is unreadable: {error}") from error
     return entry, revision.prev_seq

@@ -1,5 +1,8 @@
 """Every bound of the storage package, with its unit in its name."""
 
+from stele.format.deprecation import moved
+from stele.rules.changes import RETENTION_DAYS_MAX
+
 PAYLOAD_SIZE_BYTES_MAX = 1 << 20
 """The largest canonical document."""
 
@@ -23,10 +26,6 @@ HOLDS_RESERVED_PER_PRINCIPAL_MAX = 5
 """A principal with so many holds on whole tables gets no reserved one."""
 HOLD_SIZE_BYTES_MAX = 4_096
 """A hold as canonical JSON. So a table's document has room for all holds, indexes and approval rules."""
-RETENTION_DAYS_MAX = 36_500
-HOLD_REASON_LENGTH_MAX = 1_000
-RELEASE_KEYS_MAX = 16
-"""Keys of which a quorum must sign the release of a hold."""
 
 APPROVAL_REQUESTS_PER_LEDGER_MAX = 100
 """Pending requests, each with a document."""
@@ -179,3 +178,5 @@ most."""
 UNSEALED_KEYS_KEPT_MAX = 65_536
 """Unsealed keys kept in memory. Beyond that, the next seal reads revisions from the journal again. It is
 never reached while seals are made."""
+
+moved(__name__, "stele.rules.changes")

@@ -179,10 +179,10 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     """A ledger's identity and settings.
 
     While it is `importing`, only imports add blocks. `awaits` is the newest block that erased contents which
-    were imported without them. `quota_size_bytes` limits the contents of its revisions; 0 is no limit.
+    were imported without them. `quota_size_bytes` limits its contents and blocks; 0 is no limit.
     The ledger cannot be deleted for `keep_days` after its latest block: the longest retention that one of its
     tables ever had. `corrected_from` is the latest time that a correction has set back, in microseconds since
-    the epoch. Corrections before LATEST_TIME_VERSION have prolonged `keep_days` instead.
+    the epoch. Corrections before protocol version 9 have prolonged `keep_days` instead.
     The expired idempotency keys of its first `forgotten_size` blocks have no rows any more. The last of them
     expired at `forgotten_until`, in microseconds since the epoch.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
@@ -407,7 +407,7 @@ def legacy_load(request_digest: bytes, last_line: int) -> FirstAnswer:
 def legacy_refusal(tx: bytes) -> FirstAnswer:
     """A refused request of store format 5, which refused its repetitions too.
 
-    It is stored under the whole hash of its key, where only apply/legacy.py looks.
+    It is stored under the whole hash of its key, where only apply/undated.py looks.
     """
     return FirstAnswer(b"", None, tx)
 

@@ -7,32 +7,27 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
-
 from stele.format.erasure import Erasure, parse_erasure
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import StateProof, key_hash
+from stele.rules.errors import RuleBroken
+from stele.rules.names import ProtectedTable, check_name_free, name_protection
 from storage import directory, keys, limits, rows
 from storage.apply.forgetting import expired_key, key_forgotten
 from storage.apply.machine import LedgerMachine
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.clearing import Clearing
+from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
-from storage.errors import (
-    BlockUnknown,
-    FormatUnknown,
-    LedgerReplaced,
-    LedgerUnknown,
-    NotSealed,
-    TableUnknown,
-)
+from storage.errors import BlockUnknown, FormatUnknown, LedgerReplaced, LedgerUnknown, NotSealed, TableUnknown
 from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
-from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
+from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, first_outcome
+from storage.legacy import Legacy, legacy_at
 from storage.outcomes import Committed, Refused
-from storage.retention import DAY_US, TableRules, holds_on
+from storage.retention import TableRules
 from storage.rows import Sealed
 from storage.view import View
 
@@ -105,13 +100,6 @@ class ExpirySearch(NamedTuple):
     revision: bytes = b""
 
 
-class ProtectedTable(NamedTuple):
-    """A table with rules. If it is dropped and has only a retention, that ends at `until_us`."""
-
-    id: str
-    until_us: int | None
-
-
 class Store:
     """One node's data. Not safe for use from several threads: the node's event loop owns it."""
 
@@ -172,6 +160,10 @@ class Store:
             self.engine.close()
         finally:
             self._lock.release()
+
+    @property
+    def legacy(self) -> Legacy:
+        return legacy_at(self.required_version)
 
     @property
     def required_version(self) -> int:
@@ -239,11 +231,6 @@ class Store:
             raise BlockUnknown(seq, state.size)
         return View(self.engine, state, seq)
 
-    def size_bytes(self, ledger: str) -> int:
-        """The size of a ledger's contents and blocks. Raises LedgerUnknown."""
-        state = self._state(ledger)
-        return state.content_size_bytes + state.blocks_size_bytes
-
     def usage(self, ledger: str) -> LedgerUsage:
         """Raises LedgerUnknown."""
         state = self._state(ledger)
@@ -273,22 +260,29 @@ class Store:
         found = state.tables.get(name)
         if found is None:
             raise TableUnknown(table)
+        table_id, retention, holds = found.id, found.entry.retention, found.entry.holds
         if number:
             self.view(ledger).check_table(table)
-            retention, holds = self.machine.rules_of(state, table, int(number))
-            approvals = found.approvals if found.id == table else None
-            return TableRules(
-                state.row.id, table, retention, holds, state.size - 1, approvals, state.row.copy_id
-            )
+            table_id, retention, holds, _ = self.machine.protection_of(state, table)
+        approvals = found.entry.approvals if found.id == table_id else None
         return TableRules(
-            state.row.id,
-            found.id,
-            found.retention,
-            found.holds,
-            state.size - 1,
-            found.approvals,
-            state.row.copy_id,
+            state.row.id, table_id, retention, holds, state.size - 1, approvals, state.row.copy_id
         )
+
+    def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
+        """The refusal of a table that would hide a protected one from reads. Raises LedgerUnknown."""
+        found = self.protected_tables(command.ledger, command.table)
+        present = self._state(command.ledger).tables.get(command.table)
+        if isinstance(command, UndropTable):
+            found.pop(command.table, None)
+        elif found and present is not None and present.active:
+            # Not left to `apply`, which might follow a drop that is in progress.
+            return Refused("table-exists", f"table {command.table!r} exists already")
+        try:
+            check_name_free(command.table, found, at_us)
+        except RuleBroken as error:
+            return Refused(error.code, str(error))
+        return None
 
     def protected_tables(self, ledger: str, name: str) -> dict[str, ProtectedTable]:
         """The tables with this name, in any case, that have a retention, holds or approval rules, by name.
@@ -297,15 +291,13 @@ class Store:
         """
         state, folded, found = self._state(ledger), name.lower(), {}
         for table in (each for each in state.tables.values() if each.name.lower() == folded):
-            keep_days = 0 if table.retention is None else table.retention.keep_days
-            has_rules = table.approvals is not None and bool(table.approvals.rules)
-            if has_rules or holds_on(table.holds) or (keep_days and table.active):
-                found[table.name] = ProtectedTable(table.id, None)
-            elif keep_days and table.revisions:
+            if table.entry.is_protected:
                 stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + table.name.encode() + b"\0"
                 _, newest = next(self.engine.scan(stem, keys.end_of(stem)))
-                until_us = rows.decode_revision(newest).at + keep_days * DAY_US
-                found[table.name] = ProtectedTable(table.id, min(until_us, limits.KEPT_UNTIL_US_MAX))
+                if kept := name_protection(
+                    table.definition, rows.decode_revision(newest).at, table.revisions > 0
+                ):
+                    found[table.name] = kept
         return found
 
     def last_signed_rules(self, ledger: str, ledger_id: bytes) -> tuple[bytes, int] | None:
@@ -318,9 +310,8 @@ class Store:
             return None
         catalogue, blocks = keys.revisions_of_table(state.number, CATALOGUE_NUMBER), []
         for key, row in self.engine.scan(catalogue, keys.end_of(catalogue)):
-            entry = msgspec.json.decode(rows.decode_revision(row).payload, type=CatalogueEntry)
-            rules = () if entry.approvals is None else entry.approvals.rules
-            if rules or any(each.release_quorum for each in entry.holds):
+            entry = decode_entry(rows.decode_revision(row).payload)
+            if entry.rules or any(each.release_quorum for each in entry.holds):
                 blocks.append(keys.place_of(key[-keys.REVISION_SUFFIX_SIZE_BYTES :])[0])
         return (state.row.id, max(blocks)) if blocks else None
 
@@ -348,10 +339,10 @@ class Store:
     def tables_that_expire(self) -> list[ExpiringTable]:
         """All tables whose contents expire, dropped ones too."""
         return [
-            ExpiringTable(ledger, state.row.id, table.id, table.erase_after_days)
+            ExpiringTable(ledger, state.row.id, table.id, table.entry.erase_after_days)
             for ledger, state in self.machine.ledgers.items()
             for table in (*state.tables.values(), *state.replaced.values())
-            if table.erase_after_days is not None
+            if table.entry.erase_after_days is not None
         ]
 
     def expired(
@@ -370,7 +361,7 @@ class Store:
         found = named if named.id == table.id else state.replaced.get(table.id)
         if found is None:
             return [], None
-        holds = holds_on(named.holds, None if found is named else found.id)
+        holds = named.entry.holds_on(None if found is named else found.id)
         prefix, expired, rows_read = found.current_prefix, list[tuple[str, int]](), 0
         for row_key, row in self.engine.scan(prefix + start.key.encode(), keys.end_of(prefix)):
             key = row_key[len(prefix) :].decode()

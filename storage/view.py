@@ -14,13 +14,7 @@ from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
 from storage.index.reading import WHOLE_INDEX, IndexAsOf, IndexInfo, IndexRange, described
-from storage.ledger_state import (
-    CATALOGUE_NUMBER,
-    CATALOGUE_TABLE,
-    LedgerState,
-    TableState,
-    catalogue_table,
-)
+from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, TableState, catalogue_table
 
 _LEAF_BITS = 32
 _LEAF_MAX = (1 << _LEAF_BITS) - 1
@@ -392,7 +386,7 @@ class View:
         now = self._state.tables.get(name)
         if now is None or self.seq >= self._state.size - 1:
             return now
-        if now.active and max(now.number, now.undropped_seq) <= self.seq:
+        if now.active and max(now.number, now.entry.undropped_seq or 0) <= self.seq:
             return now
         prefix = keys.revisions_of_table(self._state.number, CATALOGUE_NUMBER)
         entry = self._place(prefix + name.encode() + b"\0", self.seq)

@@ -16,7 +16,6 @@ from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
 from stele.format.expiring_key import expires_at
 from storage import limits
-from storage.command_versions import OWN_AGE_VERSION, STRICT_VERSION
 from storage.commands import (
     BuildIndex,
     CloseTime,
@@ -50,6 +49,7 @@ from storage.commands import (
     UndropTable,
 )
 from storage.index.encoding import encode
+from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION
 
 Place: TypeAlias = tuple[str, str, str]
 """Ledger, table and key of a document."""

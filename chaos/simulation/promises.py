@@ -348,7 +348,7 @@ def _state_of(machine: LedgerMachine) -> State:
                 each.id: (each.active, each.last_seq, each.documents, each.revisions, each.size_bytes)
                 for each in state.tables.values()
             },
-            {each.id: (each.retention, each.holds, each.approvals) for each in state.tables.values()},
+            {each.id: each.entry for each in state.tables.values()},
             dict(state.approval_requests),
             state.content_size_bytes,
         )

@@ -29,7 +29,7 @@ def review(machine: LedgerMachine, stamps: Stamps, ledger: str, rng: random.Rand
     state = machine.ledgers.get(ledger)
     if state is None:
         return []
-    holds = [(table.name, hold.id) for table in state.tables.values() for hold in table.holds]
+    holds = [(table.name, hold.id) for table in state.tables.values() for hold in table.entry.holds]
     if holds and rng.random() < 0.2:
         table, hold = rng.choice(sorted(holds))
         at, by = stamps.now_us(), "simulation"

@@ -9,19 +9,13 @@ from __future__ import annotations
 import asyncio
 import hmac
 import socket
-from typing import TYPE_CHECKING, cast
+from typing import Protocol, cast
 
 from consensus import limits
 from consensus.config import Address, ReplicaConfig
-from consensus.errors import (
-    ClusterDiffers,
-    IdentityRefused,
-    LeftBehind,
-    MalformedMessage,
-    VersionsDoNotMeet,
-)
+from consensus.errors import ClusterDiffers, IdentityRefused, LeftBehind, MalformedMessage, VersionsDoNotMeet
 from consensus.membership import Location
-from consensus.raft.messages import decode_frame, encode
+from consensus.raft.messages import Message, Notice, decode_frame, encode
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import (
     PROTOCOL_VERSION_MAX,
@@ -37,8 +31,19 @@ from consensus.wire.handshake import (
 from consensus.wire.handshake import decode as decode_handshake
 from consensus.wire.tls import certified_uri, member_uri
 
-if TYPE_CHECKING:
-    from consensus.wire.transport import TcpTransport
+
+class Owner(Protocol):
+    """The transport that accepted a link."""
+
+    recovery_proof: RecoveryProof
+    known: KnownMembership
+
+    def accepts(self, peer_id: str, known: KnownMembership) -> bool: ...
+    def deliver(self, sender_id: str, message: Message | Notice) -> None: ...
+    def gave_up(self, peer_id: str, known: KnownMembership) -> bool: ...
+    def identified(self, link: Inbound, hello: Hello) -> None: ...
+    def inbound_lost(self, link: Inbound, sender_id: str | None) -> None: ...
+    def refuse(self, sender_id: str | None, error: Exception) -> None: ...
 
 
 def _watch_for_silence(transport: asyncio.BaseTransport) -> None:
@@ -63,7 +68,7 @@ def _watch_for_silence(transport: asyncio.BaseTransport) -> None:
 class Inbound(asyncio.Protocol):
     """The receiving end: an unauthenticated peer until its Hello is accepted, then one member's messages."""
 
-    def __init__(self, owner: TcpTransport, config: ReplicaConfig, *, secured: bool) -> None:
+    def __init__(self, owner: Owner, config: ReplicaConfig, *, secured: bool) -> None:
         self._owner = owner
         self._config = config
         self._secured = secured

@@ -1,8 +1,7 @@
 """Refuses commands that would take a ledger's contents and blocks over its quota.
 
-`apply` counts only the contents of documents, and its results must not change. Blocks hold keys and the text
-of statements, and each change of a table stores all its rules again, so the leader counts these before it
-proposes a command. Commands that are already queued are not counted, and may exceed the quota once.
+`apply` checks writes again, by the same definition (storage/capacity.py). Only the leader bounds the commands
+that may exceed the quota: each change of a table stores all its rules again, and a DELETE its statement.
 """
 
 from __future__ import annotations
@@ -11,6 +10,8 @@ from collections.abc import Callable
 
 from node import limits
 from node.ledger.committer import CommitError, Overloaded
+from storage.capacity import quota_refusal
+from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     Command,
     CreateIndex,
@@ -22,6 +23,8 @@ from storage.commands import (
     Transact,
     UndropTable,
 )
+from storage.ledger_state import LedgerState
+from storage.legacy import legacy_at
 from storage.store import Store
 
 # Erasures, holds and drops are always admitted: writes, releases and creations bound their number.
@@ -50,7 +53,7 @@ class Quotas:
         info = self._store.ledger(wanted.ledger)
         if info is None or not info.quota_size_bytes or wanted.ledger_id not in (b"", info.id):
             return
-        refusal = _why_refused(wanted, self._store.size_bytes(info.name), info.quota_size_bytes)
+        refusal = _why_refused(wanted, self._store.machine.ledgers[info.name])
         if refusal is None:
             return
         # A repeated write must get its first answer: a refusal would claim that nothing was written.
@@ -68,15 +71,14 @@ class Quotas:
         return self._store.has_lines(command.ledger, key, first, first + len(command.operations))
 
 
-def _why_refused(command: Transact | _CHANGING_TABLES, size_bytes: int, quota_size_bytes: int) -> str | None:
+def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> str | None:
+    size_bytes, quota_size_bytes = state.size_bytes, state.row.quota_size_bytes
     held = f"ledger {command.ledger!r} holds {size_bytes} bytes of contents and blocks"
     way_out = "raise the quota, or erase contents"
     if isinstance(command, Transact):
         if any(each.op == "put" for each in command.operations):
-            added = len(command.information) + sum(len(each.payload) for each in command.operations)
-            if size_bytes + added <= quota_size_bytes:
-                return None
-            return f"{held}, {added} more would exceed its quota of {quota_size_bytes}: {way_out}"
+            refused = quota_refusal(state, command.operations, command.information, legacy_at(LATEST_VERSION))
+            return None if refused is None else refused.detail
         if not command.information:
             return None  # Each document can be deleted only once.
         way_out = f"delete by key instead of with a statement, {way_out}"

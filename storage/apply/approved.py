@@ -1,4 +1,4 @@
-"""Checks signatures of writes and erasures against a table's approval rules (stele.format.signed_write).
+"""Verifies the signatures of commands, and asks `stele.rules` whether they suffice.
 
 Deterministic, like all of apply: every replica comes to the same result.
 """
@@ -13,26 +13,23 @@ from stele.format.block import commitment
 from stele.format.erasure import Erasure
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import (
-    ApprovalRule,
     Approvals,
     Signed,
     SignerKey,
-    disagreeing,
-    erasure_statement,
-    lacking,
+    check_rules,
     rules_statement,
     signers_of,
     transaction_nonce,
     write_statement,
 )
+from stele.rules.erasure import Protection
+from stele.rules.errors import RuleBroken
+from stele.rules.writes import check_names, check_write, restricts_writes
 from storage import limits, rows
 from storage.apply.transition import Transition
-from storage.approval_requests import demanded
-from storage.command_versions import OWN_AGE_VERSION, OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.commands import ChangeApprovals, Operation, SetApprovals, SignedOperation, Transact
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
-from storage.retention import DAY_US, expires_sooner
 
 _OVERLOADED = Refused("overloaded", "concurrent writes have too many signatures; repeat this one")
 _NOT_ALONE = Refused("signature-invalid", "a signed write is the only one of its document in a transaction")
@@ -61,7 +58,7 @@ def write_refusal(
             signers = checked
         if command.signed:
             written.add((operation.table, operation.key))
-        refused = _rule_refusal(table, operation.op, signers, f"document {operation.key!r}")
+        refused = _rule_refusal(table, operation, signers)
         if refused is not None:
             return refused
     return None
@@ -77,15 +74,15 @@ def lines_refused(
 
     `signed` is empty if no line is signed. All lines are refused if the entry has too many signatures.
     """
-    if not signed and all(
-        state.tables[name].approvals is None for name in {each.table for each in operations}
+    if not signed and not any(
+        restricts_writes(state.tables[name].entry) for name in {each.table for each in operations}
     ):
         return {}
     found = {}
     counts = Counter([(each.table, each.key) for each in operations]) if signed else Counter()
     for index, operation in enumerate(operations):
         table, line = state.tables[operation.table], signed[index] if signed else None
-        if table.approvals is None and line is None:
+        if line is None and not restricts_writes(table.entry):
             continue
         signers: tuple[SignerKey, ...] | Refused = ()
         if line is not None:
@@ -97,11 +94,7 @@ def lines_refused(
             )
         if signers is _OVERLOADED:
             return _OVERLOADED
-        refused = (
-            signers
-            if isinstance(signers, Refused)
-            else _rule_refusal(table, operation.op, signers, f"document {operation.key!r}")
-        )
+        refused = signers if isinstance(signers, Refused) else _rule_refusal(table, operation, signers)
         if refused is not None:
             found[index] = refused
     return found
@@ -187,35 +180,19 @@ def _signers(
 def misnamed(
     transition: Transition, table: TableState | None, signers: Iterable[SignerKey]
 ) -> Refused | None:
-    """The refusal of signatures in which an approver takes another name than the table's rules give them.
-
-    Signatures are counted by key. Journals, receipts and reports show the name that is stated with it.
-    """
-    if table is None or transition.required_version < STRICT_VERSION:
+    """The refusal of signatures in which an approver takes another name than the table's rules give them."""
+    if table is None or transition.legacy.accepts_any_signer_name:
         return None
     try:
-        check_names(table.name, table.approvals, signers)
+        check_names(table.entry, signers)
     except InvalidSignedWrite as error:
         return Refused("signature-invalid", str(error))
     return None
 
 
-def check_names(table: str, approvals: Approvals | None, signers: Iterable[SignerKey]) -> None:
-    """Raises InvalidSignedWrite for an approver who takes another name than these rules give them."""
-    rules = () if approvals is None else approvals.rules
-    known = [SignerKey.parse(each) for rule in rules for each in rule.approvers]
-    for signer in signers:
-        names = [each.name for each in known if each.identity == signer.identity]
-        if names and signer.name not in names:
-            raise InvalidSignedWrite(
-                f"{names[0]} has signed as {signer.name}, but the rules of table {table!r} name this key "
-                f"{names[0]}: sign again as {names[0]}"
-            )
-
-
 def _check_nonce(state: LedgerState, transition: Transition, statement: bytes, nonce: str | None) -> None:
     """Raises InvalidSignedWrite for signatures of a request that has ended, or of another copy."""
-    if state.row.importing or nonce == state.row.copy_id:
+    if state.phase != "live" or nonce == state.row.copy_id:
         return
     waiting = [each.statement_hash for each in state.approval_requests.values() if each.nonce == nonce]
     if not waiting:
@@ -225,84 +202,60 @@ def _check_nonce(state: LedgerState, transition: Transition, statement: bytes, n
         )
     # A node could show a change with the nonce of an unrelated request, which no refusal of the change ends.
     if (
-        transition.required_version >= OWN_STATEMENT_VERSION
+        not transition.legacy.accepts_nonce_of_any_request
         and hashlib.sha256(statement).digest() not in waiting
     ):
         raise InvalidSignedWrite("the signatures have the nonce of a request for another change")
 
 
-def _rule_refusal(
-    table: TableState, operation: str, signers: Sequence[SignerKey], what: str
-) -> Refused | None:
-    rule = None if table.approvals is None else table.approvals.rule(operation)
-    missing = 0 if rule is None else lacking(rule, signers)
-    if rule is None or not missing:
-        return None
-    return _required(table, rule, missing, f"{operation} of {what}", operation)
-
-
-def _required(table: TableState, rule: ApprovalRule, missing: int, what: str, ask: str) -> Refused:
-    names = ", ".join(each.partition("+")[0] for each in rule.approvers)
-    detail = (
-        f"{what} in table {table.name!r} needs the signatures of {rule.required} of {names}, and {missing} "
-        f"are missing: ask for them with `stele approval {ask}`"
-    )
-    return Refused("approval-required", detail)
+def _rule_refusal(table: TableState, operation: Operation, signers: Sequence[SignerKey]) -> Refused | None:
+    try:
+        check_write(table.entry, operation.op, operation.key, signers)
+    except RuleBroken as error:
+        return Refused(error.code, str(error))
+    return None
 
 
 def erasure_refusal(
     state: LedgerState,
     transition: Transition,
-    number: int,
     erasure: Erasure,
     signed: Signed | None,
     at_us: int,
     written_at_us: int = 0,
 ) -> Refused | None:
-    """The refusal of an erasure in table `number` that has an invalid signature or lacks approvals.
+    """The refusal of an erasure that has an invalid signature or lacks approvals.
 
-    Contents that have expired by the table's retention need no approval. `written_at_us` is the latest time
-    of the erased revisions: after a correction of the time, the document's newest one may be dated earlier.
+    `written_at_us` is the latest time of the erased revisions: after a correction of the time, the document's
+    newest one may be dated earlier.
     """
-    table = state.tables.get(erasure.table.partition("@")[0])
-    if table is not None and table.number != number:
-        table = None  # A table can be dropped only once its rules are removed.
+    table = state.tables[erasure.table.partition("@")[0]]
     found: tuple[SignerKey, ...] | Refused = ()
     if signed is not None:
-        key, versions = erasure.key, erasure.versions
-        statement = erasure_statement(
-            state.row.id.hex(), erasure.table, key, versions, erasure.reason, signed.expires, signed.nonce
-        )
-        found = _signers(state, transition, table, statement, signed)
+        statement = erasure.statement(state.row.id.hex(), signed)
+        found = _signers(state, transition, table if table.id == erasure.table else None, statement, signed)
     if isinstance(found, Refused):
         return found
-    if table is None:
+    protection = Protection.of(erasure.table, table.definition, None)
+    if protection.rule is None:
         return None
-    refused = _rule_refusal(table, "erase", found, f"document {erasure.key!r}")
-    if refused is None or _has_expired(transition, table, erasure.key, at_us, written_at_us):
-        return None
-    return refused
-
-
-def _has_expired(transition: Transition, table: TableState, key: str, at_us: int, written_at_us: int) -> bool:
-    if table.erase_after_days is None:
-        return False
-    stem = table.revisions_prefix + key.encode() + b"\0"
-    _, newest = next(transition.revisions(stem, stem))
-    changed_at_us = rows.decode_revision(newest).at
-    if transition.required_version >= OWN_AGE_VERSION:
+    stem = table.revisions_prefix + erasure.key.encode() + b"\0"
+    changed_at_us = rows.decode_revision(next(transition.revisions(stem, stem))[1]).at
+    if not transition.legacy.expires_by_newest_revision:
         changed_at_us = max(changed_at_us, written_at_us)
-    if at_us < changed_at_us + table.erase_after_days * DAY_US:
-        return False
-    # A replica whose own clock disagrees stops here. This checks the entry's time, not `at_us`: imported
-    # blocks may have any time, and erase only a copy.
-    transition.check_time(transition.at)
-    return True
+    try:
+        if protection.check_approved(erasure.key, found, changed_at_us, at_us):
+            # A replica whose own clock disagrees stops here. This checks the entry's time, not `at_us`:
+            # imported blocks may have any time, and erase only a copy.
+            transition.check_time(transition.at)
+    except RuleBroken as error:
+        return Refused(error.code, str(error))
+    return None
 
 
 def rules_replaced(table: TableState, command: SetApprovals) -> Refused | None:
     """The refusal of a change that is based on other rules than the present ones."""
-    since = 0 if table.approvals is None else table.approvals.since
+    since = 0 if table.entry.approvals is None else table.entry.approvals.since
     if not isinstance(command, ChangeApprovals) or command.replaced in (None, since):
         return None
     detail = (
@@ -315,51 +268,14 @@ def rules_replaced(table: TableState, command: SetApprovals) -> Refused | None:
 def changed_rules(
     state: LedgerState, transition: Transition, table: TableState, command: SetApprovals
 ) -> Approvals | Refused:
-    """The table's new rules, if the approvers that the current ones require have signed them."""
-    present = table.approvals
-    after = Approvals(state.size, command.rules, command.signed)
-    transition.signatures_left -= 0 if command.signed is None else len(command.signed.signatures)
+    """The table's new rules, unless their signatures are for another occasion. Raises InvalidSignedWrite."""
+    signed, present = command.signed, table.entry.approvals
+    transition.signatures_left -= 0 if signed is None else len(signed.signatures)
     if transition.signatures_left < 0:
         return _OVERLOADED
-    try:
-        at_us = state.next_at(transition.at)
-        agreeing = demanded(present, command)
-        lacks = disagreeing(state.row.id.hex(), table.id, present, after, at_us, agreeing)
-        # After `disagreeing`, which refuses rules that no statement can have.
-        if (signed := command.signed) is not None:
-            since = None if present is None else present.since
-            statement = rules_statement(
-                state.row.id.hex(), table.id, since, command.rules, signed.expires, signed.nonce
-            )
-            _check_nonce(state, transition, statement, signed.nonce)
-    except InvalidSignedWrite as error:
-        return Refused("rule-refused", str(error))
-    if lacks is None:
-        keys = () if command.signed is None else command.signed.signatures
-        return misnamed(transition, table, [SignerKey.parse(each.key) for each in keys]) or after
-    is_removed = present is not None and len(command.rules) < len(present.rules)
-    return _required(table, *lacks, "a change of the rules", "unrequire" if is_removed else "require")
-
-
-def rules_in_force(table: TableState, what: str) -> Refused | None:
-    """The refusal of an action (`what`) that would remove a table's approval rules without its approvers."""
-    if table.approvals is None or not table.approvals.rules:
-        return None
-    detail = (
-        f"{what} would end the approval rules of table {table.name!r}: have them removed first, with "
-        "`stele approval unrequire`"
-    )
-    return Refused("approval-required", detail)
-
-
-def expiry_refusal(table: TableState, erase_after_days: int | None) -> Refused | None:
-    """The refusal to let contents expire sooner if erasing them needs approvals: an expiry needs none."""
-    if not expires_sooner(table.erase_after_days, erase_after_days):
-        return None
-    if table.approvals is None or table.approvals.rule("erase") is None:
-        return None
-    detail = (
-        f"contents of table {table.name!r} would expire sooner, and erasing them needs approvals: have the "
-        "rule for 'erase' removed first, with `stele approval unrequire`"
-    )
-    return Refused("approval-required", detail)
+    if signed is not None:
+        check_rules(command.rules)  # Some invalid rules have no statement.
+        ledger, since = state.row.id.hex(), None if present is None else present.since
+        statement = rules_statement(ledger, table.id, since, command.rules, signed.expires, signed.nonce)
+        _check_nonce(state, transition, statement, signed.nonce)
+    return Approvals(state.size, command.rules, signed)

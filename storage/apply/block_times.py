@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from stele.format.time_correction import correction_information_bytes
 from stele.format.times import format_time
-from storage import keys, limits, rows
+from storage import limits
 from storage.apply.transact import append_record
 from storage.apply.transition import Transition
-from storage.command_versions import LATEST_TIME_VERSION
 from storage.commands import CloseTime, CorrectTime
 from storage.ledger_state import LedgerState
+from storage.legacy import prolonged_days
 from storage.outcomes import Committed, LedgerChanged, Refused
-from storage.retention import prolonged_days
 
 
 def close_time(state: LedgerState, transition: Transition, command: CloseTime) -> LedgerChanged:
@@ -65,11 +62,7 @@ def keep_longer(state: LedgerState, transition: Transition, at: int) -> None:
 
     A compromised leader may set it back to 1971, also before the ledger gets a retention.
     """
-    if transition.required_version >= LATEST_TIME_VERSION:
-        row = msgspec.structs.replace(state.row, corrected_from=max(state.row.corrected_from, state.last_at))
+    if transition.legacy.correction_prolongs_days:
+        transition.change_row(state, keep_days=prolonged_days(state.row.keep_days, state.last_at, at))
     else:
-        keep_days = prolonged_days(state.row.keep_days, state.last_at, at)
-        row = msgspec.structs.replace(state.row, keep_days=keep_days)
-    if row != state.row:
-        state.row = row
-        transition.put(keys.ledger_row(state.name), rows.encode(row))
+        transition.change_row(state, corrected_from=max(state.row.corrected_from, state.last_at))

@@ -7,19 +7,23 @@ Deterministic, like all of apply.
 from __future__ import annotations
 
 from base64 import b64encode
-from typing import Literal
+from functools import partial
 
-import msgspec
+from msgspec.structs import replace
 
-from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_release, release_key
-from stele.format.signed_write import Signature
-from storage import keys, limits, rows
-from storage.apply.approved import changed_rules, expiry_refusal, rules_in_force, rules_replaced
+from stele.format.signed_write import Signature, SignerKey
+from stele.rules.changes import check_change, is_former
+from stele.rules.errors import RuleBroken
+from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
+from storage import limits
+from storage.apply.approved import changed_rules, misnamed, rules_replaced
 from storage.apply.erasure import find_table
+from storage.apply.index_building import build, give_up
 from storage.apply.transact import append_block
 from storage.apply.transition import Transition
+from storage.capacity import hold_refusal, table_refusal
 from storage.commands import (
     BuildIndex,
     CreateIndex,
@@ -32,147 +36,174 @@ from storage.commands import (
     ReleaseHold,
     SetApprovals,
     SetRetention,
-    SignedRelease,
     UndropTable,
 )
 from storage.errors import TableDropped
-from storage.index.building import build, give_up
 from storage.index.change_log import NO_LOG
-from storage.index.definition import Index, IndexDefinition, IndexInvalid, Progress, check
-from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, LedgerState, TableState
-from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
-from storage.retention import (
-    Retention,
-    RuleInvalid,
-    check_hold,
-    check_place_for,
-    check_retention,
-    holds_on,
-)
+from storage.index.definition import Progress
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, table_id
+from storage.legacy import is_twin, waived_for
+from storage.outcomes import LedgerChanged, Outcome, Refused
 
-CatalogueChange = (
-    CreateTable
-    | DropTable
-    | UndropTable
-    | CreateIndex
-    | DropIndex
-    | SetRetention
-    | PlaceHold
-    | ReleaseHold
-    | SetApprovals
+_OfTable = (
+    DropTable | UndropTable | CreateIndex | DropIndex | SetRetention | PlaceHold | ReleaseHold | SetApprovals
 )
+CatalogueChange = CreateTable | _OfTable
+_UNCHANGED = LedgerChanged(created=False)
 
 
 def change_catalogue(
     state: LedgerState, transition: Transition, command: CatalogueChange | BuildIndex
 ) -> Outcome:
     """Applies a change of a table, its indexes or its rules, or refuses it."""
+    if isinstance(command, BuildIndex):
+        return _build_index(state, transition, command)
+    table = state.tables.get(command.table)
     try:
-        return _change(state, transition, command)
-    except (RuleInvalid, InvalidSignedWrite) as error:
+        entry = _next_entry(state, transition, table, command)
+        if not isinstance(entry, TableEntry):
+            return entry
+        before = None if table is None else table.definition
+        after = Table(table_id(entry.name, entry.created_seq or state.size), entry)
+        at_us = state.next_at(transition.at)
+        check_change(state.row.id.hex(), before, after, state.size, at_us, waived_for(command))
+    except RuleBroken as error:
+        return Refused(error.code, str(error))
+    except InvalidSignedWrite as error:
         return Refused("rule-refused", str(error))
+    refused = table_refusal(state, entry, state.size, transition.legacy)
+    if isinstance(command, PlaceHold) and not transition.legacy.reserves_no_holds:
+        refused = refused or hold_refusal(entry.holds)
+    if isinstance(command, SetApprovals) and command.signed is not None:
+        signers = [SignerKey.parse(each.key) for each in command.signed.signatures]
+        refused = refused or misnamed(transition, table, signers)
+    return refused or _write(state, transition, command, entry)
 
 
-def _change(state: LedgerState, transition: Transition, command: CatalogueChange | BuildIndex) -> Outcome:
-    """Like `change_catalogue`. Raises RuleInvalid and InvalidSignedWrite before anything is written."""
-    match command:
-        case CreateTable():
-            return _create_table(state, transition, command)
-        case DropTable():
-            return _drop_table(state, transition, command)
-        case UndropTable():
-            return _undrop_table(state, transition, command)
-        case CreateIndex():
-            return _create_index(state, transition, command)
-        case DropIndex():
-            return _drop_index(state, transition, command)
-        case BuildIndex():
-            return _build_index(state, transition, command)
-        case SetRetention():
-            return _set_retention(state, transition, command)
-        case PlaceHold():
-            return _place_hold(state, transition, command)
-        case ReleaseHold():
-            return _release_hold(state, transition, command)
-        case SetApprovals():
-            return _set_approvals(state, transition, command)
-
-
-def _create_table(state: LedgerState, transition: Transition, command: CreateTable) -> Outcome:
-    table = state.tables.get(command.table)
-    if table is not None and table.active:
-        return Refused("table-exists", f"table {command.table!r} exists already")
-    if table is None and state.has_all_tables:
-        detail = f"ledger {state.name!r} has {limits.TABLES_PER_LEDGER_MAX} tables, the most it can have"
-        return Refused("table-limit", f"{detail}: use the name of a dropped one, or another ledger")
-    holds = () if table is None else table.holds
-    if holds_on(holds):
-        return Refused("held", f"a dropped table {command.table!r} has holds: release them, or undrop it")
-    # The other holds are on former tables with this name.
-    entry = CatalogueEntry(command.table, (), "active", holds=holds)
-    outcome = _write(state, transition, command, entry)
-    state.add_table(TableState(command.table, outcome.seq, state.row, holds=holds))
-    return outcome
-
-
-def _drop_table(state: LedgerState, transition: Transition, command: DropTable) -> Outcome:
-    table = _active_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    holds = holds_on(table.holds)
-    if holds:
-        detail = f"table {table.name!r} has holds, such as {holds[0].id}: release them first"
-        return Refused("held", detail)
-    refused = rules_in_force(table, "dropping it")
-    if refused is not None:
-        return refused
-    outcome = _write(state, transition, command, _entry(state, transition, table, "dropped"))
-    table.active = False
-    for index in list(table.indexes.values()):
-        _forget(state, transition, table, index)
-    return outcome
-
-
-def _undrop_table(state: LedgerState, transition: Transition, command: UndropTable) -> Outcome:
-    """Restores a dropped table with its documents and its retention, but without indexes."""
-    table = state.tables.get(command.table)
+def _next_entry(
+    state: LedgerState, transition: Transition, table: TableState | None, command: CatalogueChange
+) -> TableEntry | Refused | LedgerChanged:
+    """The entry that a command asks for, which the rules may yet forbid. Raises InvalidSignedWrite."""
+    if isinstance(command, CreateTable):
+        # Holds on former tables with this name pass to the new one.
+        return TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
     if table is None:
-        return Refused("table-unknown", f"there is no table {command.table_id!r}")
-    if table.id != command.table_id:
+        named = command.table_id if isinstance(command, UndropTable) else command.table
+        return Refused("table-unknown", f"there is no table {named!r}")
+    if refused := _wrong_table(table, command):
+        return refused
+    indexes = table.entry.live_indexes
+    entry = replace(table.entry, created_seq=table.number, indexes=indexes, released_by=(), released_in=None)
+    match command:
+        case DropTable():
+            return replace(entry, state="dropped")
+        case UndropTable():
+            return replace(entry, state="active", undropped_seq=state.size)
+        case CreateIndex():
+            index = IndexDefinition(command.index, state.size, command.fields, command.unique)
+            return replace(entry, indexes=(*indexes, index))
+        case DropIndex():
+            return _without_index(entry, command)
+        case SetRetention():
+            expiry = entry.erase_after_days if command.keeps_expiry else command.erase_after_days
+            wanted = Retention(command.keep_days, expiry)
+            return _UNCHANGED if wanted == entry.retention else replace(entry, retention=wanted)
+        case PlaceHold():
+            return _with_hold(state, transition, Table(table.id, entry), command)
+        case ReleaseHold():
+            return _without_hold(state, Table(table.id, entry), command)
+        case SetApprovals():
+            if command.rules == entry.rules:
+                return _UNCHANGED
+            found = rules_replaced(table, command) or changed_rules(state, transition, table, command)
+            return found if isinstance(found, Refused) else replace(entry, approvals=found)
+
+
+def _wrong_table(table: TableState, command: _OfTable) -> Refused | None:
+    """The refusal of a command for a table that was replaced, or is not in the state that it expects."""
+    if isinstance(command, UndropTable):
+        if table.id != command.table_id:
+            detail = (
+                f"{table.id!r} took the name of {command.table_id!r}, which can therefore not be restored; "
+                f"history('{command.table_id}') still has its revisions"
+            )
+            return Refused("table-exists", detail)
+        return Refused("table-exists", f"table {table.id!r} was not dropped") if table.active else None
+    if command.table_id not in ("", table.id) and not isinstance(command, PlaceHoldById):
+        return Refused("table-dropped", str(TableDropped(table.name, replaced=True)))
+    if not table.active and not isinstance(command, SetRetention | PlaceHold | ReleaseHold):
+        return Refused("table-dropped", f"table {command.table!r} was dropped before")
+    return None
+
+
+def _without_index(entry: TableEntry, command: DropIndex) -> TableEntry | Refused:
+    index = next((each for each in entry.indexes if each.name == command.index), None)
+    if index is None:
+        return Refused("index-unknown", f"table {entry.name!r} has no index {command.index!r}")
+    if command.created_seq not in (None, index.created_seq):
         detail = (
-            f"{table.id!r} took the name of {command.table_id!r}, which can therefore not be restored; "
-            f"history('{command.table_id}') still has its revisions"
+            f"index {command.index!r} of block {command.created_seq} was dropped; block {index.created_seq} "
+            "has created another one of that name"
         )
-        return Refused("table-exists", detail)
-    if table.active:
-        return Refused("table-exists", f"table {table.id!r} was not dropped")
-    entry = msgspec.structs.replace(_entry(state, transition, table, "active"), undropped_seq=state.size)
-    outcome = _write(state, transition, command, entry)
-    table.active, table.undropped_seq = True, outcome.seq
-    return outcome
+        return Refused("index-unknown", detail)
+    return replace(entry, indexes=tuple([each for each in entry.indexes if each is not index]))
 
 
-def _create_index(state: LedgerState, transition: Transition, command: CreateIndex) -> Outcome:
-    """Defines an index, and builds it at once when the table is small."""
-    table = _active_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    if command.index in table.indexes:
-        return Refused("index-exists", f"table {table.name!r} has an index {command.index!r} already")
-    if len(table.indexes) >= limits.INDEXES_PER_TABLE_MAX:
-        detail = f"table {table.name!r} has {limits.INDEXES_PER_TABLE_MAX} indexes, the most it can have"
-        return Refused("index-limit", detail)
-    try:
-        check(command.index, command.fields)
-    except IndexInvalid as error:
-        return Refused("index-invalid", str(error))
-    definition = IndexDefinition(state.size, command.fields, command.index, command.unique)
-    definitions = *(each.definition for each in table.indexes.values()), definition
-    outcome = _write(state, transition, command, _entry(state, transition, table, "active", definitions))
-    table.define_indexes(definitions)
-    if not state.row.importing:  # At the end of an import, all indexes are begun.
+def _with_hold(
+    state: LedgerState, transition: Transition, table: Table, command: PlaceHold
+) -> TableEntry | Refused:
+    former = None
+    if isinstance(command, PlaceHoldById) and command.table_id != table.id:
+        former = command.table_id
+        if not is_former(table, former, partial(find_table, state, transition)):
+            return Refused("table-unknown", f"there is no table {former!r}")
+    release = command.release_keys, command.release_quorum
+    hold = Hold(state.size, command.by, command.reason, command.key, command.prefix, *release, former)
+    return replace(table.entry, holds=(*table.entry.holds, hold))
+
+
+def _without_hold(state: LedgerState, table: Table, command: ReleaseHold) -> TableEntry | Refused:
+    hold = next((each for each in table.entry.holds if each.id == command.hold), None)
+    if hold is None:
+        return Refused("hold-unknown", f"table {command.table!r} has no hold {command.hold}")
+    # The entry does not record all of these: a key may have signed twice.
+    check_release(state.row.id.hex(), table.id, hold, command.signatures, state.row.copy_id)
+    signed = {} if is_twin(command) else dict(command.signatures)
+    names = {release_key(each): each for each in hold.release_keys}
+    return replace(
+        table.entry,
+        holds=tuple([each for each in table.entry.holds if each is not hold]),
+        released_by=tuple([Signature(names[key], b64encode(each).decode()) for key, each in signed.items()]),
+        released_in=state.row.copy_id if signed else None,
+    )
+
+
+def _write(
+    state: LedgerState, transition: Transition, command: CatalogueChange, entry: TableEntry
+) -> Outcome:
+    """Commits a checked entry, and begins or ends indexes as it says."""
+    before = state.tables.get(entry.name)
+    indexes = [] if before is None else list(before.indexes.values())
+    if before is not None and before.entry.is_creation and entry.state == "dropped":
+        entry = replace(entry, created_seq=None)  # See `TableEntry.number`.
+    payload = entry.encode()
+    if len(payload) > limits.PAYLOAD_SIZE_BYTES_MAX:  # Verifiers and imports would refuse it.
+        detail = (
+            f"table {entry.name!r} would have {len(payload)} bytes of indexes, holds and rules, and the "
+            f"limit is {limits.PAYLOAD_SIZE_BYTES_MAX}: give shorter reasons, or release holds"
+        )
+        return Refused("rule-refused", detail)
+    operation = Operation("put", CATALOGUE_TABLE, entry.name, payload, command.salt)
+    outcome = append_block(state, transition, command.tx, command.by, None, [operation])
+    transition.record_commit(state, outcome)
+    table = transition.take_entry(state, outcome.seq, entry)
+    for index in indexes:
+        if index.definition.name not in table.indexes:
+            # Its bytes leave the files later (storage/clearing.py).
+            give_up(state, transition, table, index, Progress("dropped"))
+    if isinstance(command, CreateIndex) and state.phase == "live":  # The end of an import begins all indexes.
         begin_indexes(state, transition, table)
-        build(state, transition, table, table.indexes[command.index])
+        build(state, transition, table, table.indexes[command.index])  # A small table is done at once.
     return outcome
 
 
@@ -181,125 +212,6 @@ def begin_indexes(state: LedgerState, transition: Transition, table: TableState)
     state.note_indexes()
     if table.index_log == NO_LOG:
         transition.indexes.begin_log(table, state.size - 1)
-
-
-def _drop_index(state: LedgerState, transition: Transition, command: DropIndex) -> Outcome:
-    table = _active_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    index = table.indexes.get(command.index)
-    if index is None:
-        return Refused("index-unknown", f"table {table.name!r} has no index {command.index!r}")
-    if command.created_seq not in (None, index.number):
-        detail = (
-            f"index {command.index!r} of block {command.created_seq} was dropped; block {index.number} has "
-            "created another one of that name"
-        )
-        return Refused("index-unknown", detail)
-    definitions = tuple([each.definition for each in table.indexes.values() if each is not index])
-    outcome = _write(state, transition, command, _entry(state, transition, table, "active", definitions))
-    _forget(state, transition, table, index)
-    return outcome
-
-
-def _set_retention(state: LedgerState, transition: Transition, command: SetRetention) -> Outcome:
-    table = _known_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    wanted = Retention(
-        command.keep_days, table.erase_after_days if command.keeps_expiry else command.erase_after_days
-    )
-    if wanted == table.retention:
-        return LedgerChanged(created=False)
-    check_retention(table.retention, wanted)
-    refused = expiry_refusal(table, wanted.erase_after_days)
-    if refused is not None:
-        return refused
-    outcome = _write_rules(state, transition, command, table, wanted, table.holds)
-    if command.keep_days > state.row.keep_days:
-        state.row = msgspec.structs.replace(state.row, keep_days=command.keep_days)
-        transition.put(keys.ledger_row(state.name), rows.encode(state.row))
-    return outcome
-
-
-def _place_hold(state: LedgerState, transition: Transition, command: PlaceHold) -> Outcome:
-    table = _known_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    former = None
-    if isinstance(command, PlaceHoldById) and command.table_id != table.id:
-        former = command.table_id
-        if not former.startswith(f"{table.name}@") or find_table(state, transition, former) is None:
-            return Refused("table-unknown", f"there is no table {former!r}")
-    hold = Hold(
-        state.size,
-        command.by,
-        command.reason,
-        command.key,
-        command.prefix,
-        command.release_keys,
-        command.release_quorum,
-        former,
-    )
-    check_hold(hold)
-    check_place_for(hold, table.holds, transition.required_version)
-    return _write_rules(state, transition, command, table, table.retention, (*table.holds, hold))
-
-
-def _release_hold(state: LedgerState, transition: Transition, command: ReleaseHold) -> Outcome:
-    table = _known_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    hold = next((each for each in table.holds if each.id == command.hold), None)
-    if hold is None:
-        return Refused("hold-unknown", f"table {table.name!r} has no hold {command.hold}")
-    check_release(state.row.id.hex(), table.id, hold, command.signatures, state.row.copy_id)
-    left = tuple([each for each in table.holds if each is not hold])
-    signed = command.signatures if isinstance(command, SignedRelease) else ()
-    names = {release_key(each): each for each in hold.release_keys}
-    # A key may have signed twice.
-    released_by = [Signature(names[key], b64encode(each).decode()) for key, each in dict(signed).items()]
-    return _write_rules(state, transition, command, table, table.retention, left, tuple(released_by))
-
-
-def _set_approvals(state: LedgerState, transition: Transition, command: SetApprovals) -> Outcome:
-    table = _active_table(state, command)
-    if isinstance(table, Refused):
-        return table
-    if command.rules == (() if table.approvals is None else table.approvals.rules):
-        return LedgerChanged(created=False)
-    refused = rules_replaced(table, command)
-    if refused is not None:
-        return refused
-    approvals = changed_rules(state, transition, table, command)
-    if isinstance(approvals, Refused):
-        return approvals
-    entry = msgspec.structs.replace(_entry(state, transition, table, "active"), approvals=approvals)
-    outcome = _write(state, transition, command, entry)
-    table.approvals = approvals
-    return outcome
-
-
-def _write_rules(
-    state: LedgerState,
-    transition: Transition,
-    command: CatalogueChange,
-    table: TableState,
-    retention: Retention | None,
-    holds: tuple[Hold, ...],
-    released_by: tuple[Signature, ...] = (),
-) -> Committed:
-    entry = _entry(state, transition, table, "active" if table.active else "dropped")
-    changed = msgspec.structs.replace(
-        entry,
-        retention=retention,
-        holds=holds,
-        released_by=released_by,
-        released_in=state.row.copy_id if released_by else None,
-    )
-    outcome = _write(state, transition, command, changed)
-    table.retention, table.holds = retention, holds
-    return outcome
 
 
 def _build_index(state: LedgerState, transition: Transition, command: BuildIndex) -> Outcome:
@@ -311,76 +223,4 @@ def _build_index(state: LedgerState, transition: Transition, command: BuildIndex
         return Refused("index-unknown", f"table {command.table!r} has no such index any more")
     if index.progress.state == "building":
         build(state, transition, table, index)
-    return LedgerChanged(created=False)
-
-
-def _forget(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
-    """Removes an index for readers. Its bytes leave the files later (storage/clearing.py)."""
-    del table.indexes[index.definition.name]
-    give_up(state, transition, table, index, Progress("dropped"))
-
-
-def _active_table(
-    state: LedgerState, command: DropTable | CreateIndex | DropIndex | SetApprovals
-) -> TableState | Refused:
-    table = _known_table(state, command)
-    if isinstance(table, TableState) and not table.active:
-        return Refused("table-dropped", f"table {command.table!r} was dropped before")
-    return table
-
-
-def _known_table(
-    state: LedgerState,
-    command: DropTable | CreateIndex | DropIndex | SetRetention | PlaceHold | ReleaseHold | SetApprovals,
-) -> TableState | Refused:
-    """The table, even if it was dropped, unless another one has its name now.
-
-    For a `PlaceHoldById`, it is the one that has the name.
-    """
-    table = state.tables.get(command.table)
-    if table is None:
-        return Refused("table-unknown", f"there is no table {command.table!r}")
-    if command.table_id not in ("", table.id) and not isinstance(command, PlaceHoldById):
-        return Refused("table-dropped", str(TableDropped(table.name, replaced=True)))
-    return table
-
-
-def _entry(
-    state: LedgerState,
-    transition: Transition,
-    table: TableState,
-    new_state: Literal["active", "dropped"],
-    definitions: tuple[IndexDefinition, ...] | None = None,
-) -> CatalogueEntry:
-    """A table's next document. Without `definitions`, its indexes stay as they are."""
-    if definitions is None:
-        definitions = tuple([each.definition for each in table.indexes.values()])
-    catalogue = state.tables[CATALOGUE_TABLE]
-    current = transition.current(catalogue, catalogue.current_prefix + table.name.encode())
-    follows_creation = current is not None and current.seq == table.number
-    created_seq = None if new_state == "dropped" and follows_creation else table.number
-    return CatalogueEntry(
-        table.name,
-        definitions,
-        new_state,
-        created_seq,
-        table.retention,
-        table.holds,
-        table.undropped_seq or None,
-        table.approvals,
-    )
-
-
-def _write(
-    state: LedgerState, transition: Transition, command: CatalogueChange, entry: CatalogueEntry
-) -> Committed:
-    payload = canonicalize(msgspec.to_builtins(entry))
-    if len(payload) > limits.PAYLOAD_SIZE_BYTES_MAX:  # Verifiers and imports would refuse it.
-        raise RuleInvalid(
-            f"table {entry.name!r} would have {len(payload)} bytes of indexes, holds and rules, and the "
-            f"limit is {limits.PAYLOAD_SIZE_BYTES_MAX}: give shorter reasons, or release holds"
-        )
-    operation = Operation("put", CATALOGUE_TABLE, entry.name, payload, command.salt)
-    outcome = append_block(state, transition, command.tx, command.by, None, [operation])
-    transition.record_commit(state, outcome)
-    return outcome
+    return _UNCHANGED

@@ -7,21 +7,20 @@ guess (docs/adr/0012). The node removes what remains in files and in the Raft lo
 from __future__ import annotations
 
 import re
-
-import msgspec
+from collections.abc import Iterator
 
 from stele.format.erasure import Erasure, erasure_information_bytes, version_ranges
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.forgetting import key_forgotten
+from storage.apply.index_erasing import erase_from_indexes
 from storage.apply.retained import contents_kept
 from storage.apply.transact import append_record, key_reused
 from storage.apply.transition import Transition
 from storage.commands import Erase
 from storage.errors import InvariantBroken
-from storage.index.erasing import erase_from_indexes
 from storage.journal.blocks import table_number
-from storage.ledger_state import CATALOGUE_NUMBER, CatalogueEntry, LedgerState, first_outcome
+from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, first_outcome
 from storage.outcomes import Committed, Refused
 from storage.view import newest_up_to
 
@@ -59,7 +58,7 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
     versions = sorted(rows.decode_revision(row).version for _, row in found)
     erasure = Erasure(command.key, command.reason, table, version_ranges(versions))
     written_at = max(rows.decode_revision(row).at for _, row in found)
-    refused = erasure_refusal(state, transition, number, erasure, command.signed, transition.at, written_at)
+    refused = erasure_refusal(state, transition, erasure, command.signed, transition.at, written_at)
     if refused is not None:
         return refused
     outcome = commit_erasure(state, transition, command, index, erasure, number, found, request_keys)
@@ -160,17 +159,19 @@ def chosen_revisions(
     return table_id, number, chosen, [key_hash for key_hash in requests.values() if key_hash is not None]
 
 
-def count_erased_by(state: LedgerState, transition: Transition, erasure: Erasure, seq: int) -> int:
-    """How many of the revisions that an erasure names are marked as erased by block `seq`."""
+def named_revisions(
+    state: LedgerState, transition: Transition, erasure: Erasure
+) -> Iterator[rows.RevisionRow]:
+    """The revisions that an erasure names, also those that are erased."""
     stem = keys.revisions_of_table(state.number, table_number(erasure.table)) + erasure.key.encode() + b"\0"
     wanted = frozenset(erasure)
-    oldest, count = min(wanted), 0
+    oldest = min(wanted)
     for _, row in transition.revisions(stem, _start(state, transition, stem, wanted)):
         revision = rows.decode_revision(row)
         if revision.version < oldest:
             break
-        count += revision.version in wanted and revision.erased_by == seq
-    return count
+        if revision.version in wanted:
+            yield revision
 
 
 _OVERLOADED = Refused("overloaded", "concurrent erasures take too long; repeat this one")
@@ -212,5 +213,4 @@ def find_table(state: LedgerState, transition: Transition, name: str) -> tuple[s
     if row is None or number == CATALOGUE_NUMBER:
         return None
     # Blocks that dropped a table or changed its indexes have a revision of it, too.
-    entry = msgspec.json.decode(rows.decode_revision(row).payload, type=CatalogueEntry)
-    return (name, number) if entry.state == "active" and entry.created_seq is None else None
+    return (name, number) if decode_entry(rows.decode_revision(row).payload).is_creation else None

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from stele.format.expiring_key import expires_at
 from stele.format.times import format_time
 from storage import keys, limits, rows
@@ -35,8 +33,7 @@ def forget_requests(state: LedgerState, transition: Transition, command: ForgetR
             transition.forget_answer(state, keys.request_hash(found[0]))
             until = max(until, found[1])
     if end > start:
-        state.row = msgspec.structs.replace(row, forgotten_size=end, forgotten_until=until)
-        transition.put(keys.ledger_row(state.name), rows.encode(state.row))
+        transition.change_row(state, forgotten_size=end, forgotten_until=until)
     return LedgerChanged(created=False)
 
 

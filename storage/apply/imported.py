@@ -9,45 +9,33 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
-
-import msgspec
+from typing import Literal
 
 from stele.format.block import Header, parse_header
 from stele.format.canonical import parse_object
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.merkle import leaf_hash, root_of_leaves
-from stele.format.signed_write import (
-    Signature,
-)
+from stele.format.signed_write import Signature, encode_signed
 from stele.format.times import format_time
+from stele.rules.changes import is_former
+from stele.rules.errors import RuleBroken, Waiver
+from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.block_times import keep_longer
 from storage.apply.catalogue import begin_indexes
-from storage.apply.erasure import chosen_revisions, count_erased_by, erase_rows, find_table
-from storage.apply.retained import rules_of
-from storage.apply.revision_checks import (
-    INVALID,
-    BlockInvalid,
-    change_table,
-    check_revision,
-    checked_leaf,
-    described,
-)
+from storage.apply.erasure import chosen_revisions, erase_rows, find_table, named_revisions
+from storage.apply.retained import protection_of
+from storage.apply.revision_checks import INVALID, BlockInvalid, check_revision, checked_leaf, described
 from storage.apply.seal import update_map
-from storage.apply.transact import extend_journal
+from storage.apply.transact import extend_journal, write_revisions
 from storage.apply.transition import Transition
-from storage.command_versions import STRICT_VERSION
-from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
+from storage.commands import Erase, Import, ImportedBlock, ImportedRevision, Operation
 from storage.errors import InvariantBroken
 from storage.index.definition import RESTORING
 from storage.journal.blocks import Leaf
-from storage.ledger_state import (
-    CATALOGUE_TABLE,
-    LedgerState,
-    TableState,
-    idempotency_key_of,
-)
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, decode_entry, idempotency_key_of
+from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, Refused
 
 Begin = Callable[[Transition, str, rows.StoredBlock], LedgerState | Refused]
@@ -99,13 +87,13 @@ def import_blocks(
             return Refused("import-refused", str(error))
     if state is None:
         return Refused("import-refused", "there is no block to import")
-    if command.finish and state.row.importing:
+    if command.finish and state.phase != "live":
         if state.row.awaits >= state.size:
             detail = f"block {state.row.awaits} has erased contents of earlier ones: import at least up to it"
             return Refused("import-refused", detail)
         if state.row.awaited:
             detail = f"{state.row.awaited} revisions lack contents that no block has erased: export again"
-            if transition.required_version < STRICT_VERSION:
+            if transition.legacy.imports_missing_contents:
                 # Older members finish this import, so a refusal would make the journals differ.
                 raise InvariantBroken(
                     f"the leader finishes the import of ledger {state.name!r}, but {detail}"
@@ -113,21 +101,15 @@ def import_blocks(
             return Refused("import-refused", detail)
         # Entries of earlier versions have no nonce.
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
-        row = msgspec.structs.replace(state.row, importing=False, awaits=0, copy_id=copy_id)
-        _set_row(state, transition, row)
+        transition.change_row(state, importing=False, awaits=0, copy_id=copy_id)
         transition.changed(state)  # Its newest seal may wait for cosignatures.
         for table in state.tables.values():
             if table.indexes:
                 begin_indexes(state, transition, table)
             for each in table.indexes.values():
-                if each.definition.unique and transition.required_version >= STRICT_VERSION:
+                if each.definition.unique and not transition.legacy.writes_before_unique_rebuild:
                     transition.indexes.set_progress(each, RESTORING)
     return Committed(state.size - 1, state.last_at, bytes(16), ())
-
-
-def _set_row(state: LedgerState, transition: Transition, row: rows.LedgerRow) -> None:
-    state.row = row
-    transition.put(keys.ledger_row(state.name), rows.encode(row))
 
 
 def _begin(
@@ -158,12 +140,12 @@ def _append(
         raise BlockInvalid(
             f"block {header.seq} does not follow: the ledger {state.name!r} has {state.size} blocks"
         )
-    if not state.row.importing:
+    if state.phase == "live":
         raise BlockInvalid(
             f"ledger {state.name!r} has {state.size} blocks, and its import is finished: it takes no others. "
             "For a later end, import the file into another cluster"
         )
-    if state.replayed is not None:
+    if ImportedBlock not in PERMITTED[state.phase]:
         raise BlockInvalid(f"ledger {state.name!r} takes transactions of another database, and no blocks")
     if header.ledger != state.row.id.hex() or header.prev != state.head.hex():
         raise BlockInvalid(f"block {header.seq} does not continue the journal of {state.name!r}")
@@ -236,21 +218,27 @@ def _erasure(
     if isinstance(found, Refused) and found.reason != "already-erased":
         raise BlockInvalid(f"block {header.seq} erases revisions that do not exist: {found.detail}")
     number, signed = table[1], signatures_of_erasure(block.information)
-    refused = erasure_refusal(state, transition, number, erasure, signed, header.at_us)
+    refused = erasure_refusal(state, transition, erasure, signed, header.at_us)
     if refused is not None:
         raise (_Busy if refused.reason == "overloaded" else BlockInvalid)(
             f"block {header.seq}: {refused.detail}"
         )
     chosen = [] if isinstance(found, Refused) else found[2]
-    announced = count_erased_by(state, transition, erasure, header.seq)
-    if transition.required_version >= STRICT_VERSION:
-        _, holds = rules_of(state, transition, erasure.table, number)
-        if any(each.covers(erasure.key) for each in holds):
-            raise BlockInvalid(f"block {header.seq} erases document {erasure.key!r}, which is on hold")
-        if announced + len(chosen) != len(tuple(erasure)):
-            raise BlockInvalid(f"block {header.seq} erases revisions that another block has erased")
+    announced, put_times = 0, []
+    for each in named_revisions(state, transition, erasure):
+        announced += each.erased_by == header.seq
+        if each.op == rows.OP_NUMBERS["put"]:
+            put_times.append(each.at)
+    try:
+        protection_of(state, transition, erasure.table).check_not_kept(
+            erasure.key, max(put_times, default=None), header.at_us, transition.legacy.waived_in_imports
+        )
+    except RuleBroken as error:
+        raise BlockInvalid(f"block {header.seq}: {error.fact}") from error
+    if announced + len(chosen) != len(tuple(erasure)) and not transition.legacy.imports_missing_contents:
+        raise BlockInvalid(f"block {header.seq} erases revisions that another block has erased")
     awaited = max(0, state.row.awaited - announced)  # Earlier versions did not count.
-    _set_row(state, transition, msgspec.structs.replace(state.row, awaited=awaited))
+    transition.change_row(state, awaited=awaited)
     extend_journal(
         state, transition, block.header, rows.StoredBlock(block.header, block.information), header.at_us
     )
@@ -280,13 +268,19 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     )
     if stored.header != block.header or list(stored.leaves) != leaves:
         raise BlockInvalid(f"block {header.seq} has an id or a commitment that is not in lowercase hex")
-    erased_by = [each.erased_by for each in block.revisions if each.erased_by is not None]
-    if erased_by:
-        awaits = max(state.row.awaits, *erased_by)
-        awaited = state.row.awaited + len(erased_by)
-        _set_row(state, transition, msgspec.structs.replace(state.row, awaits=awaits, awaited=awaited))
+    operations, signed, erased = [], [], {}
     for place, (table, leaf, revision) in enumerate(checked):
-        _write(state, transition, header, tx, place, table, leaf, revision)
+        if table.name == CATALOGUE_TABLE:
+            _change_table(state, transition, header.seq, decode_entry(revision.payload))
+        op: Literal["put", "delete"] = "put" if leaf.op == "put" else "delete"
+        operations.append(Operation(op, table.name, leaf.key, revision.payload, revision.salt))
+        signed.append(b"" if leaf.signed is None else encode_signed(leaf.signed))
+        if revision.erased_by is not None:
+            erased[place] = leaf.commitment, revision.erased_by
+    if erased:
+        awaits = max(state.row.awaits, *(seq for _, seq in erased.values()))
+        transition.change_row(state, awaits=awaits, awaited=state.row.awaited + len(erased))
+    write_revisions(state, transition, tx, header.at_us, header.seq, operations, signed, erased)
     extend_journal(state, transition, block.header, stored, header.at_us)
 
 
@@ -310,7 +304,7 @@ def _checked(
             raise BlockInvalid(
                 f"{described(header, leaf)}: version {leaf.version} does not follow the one before"
             )
-        check_revision(state, header, table, leaf, revision, transition.required_version, spend)
+        check_revision(state, header, table, leaf, revision, transition.legacy, spend)
         newest[leaf.table, leaf.key] = leaf
         found.append((table, leaf, revision))
     return found
@@ -322,52 +316,13 @@ def _spend(transition: Transition, signatures: Sequence[Signature]) -> None:
         raise _Busy("the blocks have more signatures than one request may check; repeat it")
 
 
-def _write(
-    state: LedgerState,
-    transition: Transition,
-    header: Header,
-    tx: bytes,
-    place: int,
-    table: TableState,
-    leaf: Leaf,
-    revision: ImportedRevision,
-) -> None:
-    seq, key, op = header.seq, leaf.key.encode(), rows.OP_NUMBERS[leaf.op]
-    transition.use(table, seq)
-    current_key = table.current_prefix + key
-    previous = transition.current(table, current_key) if leaf.version else None
-    table.last_key = max(table.last_key, current_key)
-    salt = revision.salt if revision.erased_by is None else bytes(rows.SALT_SIZE_BYTES)
-    row = rows.encode_revision(
-        leaf.version,
-        place,
-        op,
-        header.at_us,
-        leaf.prev_seq,
-        tx,
-        salt,
-        revision.payload,
-        is_signed=leaf.signed is not None,
-    )
-    current_op = op
-    if revision.erased_by is not None:
-        row = rows.erased_revision(row, revision.erased_by)
-        current_op = rows.decode_revision(row).current_op
-    table.revisions += 1
-    table.size_bytes += len(revision.payload)
-    state.content_size_bytes += len(revision.payload)
-    table.documents += (current_op == 0) - (previous is not None and previous.op == 0)
-    current = rows.encode_current(leaf.version, seq, place, current_op)
-    transition.current_rows[current_key] = current
-    if leaf.version:
-        transition.rewritten[current_key] = current
-    transition.set_revision(table.revisions_prefix + key + b"\0" + keys.revision_suffix(seq, place), row)
-    state.unsealed[table.key_hash_prefix + key] = rows.state_entry(
-        leaf.version, seq, leaf_hash(revision.leaf)
-    )
-    if table.name == CATALOGUE_TABLE:
-        known = change_table(state, seq, revision.payload)
-        if known.retention is not None and known.retention.keep_days > state.row.keep_days:
-            _set_row(
-                state, transition, msgspec.structs.replace(state.row, keep_days=known.retention.keep_days)
-            )
+def _change_table(state: LedgerState, transition: Transition, seq: int, entry: TableEntry) -> None:
+    """Takes an entry. The last check needs former tables, which only the rows have."""
+    held = next((each.table_id for each in entry.holds if each.id == seq), None)
+    if (
+        held is not None
+        and Waiver.HOLD_ON_UNKNOWN_TABLE not in transition.legacy.waived_in_imports
+        and not is_former(state.tables[entry.name].definition, held, partial(find_table, state, transition))
+    ):
+        raise BlockInvalid(f"block {seq}: a hold names {held!r}, which is no former table {entry.name!r}")
+    transition.take_entry(state, seq, entry)

@@ -9,7 +9,7 @@ from itertools import chain
 import msgspec
 
 from stele.format.block import genesis_header_bytes, information_bytes, parse_header
-from stele.format.hold import Hold
+from stele.rules.erasure import Protection
 from storage import keys, limits, rows
 from storage.apply.block_times import close_time, correct_time
 from storage.apply.catalogue import CatalogueChange, change_catalogue
@@ -17,7 +17,6 @@ from storage.apply.current_rows import CurrentRows
 from storage.apply.erasure import erase
 from storage.apply.forgetting import forget_requests
 from storage.apply.imported import import_blocks
-from storage.apply.legacy import UndatedEntry
 from storage.apply.recovery import load_ledgers
 from storage.apply.replayed import replay
 from storage.apply.requested import (
@@ -28,28 +27,20 @@ from storage.apply.requested import (
     end_requests_to_write,
     is_outdated,
 )
-from storage.apply.retained import deletion_protected, ledger_kept, rules_of, tables_kept
+from storage.apply.retained import deletion_protected, ledger_kept, protection_of, tables_kept
 from storage.apply.seal import forget_unsealed, seal, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
 from storage.apply.transition import Dispute, Transition
+from storage.apply.undated import UndatedEntry
 from storage.apply.well_formed import malformed
-from storage.command_versions import (
-    LATEST_VERSION,
-    STRICT_VERSION,
-    UNIQUE_ID_VERSION,
-    is_obsolete,
-)
+from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     BuildIndex,
     CloseTime,
     Command,
     CorrectTime,
-    CreateIndex,
     CreateLedger,
-    CreateTable,
-    DropLedger,
-    DropTable,
     Erase,
     ForgetRequests,
     Import,
@@ -67,22 +58,15 @@ from storage.commands import (
 from storage.disk import Disk
 from storage.errors import FormatUnknown, InvariantBroken, LedgerImporting, LedgerReplaced
 from storage.ledger_state import LedgerState, new_tree
+from storage.legacy import legacy_at
+from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
-from storage.retention import Retention
 from storage.statemap import saved_tree
 from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
 
-_ALWAYS = SetLedger | DropLedger | CloseTime
-"""Commands that a ledger takes while it is being imported."""
 _RECOVERED = Refused("approval-refused", "the cluster was recovered: ask for approvals again")
 _ID_USED = Refused("transaction-id-used", "another transaction has this id; nothing was written")
-_WHILE_REPLAYING = _ALWAYS | CreateTable | DropTable | CreateIndex | Seal
-"""Commands that a ledger takes while transactions of another database are imported.
-
-The leader refuses changes of tables that do not belong to the import (`Writer.define`). Logs of earlier
-versions have them, so they are not refused here.
-"""
 
 
 class LedgerMachine:
@@ -136,7 +120,7 @@ class LedgerMachine:
         self._ahead_of_disk = True
         self._write_back.write(self.disk)
         transition = Transition(self.disk, self._current_rows, group.at)
-        transition.check_time, transition.required_version = self.check_time, self.required_version
+        transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
         transition.earliest_at = self.earliest_at(group.at)
         if isinstance(group, UndatedGroup):
             entry = UndatedEntry(transition, index, self._apply_command)
@@ -162,14 +146,9 @@ class LedgerMachine:
             return Refused("ledger-unknown", f"ledger {command.ledger!r} was deleted")
         return refusal(state, Transition(self.disk, self._current_rows, 0), command, ())
 
-    def rules_of(
-        self, state: LedgerState, table_id: str, number: int
-    ) -> tuple[Retention | None, tuple[Hold, ...]]:
-        """Retention and holds of a table, which may have been dropped and its name reused.
-
-        Call between entries.
-        """
-        return rules_of(state, Transition(self.disk, self._current_rows, 0), table_id, number)
+    def protection_of(self, state: LedgerState, table_id: str) -> Protection:
+        """As `retained.protection_of`. Call between entries."""
+        return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
         """As `Transition.line_runs`. Call between entries."""
@@ -187,7 +166,7 @@ class LedgerMachine:
     def refusal_of_deletion(self, ledger: str) -> Refused | None:
         """The refusal to delete an existing ledger because of its protection, holds or approval rules."""
         state = self.ledgers[ledger]
-        return deletion_protected(state) or (None if state.is_copy else tables_kept(state))
+        return deletion_protected(state) or (None if state.phase == "copying" else tables_kept(state))
 
     def refusal_of_id(self, name: str, ledger_id: str, dropped: Mapping[str, bytes]) -> Refused | None:
         """The refusal to import a ledger with the id (in hex) that one of another name has or had.
@@ -256,14 +235,11 @@ class LedgerMachine:
             return Refused("ledger-replaced", str(replaced))
         if isinstance(command, Replay):
             return replay(state, transition, command)
-        if state.row.importing and not isinstance(command, _ALWAYS if state.is_copy else _WHILE_REPLAYING):
+        if type(command) not in PERMITTED[state.phase]:
             return Refused("ledger-importing", str(LedgerImporting(state.name)))
-        if transition.required_version >= STRICT_VERSION and is_obsolete(command):
-            detail = (
-                f"only nodes before version {STRICT_VERSION} of the protocol propose this, and none is left"
-            )
-            return Refused("rule-refused", detail)
-        if transition.required_version >= UNIQUE_ID_VERSION and _reuses_id(state, transition, command):
+        if refused := transition.legacy.refusal_of_twin(command):
+            return refused
+        if not transition.legacy.reuses_transaction_ids and _reuses_id(state, transition, command):
             return _ID_USED
         if isinstance(command, ApprovalCommand):
             change = change_request(state, transition, command, index)
@@ -303,15 +279,13 @@ class LedgerMachine:
                 "again"
             )
         if command.version > self.required_version:
-            self.required_version = transition.required_version = command.version
+            self.required_version, transition.legacy = command.version, legacy_at(command.version)
             transition.put(keys.REQUIRED_VERSION, rows.U64.pack(command.version))
         return LedgerChanged(created=False)
 
     def _separate_copies(self, transition: Transition, command: SeparateCopies, index: int) -> Outcome:
         for _, state in sorted(self.ledgers.items()):  # Their order in memory changes with a restart.
-            copy_id = state.next_copy_id(command.copy_nonce, index)
-            state.row = msgspec.structs.replace(state.row, copy_id=copy_id)
-            transition.put(keys.ledger_row(state.name), rows.encode(state.row))
+            transition.change_row(state, copy_id=state.next_copy_id(command.copy_nonce, index))
             end_requests(state, transition, _RECOVERED)
         return LedgerChanged(created=False)
 
@@ -345,7 +319,7 @@ class LedgerMachine:
         """
         ledger_id = parse_header(block.header).ledger
         taken = self.refusal_of_id(name, ledger_id, transition.dropped_ids)
-        if taken is not None and transition.required_version >= STRICT_VERSION:
+        if taken is not None and not transition.legacy.reuses_ledger_ids:
             return taken
         if _has_id(self._dropped_ids(transition, name), ledger_id):
             detail = f"ledger {name!r} was deleted from this cluster; import it into another one"
@@ -438,7 +412,5 @@ def _set_ledger(state: LedgerState, transition: Transition, command: SetLedger) 
         "deletion_protection": command.deletion_protection,
         "quota_size_bytes": command.quota_size_bytes,
     }
-    changes = {name: value for name, value in changes.items() if value is not None}
-    state.row = msgspec.structs.replace(state.row, **changes)
-    transition.put(keys.ledger_row(state.name), rows.encode(state.row))
+    transition.change_row(state, **{name: value for name, value in changes.items() if value is not None})
     return LedgerChanged(created=False)

@@ -139,7 +139,7 @@ def _load_tables(disk: Disk, state: LedgerState) -> None:
             found.last_seq, found.documents, found.revisions, found.size_bytes = use
         elif use.size_bytes:
             replaced = replaced_table(disk, state.row, number)
-            if replaced.erase_after_days is not None:
+            if replaced.entry.erase_after_days is not None:
                 state.replaced[replaced.id] = replaced
     state.note_indexes()
 

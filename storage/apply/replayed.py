@@ -15,6 +15,7 @@ from storage.apply.transact import write_block
 from storage.apply.transition import Transition
 from storage.commands import Replay, ReplayedTransaction
 from storage.ledger_state import LedgerState
+from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, Refused
 
 
@@ -24,16 +25,19 @@ def replay(state: LedgerState, transition: Transition, command: Replay) -> Commi
     Stops at the first wrong one and refuses it; those before it stay. No two blocks have the same time: a
     transaction that is not later than the last block gets a time one microsecond after it.
     """
-    if state.replayed is None and not (state.row.importing and state.size == 1):
+    if state.phase == "copying" and state.size == 1:
+        state.replayed = command.first
+        transition.changed(state)
+    if state.replayed is None:
         # Blocks of another cluster may have approval rules, which these transactions do not obey.
         detail = f"ledger {state.name!r} has blocks that are not of this journal: choose another name"
         return Refused("import-refused", detail)
-    following = command.first if state.replayed is None else state.replayed
+    following = state.replayed
     if following < command.first:
         detail = f"ledger {state.name!r} continues with transaction {following}, not with {command.first}"
         return Refused("import-refused", detail)
     fresh = command.transactions[following - command.first :]
-    if fresh and not state.row.importing:
+    if fresh and ReplayedTransaction not in PERMITTED[state.phase]:
         detail = f"ledger {state.name!r} has transactions up to {following - 1}, and its import is finished"
         return Refused("import-refused", detail)
     refused = None

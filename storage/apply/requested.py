@@ -39,18 +39,17 @@ from storage.approval_requests import (
     pending,
     table_of,
 )
-from storage.command_versions import LONG_NONCE_VERSION
 from storage.commands import (
     EndApproval,
     Erase,
     RequestApproval,
-    RequestApprovalOnce,
     SetApprovals,
     SignApproval,
     SignedOperation,
     Transact,
 )
 from storage.ledger_state import LedgerState, TableState
+from storage.legacy import is_twin
 from storage.outcomes import LedgerChanged, Outcome, Refused
 
 _NONCE_LENGTH = 32
@@ -71,9 +70,7 @@ def change_request(
     entry.
     """
     if isinstance(command, RequestApproval):
-        nonce = (
-            _nonce(state, transition, command, index) if isinstance(command, RequestApprovalOnce) else None
-        )
+        nonce = None if is_twin(command) else _nonce(state, transition, command, index)
         return _request(state, transition, command, nonce)
     request = _found(state, transition, command.request)
     if request is None:
@@ -91,8 +88,7 @@ def _nonce(state: LedgerState, transition: Transition, command: RequestApproval,
     """
     copy = (state.row.copy_id or "").encode()
     made = hashlib.sha256(copy + state.head + command.wanted.tx + index.to_bytes(8))
-    nonce = nonce_prefix(state.row.copy_id, transition.required_version) + made.hexdigest()[:_NONCE_LENGTH]
-    return nonce if transition.required_version >= LONG_NONCE_VERSION else nonce[:_NONCE_LENGTH]
+    return transition.legacy.nonce(nonce_prefix(state.row.copy_id), made.hexdigest()[:_NONCE_LENGTH])
 
 
 def _request(
@@ -120,7 +116,7 @@ def _request(
     replaced = rules_replaced(table, wanted) if isinstance(wanted, SetApprovals) else None
     if replaced is not None:
         return replaced
-    if not demanded(table.approvals, wanted):
+    if not demanded(table.entry.approvals, wanted):
         detail = f"no rule of table {table.name!r} asks for approvals of this: it can be done at once"
         return Refused("approval-not-needed", detail)
     stated = _stated(state, transition, table, wanted, command.expires_at, nonce)
@@ -154,7 +150,7 @@ def is_outdated(state: LedgerState, transition: Transition, request: Pending) ->
     if request.key is not None:
         current = transition.current(table, table.current_prefix + request.key.encode())
         return request.basis != (0 if current is None else current.version + 1)
-    since = None if table.approvals is None else table.approvals.since
+    since = None if table.entry.approvals is None else table.entry.approvals.since
     return request.basis is not None and request.basis != since
 
 
@@ -173,7 +169,7 @@ def _stated(
             check_rules(wanted.rules)
         except InvalidSignedWrite as error:
             return Refused("rule-refused", str(error))
-        since = None if table.approvals is None else table.approvals.since
+        since = None if table.entry.approvals is None else table.entry.approvals.since
         statement = rules_statement(ledger, table.id, since, wanted.rules, expires, nonce)
     elif isinstance(wanted, Erase):
         chosen = chosen_revisions(state, transition, wanted)
@@ -219,7 +215,7 @@ def _sign(
     if signer.identity not in {each.identity for each in signers}:
         signatures = *signatures, command.signature
         signers.append(signer)
-    if any(lacking(rule, signers) for rule in demanded(table.approvals, request.wanted)):
+    if any(lacking(rule, signers) for rule in demanded(table.entry.approvals, request.wanted)):
         _put(state, transition, msgspec.structs.replace(request, signatures=signatures))
         return LedgerChanged(created=False)
     signed = Signed(signatures, format_time(request.expires_at), request.nonce)
@@ -287,7 +283,7 @@ def _approver(
         return _OVERLOADED
     try:
         signer = SignerKey.parse(signature.key)
-        named = [each for rule in demanded(table.approvals, request.wanted) for each in rule.approvers]
+        named = [each for rule in demanded(table.entry.approvals, request.wanted) for each in rule.approvers]
         if not named:
             detail = (
                 f"no rule of table {table.name!r} asks for approvals of this any more: it can be done at once"

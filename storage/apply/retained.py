@@ -4,27 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import msgspec
-
-from stele.format.hold import Hold
 from stele.format.times import format_time
+from stele.rules.changes import UNREQUIRE
+from stele.rules.erasure import Protection
+from stele.rules.errors import RuleBroken
 from storage import keys, rows
-from storage.apply.approved import rules_in_force
 from storage.apply.transition import Transition
-from storage.command_versions import IMPORT_DELETION_VERSION
 from storage.commands import Expiry
 from storage.errors import InvariantBroken
-from storage.ledger_state import (
-    CATALOGUE_NUMBER,
-    CatalogueEntry,
-    LedgerState,
-    last_change,
-    table_changed,
-)
+from storage.journal.blocks import table_number
+from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, last_change, table_changed
 from storage.outcomes import Refused
-from storage.retention import Retention, holds_on, kept_until_us, ledger_kept_until_us
-
-_decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
+from storage.retention import ledger_kept_until_us
 
 
 def contents_kept(
@@ -40,45 +31,35 @@ def contents_kept(
 
     Also if they are erased because of an `expiry` that is outdated.
     """
-    retention, holds = rules_of(state, transition, table_id, number)
+    protection = protection_of(state, transition, table_id)
     if expiry is not None:
-        days = None if retention is None else retention.erase_after_days
+        days = None if protection.retention is None else protection.retention.erase_after_days
         stem = keys.revisions_of_table(state.number, number) + key.encode() + b"\0"
         _, newest = next(transition.revisions(stem, stem))
         if (expiry.days, expiry.version) != (days, rows.decode_revision(newest).version):
             detail = f"document {key!r} or the retention of {table_id!r} has changed: it is not erased yet"
             return Refused("retained", detail)
-    if retention is None and not holds:
-        return None
-    newest_at = max((each.at for each in revisions), default=0)
-    kept = kept_until_us(retention if revisions else None, holds, key, newest_at)
-    if isinstance(kept, Hold):
-        detail = f"document {key!r} is on hold {kept.id} ({kept.reason}): nothing of it can be erased"
-        return Refused("held", detail)
-    if not kept:
-        return None
-    if transition.at < kept:
-        detail = f"contents of {table_id!r} are kept: those of document {key!r} until {format_time(kept)}"
-        return Refused("retained", detail)
-    # A replica whose own clock disagrees stops here, before it erases anything.
-    transition.check_time(transition.at)
+    try:
+        if protection.check_not_kept(key, max((each.at for each in revisions), default=None), transition.at):
+            # A replica whose own clock disagrees stops here, before it erases anything.
+            transition.check_time(transition.at)
+    except RuleBroken as error:
+        return Refused(error.code, str(error))
     return None
 
 
-def rules_of(
-    state: LedgerState, transition: Transition, table_id: str, number: int
-) -> tuple[Retention | None, tuple[Hold, ...]]:
-    """The rules of a table, which may have been dropped and its name reused."""
-    name = table_id.partition("@")[0]
+def protection_of(state: LedgerState, transition: Transition, table_id: str) -> Protection:
+    """The protection of a table, which may have been dropped and its name reused."""
+    name, number = table_id.partition("@")[0], table_number(table_id)
     table = state.tables[name]
     if table.number == number:
-        return table.retention, holds_on(table.holds)
+        return Protection.of(table.id, table.definition, None)
     stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     start = last_change(transition.disk, stem, number) or stem
     for row_key, row in transition.revisions(stem, start):
         revision = rows.decode_revision(row)
         if table_changed(revision, keys.place_of(row_key[len(stem) :])[0]) == number:
-            return _decode_entry(revision.payload).retention, holds_on(table.holds, table_id)
+            return Protection.of(table_id, table.definition, decode_entry(revision.payload).retention)
     raise InvariantBroken(f"ledger {state.number}: the catalogue lacks table {table_id!r}")
 
 
@@ -93,11 +74,11 @@ def deletion_protected(state: LedgerState) -> Refused | None:
 def tables_kept(state: LedgerState) -> Refused | None:
     """The refusal to delete a ledger that has holds or approval rules."""
     for _, table in sorted(state.tables.items()):  # Their order in memory changes with a restart.
-        refused = rules_in_force(table, f"deleting ledger {state.name!r}")
-        if refused is not None:
-            return refused
-        if table.holds:
-            hold = table.holds[0]
+        if table.entry.rules:
+            detail = f"deleting ledger {state.name!r} would end the approval rules of table {table.name!r}"
+            return Refused("approval-required", f"{detail}: {UNREQUIRE}")
+        if table.entry.holds:
+            hold = table.entry.holds[0]
             detail = f"table {table.name!r} has holds, such as {hold.id} ({hold.reason}): release them first"
             return Refused("held", detail)
     return None
@@ -105,7 +86,7 @@ def tables_kept(state: LedgerState) -> Refused | None:
 
 def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
     """The refusal to delete a ledger that has contents under retention or hold, or approval rules."""
-    if state.is_copy and transition.required_version >= IMPORT_DELETION_VERSION:
+    if state.phase == "copying" and not transition.legacy.keeps_unfinished_copies:
         return None
     refused = tables_kept(state)
     if refused is not None:

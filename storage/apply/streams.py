@@ -15,7 +15,6 @@ from storage import keys, rows
 from storage.apply.forgetting import key_forgotten
 from storage.apply.transact import commit, key_reused
 from storage.apply.transition import Transition
-from storage.command_versions import QUOTA_ENDS_STREAM_VERSION
 from storage.commands import Load, Operation, StreamPart, Transact
 from storage.errors import TableDropped
 from storage.journal.blocks import decode_leaf
@@ -48,7 +47,7 @@ def load_lines(
         fresh = [index for index in fresh if index not in overtaken]
     table_ids = () if answer is None else answer.table_ids
     outcome = _replaced(command, table_ids) or commit(state, transition, command, fresh)
-    is_final = transition.required_version >= QUOTA_ENDS_STREAM_VERSION
+    is_final = not transition.legacy.streams_past_quota
     if isinstance(outcome, Refused) and (
         outcome.reason == "overloaded" or (is_final and outcome.reason == "quota-exceeded")
     ):

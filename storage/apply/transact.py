@@ -7,7 +7,7 @@ from the same command.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from operator import attrgetter
 from typing import Literal
@@ -19,15 +19,16 @@ from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.merkle import EMPTY_ROOT, leaf_hash, root_of_leaves
 from stele.format.signed_write import encode_signed
 from stele.format.times import format_time
+from stele.rules.writes import restricts_writes
 from storage import keys, limits, rows
 from storage.apply.approved import lines_refused, write_refusal
 from storage.apply.changes import TooManyChanges
 from storage.apply.forgetting import key_forgotten
+from storage.apply.index_writes import changes_of, forbidden_lines, write_changes
 from storage.apply.transition import Transition
-from storage.command_versions import STRICT_VERSION
+from storage.capacity import quota_refusal
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact
 from storage.errors import BlockBackdated, InvariantBroken, TableDropped
-from storage.index.writes import changes_of, forbidden_lines, write_changes
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
 from storage.outcomes import Committed, Missing, Refused
@@ -121,8 +122,7 @@ def commit(
     ):
         operations = [operation for at, operation in enumerate(operations) if at not in found]
         missing = tuple([msgspec.structs.replace(each, index=indexes[at]) for at, each in found.items()])
-        # Earlier versions shift the signatures of later lines, and all replicas must make the same block.
-        if transition.required_version >= STRICT_VERSION:
+        if not transition.legacy.shifts_signatures:
             indexes = [index for at, index in enumerate(indexes) if at not in found]
         changes = changes_of(state, transition, operations) if state.indexed else ()
     if isinstance(changes, Refused):
@@ -171,11 +171,11 @@ def refusal(
             refused = _table_refusal(state, checked) or _restoring_refusal(state.tables[checked])
             if refused is not None:
                 return refused
-            has_rules = has_rules or state.tables[checked].approvals is not None
+            has_rules = has_rules or restricts_writes(state.tables[checked].entry)
         if operation.op == "delete":
             deletes = True
     if state.row.quota_size_bytes:
-        refused = _quota_refusal(state, operations)
+        refused = quota_refusal(state, operations, command.information, transition.legacy)
         if refused is not None:
             return refused
     if command.read_seq is not None and command.read_seq >= state.size:
@@ -202,19 +202,6 @@ def refusal(
     if missing.seq == state.size:
         missing = Missing(missing.index)  # The transaction itself would have deleted it, and is refused.
     return missing.refused(operations[missing.index].table, operations[missing.index].key)
-
-
-def _quota_refusal(state: LedgerState, operations: Sequence[Operation]) -> Refused | None:
-    """The refusal of a write that would take the ledger over its quota. Deletes are always possible."""
-    added = sum(len(operation.payload) for operation in operations)
-    quota = state.row.quota_size_bytes
-    if not added or state.content_size_bytes + added <= quota:
-        return None
-    return Refused(
-        "quota-exceeded",
-        f"ledger {state.name!r} holds {state.content_size_bytes} bytes of contents, {added} more would "
-        f"exceed its quota of {quota}: raise the quota, or erase contents",
-    )
 
 
 def _table_refusal(state: LedgerState, name: str) -> Refused | None:
@@ -432,7 +419,7 @@ def write_block(
 ) -> Committed:
     """Like `append_block`, with a given time, and information with its SHA-256."""
     seq = state.size
-    versions, leaves, hashes = _write_revisions(state, transition, tx, at, seq, operations, signed)
+    versions, leaves, hashes = write_revisions(state, transition, tx, at, seq, operations, signed)
     revision_root = root_of_leaves(hashes)
     header = header_bytes(
         ledger=state.row.id,
@@ -470,7 +457,7 @@ def _information_of(by: str) -> tuple[bytes, bytes]:
     return _information(by, None, b"")
 
 
-def _write_revisions(
+def write_revisions(
     state: LedgerState,
     transition: Transition,
     tx: bytes,
@@ -478,10 +465,12 @@ def _write_revisions(
     seq: int,
     operations: Sequence[Operation],
     signed: Sequence[bytes],
+    erased: Mapping[int, tuple[str, int]] | None = None,
 ) -> tuple[list[int], list[bytes], list[bytes]]:
     """Writes a revision per operation; returns the versions, leaves and leaf hashes.
 
     This is the hot loop of a bulk load: it looks up nothing for documents that are known to be new.
+    `erased` has, by index, the commitment and the erasure block of revisions imported without content.
     """
     versions, leaves, hashes = [], [], []
     unsealed, current_rows, revision_rows = state.unsealed, transition.current_rows, transition.revision_rows
@@ -502,11 +491,6 @@ def _write_revisions(
         table.revisions += 1
         table.size_bytes += len(payload)
         state.content_size_bytes += len(payload)
-        if op == "put":
-            # The last byte of a current row is the operation: 0 for a live document.
-            table.documents += previous is None or previous[-1] != 0
-        else:
-            table.documents -= previous is not None and previous[-1] == 0
         if previous is None:
             version = stored_prev = 0
             end = table.first_leaf_end if op == "put" else leaf_end(table.id, 0, op, None)
@@ -518,15 +502,23 @@ def _write_revisions(
         if signed and signed[index]:
             end = leaf_end(table.id, version, op, stored_prev - 1 if stored_prev else None, signed[index])
             stored = rows.stored_op(number, True)
+        revision = revision_head(version, index, stored, at, stored_prev, tx, salt) + payload
+        if erased and index in erased:
+            commitment, erased_by = erased[index]
+            revision = rows.erased_revision(revision, erased_by)
+            number = rows.decode_revision(revision).current_op
+        # The last byte of a current row is the operation: 0 for a live document.
+        if number == 0:
+            table.documents += previous is None or previous[-1] != 0
+        else:
+            table.documents -= previous is not None and previous[-1] == 0
         leaf = leaf_with_end(commitment, operation.key, end)
         hashed = _sha256(b"\0" + leaf).digest()
         unsealed[table.key_hash_prefix + key] = state_entry(version, seq, hashed)
         current_rows[current_key] = row = encode_current(version, seq, index, number)
         if previous is not None:
             transition.rewritten[current_key] = row
-        revision_key = table.revisions_prefix + key + b"\0" + revision_suffix(seq, index)
-        head = revision_head(version, index, stored, at, stored_prev, tx, salt)
-        revision_rows[revision_key] = head + payload
+        revision_rows[table.revisions_prefix + key + b"\0" + revision_suffix(seq, index)] = revision
         versions.append(version)
         leaves.append(leaf)
         hashes.append(hashed)
@@ -564,7 +556,7 @@ def extend_journal(
     at: int,
 ) -> None:
     """Appends a block with this header to the journal, and its hash to the tree. Raises BlockBackdated."""
-    if at < transition.earliest_at and not state.row.importing:
+    if at < transition.earliest_at and state.phase == "live":
         raise BlockBackdated(state.name, state.size, format_time(at))
     number = state.number
     transition.blocks[keys.block(number, state.size)] = row = rows.encode(block)

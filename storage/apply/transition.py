@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.changes import Changes
 from storage.apply.current_rows import CurrentRows
@@ -16,6 +17,7 @@ from storage.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
+from storage.legacy import legacy_at
 from storage.outcomes import Committed, Refused
 
 _LINE_MAX = 1 << 63
@@ -77,8 +79,7 @@ class Transition:
         """Raises if this replica's clock is far behind a time on which something irreversible relies."""
         self.earliest_at = 0
         """This replica stops at a new block with an earlier time, unless that is imported."""
-        self.required_version = 0
-        """The protocol version that all nodes must speak according to the log."""
+        self.legacy = legacy_at(0)
         self._replaced_tables: dict[tuple[int, int], rows.TableUse] = {}
         """Changed tables whose names other tables have now."""
 
@@ -92,6 +93,17 @@ class Transition:
     def changed(self, state: LedgerState) -> None:
         """Has `finish` write the end of this ledger's journal, once for all commands."""
         self._ledgers[state.number] = state
+
+    def change_row(self, state: LedgerState, **changes: object) -> None:
+        """Changes fields of the ledger's row."""
+        state.row = msgspec.structs.replace(state.row, **changes)
+        self.put(keys.ledger_row(state.name), rows.encode(state.row))
+
+    def take_entry(self, state: LedgerState, seq: int, entry: TableEntry) -> TableState:
+        """As `LedgerState.take_entry`. The ledger is kept as long as its longest retention."""
+        if entry.keep_days > state.row.keep_days:
+            self.change_row(state, keep_days=entry.keep_days)
+        return state.take_entry(seq, entry)
 
     def use(self, table: TableState, seq: int) -> None:
         """Notes that block `seq` writes documents of this table."""

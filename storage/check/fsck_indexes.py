@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from storage import keys, rows
+from storage.apply.index_writes import entries_of
 from storage.check.findings import FsckReport, Progress
 from storage.engine import Engine
 from storage.errors import InvariantBroken
 from storage.index import change_log
 from storage.index.definition import Index, decode_progress
 from storage.index.step import entry_row, values_size_bytes
-from storage.index.writes import entries_of
 from storage.ledger_state import CATALOGUE_NUMBER, TableState, catalogue_table
 
 PROGRESS_EVERY_DOCUMENTS = 4_096

@@ -12,6 +12,7 @@ import msgspec
 from stele.format.errors import InvalidName
 from stele.format.names import check_index_name
 from stele.query.names import fold
+from stele.rules.table import IndexDefinition
 from storage import keys, limits
 from storage.index.encoding import KeyTooLarge, encode
 
@@ -32,19 +33,6 @@ class IndexInvalid(ValueError):
 
 class IndexValueTooLarge(Exception):
     """The values of a document's indexed fields take more than `limits.INDEX_VALUES_SIZE_BYTES_MAX`."""
-
-
-class IndexDefinition(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An index as the catalogue has it: `created_seq` is the block that created it.
-
-    A field is a path, such as `address.city`. A step that holds a dot or a quote stands in double quotes:
-    `"a.b".c`.
-    """
-
-    created_seq: int
-    fields: tuple[str, ...]
-    name: str
-    unique: bool
 
 
 class Progress(msgspec.Struct, array_like=True, frozen=True):

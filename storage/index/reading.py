@@ -8,16 +8,14 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from storage import keys
 from storage.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
 from storage.index.step import values_size_bytes
-
-if TYPE_CHECKING:
-    from storage.ledger_state import TableState
+from storage.ledger_state import TableState
 
 Place = tuple[bytes, str]
 """The place of an entry: its encoded values and the document's key, as they sort, and the key."""

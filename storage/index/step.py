@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from storage import keys, limits
 from storage.disk import Batch, Cursor, Disk
 from storage.index import change_log
 from storage.index.change_log import BlockChanges, DocumentChange
 from storage.index.definition import Index, Progress, encode_progress
-
-if TYPE_CHECKING:
-    from storage.ledger_state import TableState
+from storage.ledger_state import TableState
 
 _SIZE_OF_VALUES_SIZE_BYTES = 2
 

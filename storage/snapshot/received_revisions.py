@@ -10,17 +10,18 @@ from copy import copy
 
 from stele.format.block import Header, parse_header
 from storage import keys, rows
-from storage.apply.revision_checks import INVALID, change_table, check_revision, checked_leaf
+from storage.apply.revision_checks import INVALID, check_revision, checked_leaf
 from storage.check.findings import Progress
 from storage.check.fsck_journal import PROGRESS_EVERY_BLOCKS
 from storage.commands import ImportedRevision
 from storage.engine import Engine
 from storage.errors import RulesViolated
-from storage.ledger_state import CATALOGUE_TABLE, LedgerState, stored_blocks
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, decode_entry, stored_blocks
+from storage.legacy import Legacy
 
 
 def check_missed_revisions(
-    received: Engine, own: LedgerState | None, found: LedgerState, required_version: int, progress: Progress
+    received: Engine, own: LedgerState | None, found: LedgerState, legacy: Legacy, progress: Progress
 ) -> None:
     """Check the blocks of `found` that `own` lacks: all, if it is None. Raises RulesViolated.
 
@@ -32,7 +33,7 @@ def check_missed_revisions(
     for seq, block in stored_blocks(received, found.number, 0 if own is None else own.size, found.size):
         try:
             if block.leaves:
-                _check_block(received, state, parse_header(block.header), block, required_version)
+                _check_block(received, state, parse_header(block.header), block, legacy)
         except INVALID as error:
             raise RulesViolated(
                 "block", f"the leader's snapshot lacks a valid block {seq}, of ledger {found.name!r}: {error}"
@@ -42,13 +43,13 @@ def check_missed_revisions(
 
 
 def _check_block(
-    received: Engine, state: LedgerState, header: Header, block: rows.StoredBlock, required_version: int
+    received: Engine, state: LedgerState, header: Header, block: rows.StoredBlock, legacy: Legacy
 ) -> None:
     for index, encoded in enumerate(block.leaves):
         table, leaf = checked_leaf(state, header, encoded)
         key = table.revisions_prefix + leaf.key.encode() + b"\0" + keys.revision_suffix(header.seq, index)
         row = rows.decode_revision(received.get(key) or b"")
         revision = ImportedRevision(encoded, row.salt, row.payload, row.erased_by)
-        check_revision(state, header, table, leaf, revision, required_version, lambda signatures: None)
+        check_revision(state, header, table, leaf, revision, legacy, lambda signatures: None)
         if table.name == CATALOGUE_TABLE:
-            change_table(state, header.seq, row.payload)
+            state.take_entry(header.seq, decode_entry(row.payload))

@@ -7,28 +7,23 @@ otherwise send one without contents under retention or hold, or without the appr
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidName
-from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS, check_ledger_name, check_table_name
-from stele.format.signed_write import (
-    ApprovalRule,
-    Approvals,
-    erasure_statement,
-    lacking,
-    signers_of,
-)
+from stele.format.signed_write import signers_of
+from stele.rules.changes import differences
+from stele.rules.erasure import END_OF_TIME_US, Protection
+from stele.rules.errors import ApprovalsMissing, RuleBroken
+from stele.rules.table import Table, TableEntry
 from storage import keys, limits, rows
 from storage.apply.well_formed import malformed
 from storage.approval_requests import decode_request
 from storage.check.findings import Progress
-from storage.command_versions import LATEST_TIME_VERSION, MARKED_REQUEST_VERSION, STRICT_VERSION
 from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
 from storage.errors import BlockBackdated, RulesViolated, SnapshotFault
@@ -36,28 +31,18 @@ from storage.journal.blocks import decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
-    CatalogueEntry,
     LedgerState,
+    decode_entry,
     stored_block,
     stored_blocks,
-    table_changed,
-    table_id,
 )
-from storage.retention import DAY_US, Retention, holds_on, kept_until_us, ledger_kept_until_us
+from storage.legacy import legacy_at, legacy_of_missed
+from storage.retention import ledger_kept_until_us
 from storage.snapshot.received_journal import check_continued, check_shared_rows
 from storage.snapshot.received_revisions import check_missed_revisions
-from storage.snapshot.received_rows import paired_rows
 from storage.snapshot.received_signatures import check_signatures
-from storage.snapshot.received_tables import (
-    TableChange,
-    approval_rules,
-    changes_of,
-    check_table_numbers,
-    check_tables,
-)
+from storage.snapshot.received_tables import check_table_numbers, check_tables
 from storage.store import Store
-
-_decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
 def check_rules_kept(
@@ -76,10 +61,10 @@ def check_rules_kept(
             f"version {store.required_version}, with which commands are checked more strictly",
         )
     check_shared_rows(received, ledgers)
-    if store.required_version >= STRICT_VERSION:
+    if not store.legacy.reuses_ledger_ids:
         _check_next_ledger(store, received, len(ledgers))
     # An unfinished import is not protected yet: its blocks may still erase contents, or remove it.
-    known = {name: own for name, own in store.machine.ledgers.items() if not own.is_copy}
+    known = {name: own for name, own in store.machine.ledgers.items() if own.phase != "copying"}
     for name, each in known.items():
         if name not in ledgers or ledgers[name].row.id != each.row.id:
             _check_deletable(store, each)
@@ -88,9 +73,8 @@ def check_rules_kept(
         _check_well_formed(received, found)
         own = store.machine.ledgers.get(name)
         is_new = own is None or own.row.id != found.row.id
-        # Before that version, an import could have the id of another ledger.
         is_used = ids[found.row.id] > 1 or store.machine.refusal_of_id(name, found.row.id.hex(), {})
-        if is_new and is_used and store.required_version >= STRICT_VERSION:
+        if is_new and is_used and not store.legacy.reuses_ledger_ids:
             raise _lacking("identity", "an id of its own", found)
         _check_ledger(store, received, known.get(name), found, progress)
 
@@ -133,9 +117,8 @@ def _check_well_formed(received: Engine, found: LedgerState) -> None:
 
 def _is_plain(state: LedgerState) -> bool:
     """Whether no setting, rule or index of a ledger can refuse a write or erase a content."""
-    return not (state.row.importing or state.row.quota_size_bytes) and all(
-        each.active and not each.indexes and (each.retention, each.holds, each.approvals) == (None, (), None)
-        for each in state.tables.values()
+    return not (state.phase != "live" or state.row.quota_size_bytes) and all(
+        not differences(TableEntry(each.name, "active"), each.entry) for each in state.tables.values()
     )
 
 
@@ -151,27 +134,25 @@ def _check_ledger(
     # This node could not confirm the keys in an erased statement, which the leader still shows to clients.
     if found.name in OWN_LEDGERS and next(_new_erasures(received, own, found), None) is not None:
         raise _lacking("contents", "contents that no command can erase", found)
-    has_rules = _ever_had_rules(received, found) or (own is not None and own.has_rules)
+    has_rules = any(each.is_protected for each in _catalogue_entries(received, found))
+    has_rules |= own is not None and own.has_rules
     # Blocks from another cluster have other times, and have passed other checks.
-    is_foreign = own is None and (found.row.copy_id is not None or found.row.importing)
+    is_foreign = own is None and (found.row.copy_id is not None or found.phase != "live")
     # Any other ledger that this node lacks was created after the last entry that it has applied.
-    check_tables(
-        received, own, found, is_foreign=is_foreign, is_strict=store.required_version >= STRICT_VERSION
-    )
-    if has_rules and own is not None:
-        _Comparison(store, received, own, found).check()
+    waived = store.legacy.waived_in_snapshots(is_known=own is not None)
+    check_tables(received, own, found, legacy_at(0).waived_in_imports if is_foreign else waived)
     # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
     if store.machine.ledgers:
         missing = check_continued(store.engine, own, received, found, progress)
         _count_missing(store, received, found, missing)
         # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
-        if found.row.importing and not found.is_copy and (missing or found.row.awaited or has_rules):
+        if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
             raise _lacking("import", "the origin of the import", found)
-        check_missed_revisions(received, own, found, _required_version(received), progress)
+        check_missed_revisions(received, own, found, legacy_of_missed(_required_version(received)), progress)
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
-    if not is_foreign and not (own is not None and own.row.importing):
+    if not is_foreign and (own is None or own.phase == "live"):
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
-    if store.required_version >= MARKED_REQUEST_VERSION and not is_foreign:
+    if not store.legacy.has_unmarked_requests and not is_foreign:
         check_signatures(received, own, found, store.required_version)
     if has_rules and not is_foreign:
         for seq in _new_erasures(received, own, found):
@@ -185,7 +166,7 @@ def _count_missing(store: Store, received: Engine, found: LedgerState, missing: 
     """
     if missing <= found.row.awaited:
         return
-    if store.required_version >= STRICT_VERSION:
+    if not store.legacy.imports_missing_contents:
         raise _lacking("contents", f"the contents of {missing} revisions", found)
     found.row = msgspec.structs.replace(found.row, awaited=missing)
     batch = received.batch()
@@ -209,13 +190,13 @@ def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:
         or found.tree.root(own.size) != own.tree.root(own.size)
     ):
         raise _lacking("journal", "the blocks that this node has", own)
-    if found.row.importing and not own.row.importing:
+    if found.phase != "live" and own.phase == "live":
         raise _lacking("import", "the end of the import", own)
-    if found.is_copy:
+    if found.phase == "copying":
         raise _lacking("import", "the origin of the import", own)
     # Only the end of an import and a recovery change it, and new nodes begin after a recovery (node/app.py).
     # With the id of a test copy, signatures that were given there would count here.
-    if found.row.copy_id != own.row.copy_id and not own.row.importing:
+    if found.row.copy_id != own.row.copy_id and own.phase == "live":
         raise _lacking("copy-id", "the copy_id that this node has", own)
 
 
@@ -223,22 +204,11 @@ def _lacking(code: SnapshotFault, what: str, ledger: LedgerState) -> RulesViolat
     return RulesViolated(code, f"the leader's snapshot lacks {what}, of ledger {ledger.name!r}")
 
 
-def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[CatalogueEntry]:
+def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[TableEntry]:
     """All changes of tables, also those that no current row leads to."""
     prefix = keys.revisions_of_table(found.number, CATALOGUE_NUMBER)
     for _, row in received.scan(prefix, keys.end_of(prefix)):
-        yield _decode_entry(rows.decode_revision(row).payload)
-
-
-def _ever_had_rules(received: Engine, found: LedgerState) -> bool:
-    return any(
-        entry.holds or approval_rules(entry) or _keep_days(entry)
-        for entry in _catalogue_entries(received, found)
-    )
-
-
-def _keep_days(entry: CatalogueEntry) -> int:
-    return 0 if entry.retention is None else entry.retention.keep_days
+        yield decode_entry(rows.decode_revision(row).payload)
 
 
 def _check_ledger_retention(
@@ -253,17 +223,16 @@ def _check_ledger_retention(
             header = parse_header(block.header)
             if header.kind == "correction":
                 kept_us = max(kept_us, ledger_kept_until_us(row, last_at))
-                # An import may have begun before that version.
-                if store.required_version >= LATEST_TIME_VERSION and not is_foreign:
+                # An import may have begun under an earlier version.
+                if not store.legacy.correction_prolongs_days and not is_foreign:
                     corrected_from = max(corrected_from, last_at)
             for leaf in map(decode_leaf, block.leaves):
                 if table_number(leaf.table) == CATALOGUE_NUMBER:
-                    days = _keep_days(_decode_entry(_change(received, found, leaf.key, seq).payload))
+                    days = decode_entry(_change(received, found, leaf.key, seq).payload).keep_days
                     row = msgspec.structs.replace(row, keep_days=max(row.keep_days, days))
             last_at = header.at_us
-    keep_days = max([row.keep_days, *map(_keep_days, _catalogue_entries(received, found))])
-    # Before that version, a correction may not have prolonged the retention.
-    is_shortened = store.required_version >= STRICT_VERSION and (
+    keep_days = max([row.keep_days, *(each.keep_days for each in _catalogue_entries(received, found))])
+    is_shortened = not store.legacy.correction_may_shorten_retention and (
         ledger_kept_until_us(found.row, found.last_at) < kept_us
     )
     if found.row.keep_days < keep_days or is_shortened:
@@ -289,7 +258,7 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
     if own.name in OWN_LEDGERS:
         raise _lacking("journal", "the blocks that this node has", own)
     if any(
-        approval_rules(table) or any(hold.release_quorum for hold in table.holds)
+        table.entry.rules or any(hold.release_quorum for hold in table.entry.holds)
         for table in own.tables.values()
     ):
         raise RulesViolated(
@@ -311,184 +280,40 @@ def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState)
 def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int) -> None:
     """Check an erasure as `apply` would have: against the rules of its time, and this node's clock.
 
-    Otherwise this node would cosign the erasure of contents that it has never had.
+    `check_continued` has shown that each missing content belongs to such a block.
     """
-    erasure = parse_erasure(stored_block(received, found.number, seq).information)
-    number = table_number(erasure.table)
-    entry, holds = _rules_before(received, found, erasure.table, seq)
-    stem = keys.revisions_of_table(found.number, number) + erasure.key.encode() + b"\0"
-    newest_at, newest_put_at = 0, 0
-    for _, row in received.scan(stem, keys.end_of(stem)):
-        revision = rows.decode_revision(row)
-        if revision.erased_by == seq:
-            newest_at = max(newest_at, revision.at)
-            if revision.op != rows.OP_NUMBERS["delete"]:
-                newest_put_at = max(newest_put_at, revision.at)
-    kept = kept_until_us(entry.retention if newest_put_at else None, holds, erasure.key, newest_put_at)
-    if isinstance(kept, Hold):
-        raise RulesViolated(
-            "hold",
-            f"the leader's snapshot lacks document {erasure.key!r} in {erasure.table!r}, which is on hold "
-            f"{kept.id}, of ledger {found.name!r}",
-        )
-    if kept:
-        store.machine.check_time(kept)
-    _, rule, expires_days = _ErasureRule.of(seq, entry.approvals, entry.retention)
-    version = erasure.versions[0][0]
-    if rule is not None and not _is_approved(received, found, rule, erasure.table, erasure.key, version, seq):
-        if expires_days is None:
-            raise RulesViolated(
-                "approvals",
-                f"the leader's snapshot lacks approvals to erase document {erasure.key!r} in "
-                f"{erasure.table!r}, of ledger {found.name!r}",
-            )
-        store.machine.check_time(newest_at + expires_days * DAY_US)
+    information = stored_block(received, found.number, seq).information
+    erasure, signed = parse_erasure(information), signatures_of_erasure(information)
+    protection = _protection_before(received, found, erasure.table, seq)
+    stem = keys.revisions_of_table(found.number, table_number(erasure.table)) + erasure.key.encode() + b"\0"
+    revisions = (rows.decode_revision(row) for _, row in received.scan(stem, keys.end_of(stem)))
+    erased = [each for each in revisions if each.erased_by == seq]
+    put_at = max((each.at for each in erased if each.op == rows.OP_NUMBERS["put"]), default=None)
+    changed_at = max((each.at for each in erased), default=0)
+    what = f"version {erasure.versions[0][0]} of document {erasure.key!r} in {erasure.table!r}"
+    try:
+        # The leader has chosen the block's time, so only this node's clock counts.
+        kept_us = protection.check_not_kept(erasure.key, put_at, END_OF_TIME_US)
+        signers = () if signed is None else signers_of(erasure.statement(found.row.id.hex(), signed), signed)
+        expired_us = protection.check_approved(erasure.key, signers, changed_at, END_OF_TIME_US)
+    except (ApprovalsMissing, FormatError) as error:
+        raise _lacking("approvals", f"approvals to erase {what}", found) from error
+    except RuleBroken as error:
+        code: SnapshotFault = "hold" if error.code == "held" else "retention"
+        raise _lacking(code, f"{what} ({error.fact})", found) from error
+    if kept_us or expired_us:
+        store.machine.check_time(max(kept_us, expired_us))
 
 
-def _rules_before(
-    received: Engine, found: LedgerState, table: str, before_seq: int
-) -> tuple[CatalogueEntry, tuple[Hold, ...]]:
-    """The document and the holds of a table before a block. Another table may have had its name then."""
-    stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + table.partition("@")[0].encode() + b"\0"
-    holds = None
+def _protection_before(received: Engine, found: LedgerState, table: str, before_seq: int) -> Protection:
+    """The protection of a table before a block. Another table may have had its name then."""
+    name, newest = table.partition("@")[0], None
+    stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
     for key, row in received.scan(stem + keys.revision_suffix(before_seq, 0), keys.end_of(stem)):
         revision = rows.decode_revision(row)
-        entry = _decode_entry(revision.payload)
-        is_own = table_changed(revision, keys.place_of(key[len(stem) :])[0]) == table_number(table)
-        if holds is None:
-            holds = holds_on(entry.holds, None if is_own else table)
-        if is_own:
-            return entry, holds
-    raise RulesViolated(
-        "table-change", f"the leader's snapshot lacks table {table!r}, of ledger {found.name!r}"
-    )
-
-
-class _ErasureRule(NamedTuple):
-    """The approvals that erasures from a table need from block `since` on, and when its contents expire."""
-
-    since: int
-    rule: ApprovalRule | None
-    expires_days: int | None
-
-    @classmethod
-    def of(cls, since: int, approvals: Approvals | None, retention: Retention | None) -> _ErasureRule:
-        return cls(
-            since,
-            None if approvals is None else approvals.rule("erase"),
-            None if retention is None else retention.erase_after_days,
-        )
-
-
-class _Comparison:
-    """Compares a ledger with the received one."""
-
-    def __init__(self, store: Store, received: Engine, own: LedgerState, found: LedgerState) -> None:
-        self._machine = store.machine
-        self._disk = store.engine
-        self._received = received
-        self._own = own
-        self._found = found
-
-    def check(self) -> None:
-        own, found = self._own, self._found
-        for number in self._tables():
-            name = decode_leaf(stored_block(self._disk, own.number, number).leaves[0]).key
-            retention, held = self._machine.rules_of(own, table_id(name, number), number)
-            left = tuple([each for each in held if each in found.tables[name].holds])
-            rules = self._erasure_rules(name, number)
-            if (retention is not None and retention.keep_days) or left or any(each.rule for each in rules):
-                self._check_contents(table_id(name, number), number, retention, left, rules)
-
-    def _refused(self, code: SnapshotFault, what: str) -> RulesViolated:
-        return _lacking(code, what, self._own)
-
-    def _changes(self, name: str) -> Iterator[TableChange]:
-        return changes_of(self._received, self._own.number, name, self._own.size)
-
-    def _erasure_rules(self, name: str, number: int) -> list[_ErasureRule]:
-        """What erasures from a table needed since this node's last block, the newest first."""
-        table = self._own.tables.get(name)
-        found = []
-        if table is not None and table.number == number:
-            found.append(_ErasureRule.of(0, table.approvals, table.retention))
-        for change in self._changes(name):
-            if change.number == number:
-                found.append(_ErasureRule.of(change.seq, change.entry.approvals, change.entry.retention))
-        found.reverse()
-        return found
-
-    def _tables(self) -> Iterator[int]:
-        """The numbers of all tables that have revisions, also of dropped ones."""
-        prefix = keys.of_ledger(b"D", self._own.number)
-        start = keys.end_of(keys.revisions_of_table(self._own.number, CATALOGUE_NUMBER))
-        while (row := next(self._disk.scan(start, keys.end_of(prefix)), None)) is not None:
-            number = int.from_bytes(row[0][len(prefix) : len(prefix) + 8])
-            yield number
-            start = keys.end_of(keys.revisions_of_table(self._own.number, number))
-
-    def _check_contents(
-        self,
-        table: str,
-        number: int,
-        retention: Retention | None,
-        holds: tuple[Hold, ...],
-        rules: Sequence[_ErasureRule],
-    ) -> None:
-        """Check that each content of this node is received too, unless it could be erased since."""
-        prefix = keys.revisions_of_table(self._own.number, number)
-        for key, row, other in paired_rows(self._disk, self._received, prefix):
-            if other == row:
-                continue
-            document = key[len(prefix) : -keys.REVISION_SUFFIX_SIZE_BYTES - 1].decode()
-            revision = rows.decode_revision(row)
-            what = f"version {revision.version} of document {document!r} in {table!r}"
-            erased_by = None if other is None else rows.decode_revision(other).erased_by
-            if erased_by is None or erased_by < self._own.size:
-                raise self._refused("contents", what)
-            is_deletion = revision.op == rows.OP_NUMBERS["delete"]  # A retention does not keep it.
-            kept = kept_until_us(None if is_deletion else retention, holds, document, revision.at)
-            if isinstance(kept, Hold):
-                raise self._refused("hold", f"{what}, which is on hold {kept.id}")
-            if kept:
-                self._machine.check_time(kept)
-            then = next((each for each in rules if each.since < erased_by), None)
-            if (
-                then is not None
-                and then.rule is not None
-                and not _is_approved(
-                    self._received, self._own, then.rule, table, document, revision.version, erased_by
-                )
-            ):
-                if then.expires_days is None:
-                    raise self._refused("approvals", f"approvals to erase {what}")
-                self._machine.check_time(revision.at + then.expires_days * DAY_US)
-
-
-def _is_approved(
-    received: Engine,
-    ledger: LedgerState,
-    rule: ApprovalRule,
-    table: str,
-    document: str,
-    version: int,
-    seq: int,
-) -> bool:
-    """Whether the approvers have signed the erasure of a revision in block `seq`."""
-    block = stored_block(received, ledger.number, seq)
-    try:
-        erasure, signed = parse_erasure(block.information), signatures_of_erasure(block.information)
-        if signed is None or (erasure.table, erasure.key) != (table, document) or not erasure.names(version):
-            return False
-        statement = erasure_statement(
-            ledger.row.id.hex(),
-            erasure.table,
-            erasure.key,
-            erasure.versions,
-            erasure.reason,
-            signed.expires,
-            signed.nonce,
-        )
-        return lacking(rule, signers_of(statement, signed)) == 0
-    except FormatError:
-        return False
+        entry = decode_entry(revision.payload)
+        changed = f"{name}@{entry.number(keys.place_of(key[len(stem) :])[0], revision.prev_seq)}"
+        newest = newest or Table(changed, entry)
+        if changed == table:
+            return Protection.of(table, newest, entry.retention)
+    raise _lacking("table-change", f"table {table!r}", found)

@@ -15,22 +15,17 @@ import msgspec
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure, signatures_of_erasure
 from stele.format.errors import FormatError, InvalidSignedWrite
-from stele.format.signed_write import (
-    Signed,
-    SignerKey,
-    erasure_statement,
-    signers_of,
-    transaction_nonce,
-    write_statement,
-)
+from stele.format.signed_write import Signed, SignerKey, signers_of, transaction_nonce
+from stele.rules.writes import check_names
 from storage import rows
-from storage.apply.approved import check_names
+from storage.apply.revision_checks import statement_of
 from storage.approval_requests import nonce_prefix
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.ledger_state import LedgerState, stored_blocks, table_id
+from storage.legacy import legacy_at
 from storage.snapshot.received_tables import TableChange, changes_of
 
 
@@ -73,9 +68,9 @@ class _Signatures:
     def __init__(self, own: LedgerState | None, found: LedgerState, required_version: int) -> None:
         self._ledger = found.row.id.hex()
         self._copy_id = found.row.copy_id
-        self._approvals = {} if own is None else {each.id: each.approvals for each in own.tables.values()}
+        self._entries = {} if own is None else {each.id: each.entry for each in own.tables.values()}
         versions = range(required_version, LATEST_VERSION + 1)
-        self._prefixes = tuple([nonce_prefix(self._copy_id, each) for each in versions])
+        self._prefixes = tuple([legacy_at(each).nonce(nonce_prefix(self._copy_id)) for each in versions])
         # Requests from before that version have another prefix, or none.
         self._waiting = set() if own is None else {each.nonce for each in own.approval_requests.values()}
 
@@ -97,14 +92,15 @@ class _Signatures:
             self._check_names(
                 table, [SignerKey.parse(each.key) for each in entry.approvals.signed.signatures]
             )
-        self._approvals[table] = entry.approvals
+        self._entries[table] = entry
 
     def is_of_request(self, nonce: str | None) -> bool:
         """Whether a request in this copy of the ledger can have had the nonce."""
         return (nonce or "").startswith(self._prefixes) or nonce in self._waiting
 
     def _check_names(self, table: str, signers: Sequence[SignerKey]) -> None:
-        check_names(table, self._approvals.get(table), signers)
+        if table in self._entries:
+            check_names(self._entries[table], signers)
 
     def _check_nonce(self, signed: Signed) -> None:
         """Check that signatures are for this copy of the ledger, or for one of its requests."""
@@ -112,17 +108,14 @@ class _Signatures:
             raise InvalidSignedWrite("they are of another transaction, or of another copy of the ledger")
 
     def _check_writes(self, writes: Sequence[tuple[Leaf, Signed]], at_us: int) -> None:
-        together = transaction_nonce([self._statement(leaf, None, self._copy_id) for leaf, _ in writes])
+        together = transaction_nonce(
+            [statement_of(self._ledger, leaf, None, self._copy_id) for leaf, _ in writes]
+        )
         for leaf, signed in writes:
             if signed.nonce != together:
                 self._check_nonce(signed)
-            statement = self._statement(leaf, signed.expires, signed.nonce)
+            statement = statement_of(self._ledger, leaf, signed.expires, signed.nonce)
             self._check_names(leaf.table, signers_of(statement, signed, at_us))
-
-    def _statement(self, leaf: Leaf, expires: str | None, nonce: str | None) -> bytes:
-        return write_statement(
-            self._ledger, leaf.table, leaf.key, leaf.version, leaf.op, leaf.commitment, expires, nonce
-        )
 
     def _check_erasure(self, block: rows.StoredBlock) -> None:
         header = parse_header(block.header)
@@ -131,7 +124,5 @@ class _Signatures:
             return
         self._check_nonce(signed)
         made = parse_erasure(block.information)
-        statement = erasure_statement(
-            self._ledger, made.table, made.key, made.versions, made.reason, signed.expires, signed.nonce
-        )
+        statement = made.statement(self._ledger, signed)
         self._check_names(made.table, signers_of(statement, signed, header.at_us))

@@ -10,7 +10,8 @@ import pytest
 from consensus.raft.core import RaftCore
 from stele.format.block import information_bytes
 from stele.format.hold import Hold
-from storage.apply import approved, requested, retained, transact
+from stele.rules.table import TableEntry
+from storage.apply import approved, requested, transact
 from storage.apply.machine import LedgerMachine
 from storage.apply.transition import Transition
 from storage.disk import Disk
@@ -78,7 +79,7 @@ def one_approval_is_enough(patch: pytest.MonkeyPatch) -> None:
 def hold_on_a_replaced_table_ignored(patch: pytest.MonkeyPatch) -> None:
     """A hold ends when another table takes the name."""
 
-    def holds_on(holds: tuple[Hold, ...], former: str | None = None) -> tuple[Hold, ...]:
-        return () if former else tuple([each for each in holds if each.table_id is None])
+    def holds_on(entry: TableEntry, former: str | None = None) -> tuple[Hold, ...]:
+        return () if former else tuple([each for each in entry.holds if each.table_id is None])
 
-    patch.setattr(retained, "holds_on", holds_on)
+    patch.setattr(TableEntry, "holds_on", holds_on)

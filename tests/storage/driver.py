@@ -6,6 +6,8 @@ import random
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from stele.format.canonical import canonicalize
 from storage.commands import (
     Command,
@@ -126,3 +128,8 @@ def committed(outcome: Outcome) -> Committed:
 def refused(outcome: Outcome) -> Refused:
     assert isinstance(outcome, Refused), outcome
     return outcome
+
+
+def forge_entry(table, **changes):
+    """Change a table in memory alone, as the owner of a node can."""
+    table.entry = replace(table.entry, **changes)

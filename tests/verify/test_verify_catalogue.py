@@ -47,7 +47,11 @@ def changed(*entries: Members) -> Journal:
         ([SAME | RULES, DROPPED | RULES], "dropped with its approval rules"),
         ([SAME | RULES, DROPPED], "state, approval rules"),
         ([SAME | HELD, DROPPED | HELD], "dropped with its holds"),
-        ([DROPPED, DROPPED | {"holds": [HOLD | {"id": 3}]}, NEW], "the same holds"),
+        ([DROPPED, DROPPED | {"holds": [HOLD | {"id": 3}]}, NEW], "dropped table 't' has holds"),
+        (
+            [DROPPED, NEW, NEW | FORMER | {"created_seq": 3}, DROPPED | FORMER | {"created_seq": 3}, NEW],
+            "the same holds",
+        ),
         ([DROPPED, NEW, NEW | FORMER | {"created_seq": 3}, NEW | FORMER | {"created_seq": 1}], "id in its"),
         ([SAME | HELD, SAME | {"retention": {"keep_days": 1}}], "retention, hold 2"),
         ([SAME | {"approvals": RULES["approvals"] | {"signed": {"signatures": FORGED}}}], "signature"),

@@ -18,7 +18,7 @@ import msgspec
 from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidErasure
 from stele.format.limits import INTEGER_MAX
-from stele.format.signed_write import Signed
+from stele.format.signed_write import Signed, erasure_statement
 
 _Version = Annotated[int, msgspec.Meta(ge=0, le=INTEGER_MAX)]
 
@@ -38,6 +38,12 @@ class Erasure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def names(self, version: int) -> bool:
         return any(first <= version <= last for first, last in self.versions)
+
+    def statement(self, ledger: str, signed: Signed) -> bytes:
+        """The statement that these signatures must be of."""
+        return erasure_statement(
+            ledger, self.table, self.key, self.versions, self.reason, signed.expires, signed.nonce
+        )
 
 
 class ErasureInformation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

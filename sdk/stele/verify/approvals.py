@@ -8,27 +8,28 @@ from dataclasses import dataclass, field
 from msgspec import UnsetType
 
 from stele.format.errors import InvalidName, InvalidSignedWrite
-from stele.format.hold import check_recorded
 from stele.format.names import check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
     Signed,
     SignerKey,
-    disagreeing,
     erasure_statement,
     lacking,
     signers_of,
     write_statement,
 )
-from stele.format.times import format_time, parse_time
+from stele.format.times import parse_time
+from stele.rules.changes import check_change, is_former, released_holds
+from stele.rules.erasure import Protection
+from stele.rules.errors import Waiver
+from stele.rules.table import Retention, Table
+from stele.rules.writes import check_write, restricts_writes
 from stele.verify import shape
-from stele.verify.catalogue import Table, check_change, parse_table
+from stele.verify.catalogue import parse_table, rules_checked
 from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
 from stele.verify.history import CATALOGUE
-
-_DAY_US = 86_400 * 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +172,9 @@ class ApprovalHistory:
                 raise BrokenChain(
                     f"block {seq} writes to {leaf.table}, which is dropped or was never created"
                 )
-            check_approved(table.entry.approvals, (leaf.table, leaf.key, leaf.version), leaf.op, seq, signers)
+            if restricts_writes(table.entry):
+                with rules_checked(f"signatures of version {leaf.version} of {leaf.key!r} in {leaf.table!r}"):
+                    check_write(table.entry, leaf.op, leaf.key, map(SignerKey.parse, signers))
         for wanted in self._signers:
             wanted.check(name, leaf.key, leaf.version, seq, signers)
 
@@ -182,83 +185,45 @@ class ApprovalHistory:
             raise Malformed(f"block {seq}: entry in the catalogue: {error}") from None
         before, after = self.tables.get(leaf.key), parse_table(leaf.key, payload, seq, leaf.prev_seq)
         if before is not None:
-            check_change(before, after, seq)
-            if before.id == after.id:
-                self._check_rules(before, after, seq, at)
-                self._check_releases(before, after, seq)
+            with rules_checked(f"block {seq}: table {before.id}"):
+                check_change(self._ledger, before, after, seq, parse_time(at), Waiver.UNRECORDED_RELEASE)
+            if not after.entry.released_by:
+                released = released_holds(before.entry, after.entry)
+                self.unsigned_releases += sum(each.release_quorum != 0 for each in released)
         elif self._is_whole and not after.entry.is_creation:
             raise BrokenChain(f"block {seq}: table {after.id} was created by no block")
         for held in {each.table_id for each in after.entry.holds if each.table_id is not None}:
-            is_former = held != after.id and held.partition("@")[0] == leaf.key
-            if not is_former or (self._is_whole and held not in self.keep_days):
+            if not is_former(after, held, self._may_exist):
                 raise Malformed(f"block {seq}: a hold names {held!r}, which is no former table {leaf.key!r}")
-        retention = after.entry.retention
         self.tables[leaf.key] = after
-        self.keep_days[after.id] = 0 if retention is None else retention.keep_days
+        self.keep_days[after.id] = after.entry.keep_days
 
-    def _check_rules(self, before: Table, after: Table, seq: int, at: str) -> None:
-        """Check the signatures of a change of approval rules."""
-        table, old, new = after.id, before.entry.approvals, after.entry.approvals
-        if new == old:
-            return
-        if new is None or new.since != seq:
-            raise Malformed(f"block {seq}: approval rules of {table}", expected=f"since {seq}", found=new)
-        try:
-            lacks = disagreeing(self._ledger, table, old, new, parse_time(at))
-        except InvalidSignedWrite as error:
-            raise InvalidSignature(f"block {seq}: approval rules of {table}: {error}") from None
-        if lacks is not None:
-            rule, missing = lacks
-            raise Unapproved(
-                f"block {seq}: the rule for {rule.operation!r} of {table} was changed, and {missing} "
-                "signatures of its approvers are missing"
-            )
+    def _may_exist(self, table_id: str) -> bool:
+        return not self._is_whole or table_id in self.keep_days
 
-    def _check_releases(self, before: Table, after: Table, seq: int) -> None:
-        """Check the signatures of released holds."""
-        entry = after.entry
-        for hold in before.entry.holds:
-            if hold in entry.holds:
-                continue
-            try:
-                if not check_recorded(self._ledger, after.id, hold, entry.released_by, entry.released_in):
-                    self.unsigned_releases += 1
-            except InvalidSignedWrite as error:
-                raise Unapproved(f"block {seq}: table {after.id}: {error}") from None
+    def _protection(self, table_id: str) -> Protection:
+        newest = self.tables.get(table_id.partition("@")[0])
+        retention = Retention(self.keep_days.get(table_id, 0))
+        return Protection(table_id) if newest is None else Protection.of(table_id, newest, retention)
 
     def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at_us: int) -> None:
         """Raise Unapproved if the block erases content of that time before its retention has ended."""
-        days = self.keep_days.get(erasure.table)
-        if not days:
-            return
-        ends_at_us = written_at_us + days * _DAY_US
-        if parse_time(header.at) < ends_at_us:
-            raise Unapproved(
-                f"block {header.seq} erases document {erasure.key!r} at {header.at}, whose content of "
-                f"{format_time(written_at_us)} must be kept for {days} days"
-            )
-        self.ended_retentions.add(header.seq, ends_at_us)
+        protection = self._protection(erasure.table)
+        with rules_checked(f"block {header.seq} at {header.at}"):
+            if ended_us := protection.check_not_kept(erasure.key, written_at_us, parse_time(header.at)):
+                self.ended_retentions.add(header.seq, ended_us)
 
     def check_erasure_approved(
         self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str], written_at_us: int | None
     ) -> None:
         """Raise Unapproved if the block lacks approvals, and contents of that time cannot have expired."""
-        table = self.tables.get(erasure.table.partition("@")[0])
-        if table is None or table.id != erasure.table or table.entry.approvals is None:
-            return
-        rule, retention = table.entry.approvals.rule("erase"), table.entry.retention
-        days = None if retention is None else retention.erase_after_days
-        may_have_expired = days is not None and parse_time(header.at) >= (written_at_us or 0) + days * _DAY_US
-        if rule is not None and not may_have_expired:
-            _check(rule, f"the erasure of {erasure.key!r} in block {header.seq}", signers)
+        protection, keys = self._protection(erasure.table), map(SignerKey.parse, signers)
+        with rules_checked(f"signatures of the erasure of {erasure.key!r} in block {header.seq}"):
+            protection.check_approved(erasure.key, keys, written_at_us or 0, parse_time(header.at))
 
     def check_erasable(self, erasure: shape.Erasure, seq: int) -> None:
         """Raise VerificationError if block `seq` erases contents on hold, or of a table that never was."""
-        if self._is_whole and erasure.table not in self.keep_days:
+        if not self._may_exist(erasure.table):
             raise BrokenChain(f"block {seq} erases in table {erasure.table!r}, which was created by no block")
-        table = self.tables.get(erasure.table.partition("@")[0])
-        if table is None:
-            return
-        for hold in table.entry.holds:
-            if (hold.table_id or table.id) == erasure.table and hold.covers(erasure.key):
-                raise Unapproved(f"block {seq} erases document {erasure.key!r}, which is on hold {hold.id}")
+        with rules_checked(f"block {seq}"):
+            self._protection(erasure.table).check_not_kept(erasure.key, None, 0)

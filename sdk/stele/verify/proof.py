@@ -15,13 +15,10 @@ from msgspec import UNSET, UnsetType
 
 from stele.format.hold import Hold
 from stele.format.signed_write import Approvals
+from stele.rules.table import Retention, TableEntry
 from stele.verify import shape
-from stele.verify.approvals import (
-    RequiredSigners,
-    check_approved,
-    signers_of_leaf,
-)
-from stele.verify.catalogue import Retention, TableEntry, table_of
+from stele.verify.approvals import RequiredSigners, check_approved, signers_of_leaf
+from stele.verify.catalogue import table_of
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, policy_of
 from stele.verify.entry import (
     Fact,

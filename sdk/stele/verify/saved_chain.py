@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
-from stele.verify.catalogue import Table
+from stele.rules.table import Table
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX

@@ -16,7 +16,6 @@ from stele.format.signing import sign_statement, signed_by
 from storage import keys
 from storage.approval_requests import Wanted
 from storage.check import fsck
-from storage.command_versions import OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.commands import (
     ChangeApprovals,
     EndApproval,
@@ -27,6 +26,7 @@ from storage.commands import (
     SignApproval,
     SignedOperation,
 )
+from storage.legacy import OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.limits import (
     APPROVAL_REQUESTS_PER_LEDGER_MAX,
     APPROVAL_REQUESTS_PER_PRINCIPAL_MAX,
@@ -355,7 +355,7 @@ def test_an_erasure_clears_the_files_of_the_request_too(
 def test_signatures_are_enough_once_the_rules_ask_for_fewer(driver: Driver) -> None:
     request = ask_to_put(driver)
     sign(driver, request, ALICE)
-    approvals = driver.store.machine.ledgers[LEDGER].tables["cars"].approvals
+    approvals = driver.store.machine.ledgers[LEDGER].tables["cars"].entry.approvals
     assert approvals is not None
     rules = rule("put", 1, [ALICE]), rule("erase", 1, BOARD)
     committed(set_rules(driver, *rules, keys=[BOB, CAROL], since=approvals.since))

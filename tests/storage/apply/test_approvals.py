@@ -13,8 +13,9 @@ from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule, Signed, erasure_statement
 from stele.format.signing import sign_statement, signed_by
 from stele.format.times import format_time
+from stele.rules.erasure import DAY_US
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION, STRICT_VERSION, least_version
+from storage.command_versions import LATEST_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
     CorrectTime,
@@ -35,8 +36,8 @@ from storage.commands import (
     StreamPart,
 )
 from storage.journal.blocks import decode_leaf
+from storage.legacy import STRICT_VERSION
 from storage.outcomes import LedgerChanged, Outcome
-from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -229,7 +230,7 @@ def test_a_repeated_line_must_have_the_same_signers(driver: Driver) -> None:
 
 
 def test_rules_change_with_their_approvers_alone(guarded: Driver) -> None:
-    approvals = guarded.store.machine.ledgers[LEDGER].tables["cars"].approvals
+    approvals = guarded.store.machine.ledgers[LEDGER].tables["cars"].entry.approvals
     assert approvals is not None
     assert why(set_rules(guarded)) == "approval-required"
     assert why(set_rules(guarded, keys=[ALICE], since=approvals.since)) == "approval-required"

@@ -17,6 +17,7 @@ from stele.format.signed_write import (
     write_statement,
 )
 from stele.format.signing import signed_by
+from stele.rules.erasure import DAY_US
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -29,7 +30,6 @@ from storage.commands import (
     SignedRelease,
 )
 from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
-from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, signers
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 
@@ -59,7 +59,7 @@ def erase(replica: Replica, ledger: str, table: str, copy: str | None) -> Comman
 
 
 def unrequire(replica: Replica, ledger: str, table: str, copy: str | None) -> Command:
-    approvals = replica.state.tables[TABLE].approvals
+    approvals = replica.state.tables[TABLE].entry.approvals
     assert approvals is not None
     statement = rules_statement(ledger, table, approvals.since, (), None, copy)
     stamps = replica.random.randbytes(16), 0, "ann", replica.random.randbytes(32)
@@ -67,7 +67,7 @@ def unrequire(replica: Replica, ledger: str, table: str, copy: str | None) -> Co
 
 
 def release(replica: Replica, ledger: str, table: str, copy: str | None) -> Command:
-    (hold,) = replica.state.tables[TABLE].holds
+    (hold,) = replica.state.tables[TABLE].entry.holds
     signature = ADA.sign_bytes(release_text(ledger, table, hold.id, copy).encode())
     stamps = replica.random.randbytes(16), 0, "ann", replica.random.randbytes(32)
     return SignedRelease(LEDGER, TABLE, hold.id, ((release_key(ADA.verifier_key()), signature),), *stamps)

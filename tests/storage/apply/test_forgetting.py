@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from stele.rules.erasure import DAY_US
 from storage import keys, limits, rows
 from storage.check import fsck
 from storage.commands import Erase, ForgetRequests, StreamPart
 from storage.outcomes import Outcome
-from storage.retention import DAY_US
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

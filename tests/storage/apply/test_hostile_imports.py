@@ -10,6 +10,7 @@ import pytest
 from stele.format.block import genesis_header_bytes, header_bytes, parse_header
 from stele.format.erasure import Erasure, erasure_information_bytes
 from stele.format.merkle import EMPTY_ROOT
+from stele.rules.erasure import DAY_US
 from storage.commands import (
     CorrectTime,
     CreateLedger,
@@ -27,7 +28,6 @@ from storage.errors import InvariantBroken
 from storage.journal.blocks import decode_leaf
 from storage.limits import IMPORTED_TIME_US_MAX
 from storage.outcomes import Committed, Refused
-from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, signers
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 

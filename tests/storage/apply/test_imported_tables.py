@@ -15,6 +15,7 @@ from stele.format.erasure import erasure_information_bytes
 from stele.format.hold import release_key, release_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
+from stele.rules.erasure import DAY_US
 from stele.verify.approvals import ApprovalHistory
 from stele.verify.shape import Leaf
 from storage import keys, limits
@@ -46,8 +47,8 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.outcomes import Committed, Refused
-from storage.retention import DAY_US
 from tests.storage.apply.signing import rule, signers
+from tests.storage.driver import forge_entry
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 
 CHANGES = (
@@ -87,7 +88,9 @@ def change(replica: Replica, kind: str) -> Command:
             hold = None, "a", "lawsuit", (), 0
             return PlaceHoldById(LEDGER, TABLE, *hold, tx, at, by, salt, table_id=f"{TABLE}@1")
         case "release":
-            return ReleaseHold(LEDGER, TABLE, table.holds[0].id if table.holds else 0, (), tx, at, by, salt)
+            return ReleaseHold(
+                LEDGER, TABLE, table.entry.holds[0].id if table.entry.holds else 0, (), tx, at, by, salt
+            )
         case "guard":
             rules = tuple(
                 [rule("delete", 1, keys) for keys in [signers("alice")] if replica.random.random() < 0.5]
@@ -106,21 +109,7 @@ def test_all_changes_of_tables_can_be_imported(kinds: list[str]) -> None:
     assert isinstance(copy.imported, Committed), copy.imported
     for name, table in source.state.tables.items():
         found = copy.state.tables[name]
-        assert (
-            found.id,
-            found.active,
-            found.retention,
-            found.holds,
-            found.undropped_seq,
-            found.approvals,
-        ) == (
-            table.id,
-            table.active,
-            table.retention,
-            table.holds,
-            table.undropped_seq,
-            table.approvals,
-        )
+        assert found.definition == table.definition
         assert found.indexes.keys() == table.indexes.keys()
     assert copy.state.row.keep_days == source.state.row.keep_days
 
@@ -146,7 +135,7 @@ def test_a_revision_without_its_approvals_is_not_imported() -> None:
     source.apply(change(source, "write"))
     copy = Replica(source=source)
     table = copy.state.tables[TABLE]
-    table.approvals = Approvals(0, (rule("put", 1, signers("alice")),))
+    forge_entry(table, approvals=Approvals(0, (rule("put", 1, signers("alice")),)))
     source.apply(change(source, "write"))
     (outcome,) = copy.apply(Import(LEDGER, (source.exported(source.state.size - 1),)))
     assert isinstance(outcome, Refused)
@@ -166,7 +155,7 @@ def test_reserved_holds_are_imported_once_all_replicas_know_them() -> None:
     last = source.exported(source.state.size - 1)
     _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, (last,)))
     assert isinstance(outcome, Committed), outcome
-    assert copy.state.tables[TABLE].holds == source.state.tables[TABLE].holds
+    assert copy.state.tables[TABLE].entry.holds == source.state.tables[TABLE].entry.holds
 
 
 @pytest.mark.parametrize(
@@ -180,16 +169,17 @@ def test_a_released_hold_is_imported_unless_its_signatures_are_wrong(
     stamps = source.now, "tester", bytes(32)
     key = judge.verifier_key()
     source.apply(PlaceHold(LEDGER, TABLE, "a", None, "lawsuit", (key,), 1, bytes(16), *stamps))
-    (hold,) = source.state.tables[TABLE].holds
+    (hold,) = source.state.tables[TABLE].entry.holds
     text = release_text(source.state.row.id.hex(), source.state.tables[TABLE].id, hold.id)
     signed = release_key(key), judge.sign_bytes(text.encode() if is_signed else b"")
     if not is_signed:
         monkeypatch.setattr("storage.apply.catalogue.check_release", lambda *release: None)
+        monkeypatch.setattr("storage.apply.catalogue.check_change", lambda *_: None)
     source.apply(kind(LEDGER, TABLE, hold.id, (signed,), b"r" * 16, *stamps))
-    assert source.state.tables[TABLE].holds == ()
+    assert source.state.tables[TABLE].entry.holds == ()
     copy = Replica(source=source)
     assert isinstance(copy.imported, Committed) == is_signed, copy.imported
-    assert (copy.state.tables[TABLE].holds == ()) == is_signed
+    assert (copy.state.tables[TABLE].entry.holds == ()) == is_signed
 
 
 def test_what_requests_have_written_is_imported() -> None:
@@ -210,7 +200,7 @@ def test_what_requests_have_written_is_imported() -> None:
         assert isinstance(made, Committed), made
     copy = Replica(source=source)
     assert isinstance(copy.imported, Committed), copy.imported
-    assert copy.state.tables[TABLE].approvals == source.state.tables[TABLE].approvals
+    assert copy.state.tables[TABLE].entry.approvals == source.state.tables[TABLE].entry.approvals
 
 
 def test_a_copy_of_a_ledger_with_a_corrected_time_is_kept_as_long() -> None:
@@ -330,7 +320,7 @@ def test_no_imported_block_replaces_a_table_with_a_hold() -> None:
     for kind in ("drop", "hold"):
         source.apply(change(source, kind))
     copy = Replica(source=source)
-    source.state.tables[TABLE].holds = ()
+    forge_entry(source.state.tables[TABLE], holds=())
     source.apply(change(source, "create"))
     created = source.exported(source.state.size - 1)
     _, outcome = copy.apply(RequireVersion(LATEST_VERSION), Import(LEDGER, (created,)))

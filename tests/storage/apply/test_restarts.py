@@ -9,11 +9,11 @@ import pytest
 from chaos.simulation.disk import Fate, SimulatedDisk
 from chaos.simulation.workload import Workload
 from node.stamps import Stamps
+from stele.rules.erasure import DAY_US
 from storage import keys, limits
 from storage.apply.machine import LedgerMachine
 from storage.commands import Command, Seal, encode_group
 from storage.outcomes import Refused
-from storage.retention import DAY_US
 
 _OWN_KINDS = b"SW"
 """The state map's buckets, which each replica writes back when it wants to."""

@@ -20,6 +20,8 @@ from stele.format.limits import (
 )
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule, Approvals, Guarded, Signature, Signed
+from stele.rules.erasure import DAY_US
+from stele.rules.table import IndexDefinition, Retention, TableEntry
 from storage import limits
 from storage.check import fsck
 from storage.command_versions import LATEST_VERSION
@@ -39,10 +41,7 @@ from storage.commands import (
     decode_group,
 )
 from storage.errors import InvariantBroken
-from storage.index.definition import IndexDefinition
-from storage.ledger_state import CatalogueEntry
 from storage.outcomes import Committed, LedgerChanged, Outcome
-from storage.retention import DAY_US, Retention
 from storage.store import ExpirySearch
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -396,14 +395,14 @@ def test_holds_leave_room_for_the_other_rules_of_a_table(driver: Driver) -> None
     assert "shorten" in refused(place(driver, "tester", keys=tuple(names))).detail
 
     field = "\x01" * limits.INDEX_FIELD_LENGTH_MAX
-    index = IndexDefinition(1 << 52, (field,) * limits.INDEX_FIELDS_MAX, "i" * NAME_LENGTH_MAX, True)
+    index = IndexDefinition("i" * NAME_LENGTH_MAX, 1 << 52, (field,) * limits.INDEX_FIELDS_MAX, True)
     key, data = wide * VERIFIER_KEY_LENGTH_MAX, "A" * PASSKEY_DATA_SIZE_BYTES_MAX
     rules = [ApprovalRule(each, 1, (key,) * SIGNATURES_PER_WRITE_MAX) for each in get_args(Guarded)]
     signatures = (Signature(key, data, data, data),) * SIGNATURES_PER_WRITE_MAX
-    entry = CatalogueEntry(
+    entry = TableEntry(
         "t" * NAME_LENGTH_MAX,
-        (index,) * limits.INDEXES_PER_TABLE_MAX,
         "active",
+        indexes=(index,) * limits.INDEXES_PER_TABLE_MAX,
         retention=Retention(limits.RETENTION_DAYS_MAX, limits.RETENTION_DAYS_MAX),
         approvals=Approvals(1 << 52, tuple(rules), Signed(signatures)),
     )

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from stele.rules.erasure import DAY_US
 from storage import keys
 from storage.check import fsck
-from storage.command_versions import UNIQUE_ID_VERSION
 from storage.commands import RequestApprovalOnce, RequireVersion
-from storage.retention import DAY_US
+from storage.legacy import UNIQUE_ID_VERSION
 from tests.storage.apply.signing import rule, set_rules, signers
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

@@ -9,7 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from storage.check import fsck
-from storage.commands import Erase, SetLedger
+from storage.commands import Erase, RequireVersion, SetLedger
+from storage.legacy import SHARED_RULES_VERSION
 from storage.rows import TableUse
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -84,3 +85,11 @@ def test_a_quota_stops_new_contents_and_nothing_else(driver: Driver) -> None:
     committed(driver.one(driver.transact(driver.put("cars", "d", {"n": 4}))))
     (ledger,) = driver.store.ledgers()
     assert ledger.deletion_protection
+
+
+def test_a_quota_counts_blocks_also_within_one_entry(driver):
+    held = driver.store.machine.ledgers[LEDGER].size_bytes
+    driver.apply(RequireVersion(SHARED_RULES_VERSION), SetLedger(LEDGER, None, quota_size_bytes=held + 4))
+    first, second = driver.apply(*(driver.transact(driver.put("cars", key, {})) for key in "ab"))
+    committed(first)
+    assert refused(second).reason == "quota-exceeded"

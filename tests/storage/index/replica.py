@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 
-import msgspec
-
 from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format.canonical import canonicalize
 from storage import keys, rows
@@ -30,7 +28,7 @@ from storage.index.encoding import Range
 from storage.index.reading import IndexRange
 from storage.index.step import values_size_bytes
 from storage.journal.blocks import decode_leaf, table_number
-from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, LedgerState, stored_block
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, decode_entry, stored_block
 from storage.outcomes import Outcome
 from storage.view import View
 
@@ -140,7 +138,7 @@ class Replica:
         fields = {
             each.created_seq: each.fields
             for _, row in self.disk.scan(catalogue, keys.end_of(catalogue))
-            for each in msgspec.json.decode(rows.decode_revision(row).payload, type=CatalogueEntry).indexes
+            for each in decode_entry(rows.decode_revision(row).payload).indexes
         }
         known = {
             number: {key_of(each, payload) for payload in stored if payload}

@@ -15,11 +15,12 @@ from hypothesis import strategies as st
 from stele.format.block import parse_header
 from stele.format.merkle import EMPTY_ROOT
 from stele.format.note import checkpoint_text
+from stele.rules.erasure import DAY_US
+from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply import catalogue, transact
 from storage.apply.transition import Transition
 from storage.check import fsck
-from storage.command_versions import STRICT_VERSION
 from storage.commands import (
     BuildIndex,
     CorrectTime,
@@ -36,11 +37,11 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken, RulesViolated
 from storage.index.definition import Progress, encode_progress
-from storage.ledger_state import CatalogueEntry, LedgerState, TableState
-from storage.retention import DAY_US
+from storage.ledger_state import LedgerState, TableState
+from storage.legacy import STRICT_VERSION
 from storage.store import Store
 from tests.storage.apply.signing import signed_operation, write
-from tests.storage.driver import LEDGER, Driver, committed
+from tests.storage.driver import LEDGER, Driver, committed, forge_entry
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
 from tests.storage.snapshot import refused_for
@@ -182,9 +183,10 @@ def prepare_rows_of_the_next_ledger(leader: Driver) -> None:
 
 def give_the_table_a_second_name(leader: Driver) -> None:
     """An erasure under that name would find no rules."""
-    entry = CatalogueEntry("vans", (), "active", state_of(leader).tables["cars"].number)
+    entry = TableEntry("vans", "active", state_of(leader).tables["cars"].number)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(catalogue, "CatalogueEntry", lambda *_, **__: entry)
+        patch.setattr(catalogue, "_next_entry", lambda *_: entry)
+        patch.setattr(catalogue, "check_change", lambda *_: None)
         committed(leader.one(leader.create_table("vans")))
 
 
@@ -308,7 +310,7 @@ def test_a_forged_database_is_refused(tmp_path: Path, forge: Forge) -> None:
 def write_under_a_false_table_id(leader: Driver) -> None:
     """Rows are found by the number, and the state map has the revision under the false id."""
     table = state_of(leader).tables["cars"]
-    false = TableState("vans", table.number, table.ledger)
+    false = TableState("vans", table.number, table.ledger, table.entry)
     table.id, table.first_leaf_end, table.key_hash_prefix = (
         false.id,
         false.first_leaf_end,
@@ -319,7 +321,7 @@ def write_under_a_false_table_id(leader: Driver) -> None:
 
 def write_to_a_dropped_table(leader: Driver) -> None:
     committed(leader.one(leader.drop_table("cars")))
-    state_of(leader).tables["cars"].active = True
+    forge_entry(state_of(leader).tables["cars"], state="active")
     put(leader, "cars", "a")
 
 
@@ -392,7 +394,7 @@ def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.Monk
     ) -> None:
         entry = Operation("put", "$tables", "aux", b'{"indexes":[],"name":"aux","state":"active"}', bytes(32))
         tx = bytes.fromhex(parse_header(header).tx)
-        _, (leaf,), (root,) = transact._write_revisions(state, transition, tx, at, 0, [entry], ())
+        _, (leaf,), (root,) = transact.write_revisions(state, transition, tx, at, 0, [entry], ())
         header = header.replace(b'"revision_count":0', b'"revision_count":1')
         header = header.replace(EMPTY_ROOT.hex().encode(), root.hex().encode())
         # A row has the commitment in binary, and the rest of the leaf.
@@ -542,7 +544,7 @@ def change_table(driver: Driver, step: str, n: int) -> None:
     elif step == "hold":
         hold_simply(driver)
     elif step == "release":
-        for each in state_of(driver).tables["cars"].holds[:1]:
+        for each in state_of(driver).tables["cars"].entry.holds[:1]:
             driver.one(ReleaseHold(LEDGER, "cars", each.id, (), *stamps(driver)))
     elif step == "retain":
         driver.one(SetRetention(LEDGER, "cars", 30, 30 + n if n else None, *stamps(driver)))

@@ -15,9 +15,10 @@ from stele.format.hold import Hold
 from stele.format.note import checkpoint_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
+from stele.rules.erasure import DAY_US
 from storage import keys, rows
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION, STRICT_VERSION
+from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     CloseTime,
@@ -45,12 +46,12 @@ from storage.commands import (
 from storage.engine import Engine
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import Contradiction, Cosignature
+from storage.legacy import STRICT_VERSION
 from storage.outcomes import Committed, LedgerChanged
-from storage.retention import DAY_US
 from storage.snapshot.received_check import carry_own_rows
 from storage.store import Store
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
-from tests.storage.driver import LEDGER, Driver, committed, refused
+from tests.storage.driver import LEDGER, Driver, committed, forge_entry, refused
 from tests.storage.index.replica import LEDGER as IMPORTED
 from tests.storage.index.replica import TABLE, Replica
 from tests.storage.snapshot import refused_for
@@ -120,7 +121,7 @@ def install(leader: Driver, follower: Driver) -> None:
 def without_rules(leader: Driver) -> None:
     """The leader forgets the rules, as its owner can have it do, and so applies what they forbid."""
     for table in leader.store.machine.ledgers[LEDGER].tables.values():
-        table.retention, table.holds, table.approvals = None, (), None
+        forge_entry(table, retention=None, holds=(), approvals=None)
     state = leader.store.machine.ledgers[LEDGER]
     state.row = msgspec.structs.replace(state.row, keep_days=0)
 
@@ -288,7 +289,7 @@ def test_an_erasure_since_needs_approvals(follower: Driver, tmp_path: Path, is_a
         committed(leader.one(SignApproval(LEDGER, tx, sign_statement(request.statement, BEN))))
         install(leader, follower)
         return
-    leader.store.machine.ledgers[LEDGER].tables["cars"].approvals = None
+    forge_entry(leader.store.machine.ledgers[LEDGER].tables["cars"], approvals=None)
     committed(leader.one(wanted))
     with refused_for("approvals", "version 0"):
         install(leader, follower)
@@ -391,9 +392,10 @@ def test_rules_that_have_ended_since_are_checked_for_their_time(follower: Driver
     leader = leader_of(follower, tmp_path)
     since = committed(set_rules(leader, rule("put", 1, [ADA]))).seq
     table = leader.store.machine.ledgers[LEDGER].tables["cars"]
-    approvals, table.approvals = table.approvals, None
+    approvals = table.entry.approvals
+    forge_entry(table, approvals=None)
     committed(leader.one(leader.transact(leader.put("cars", "a", {"n": 2}))))
-    table.approvals = approvals
+    forge_entry(table, approvals=approvals)
     committed(set_rules(leader, keys=[ADA], since=since))
     with refused_for("block", "approvals"):
         install(leader, follower)
@@ -494,6 +496,7 @@ def test_a_snapshot_gives_nothing_the_number_of_another_block(
         leader.one(SeparateCopies(bytes(32)))
     monkeypatch.setattr("storage.apply.catalogue.Hold", lambda _, *rest: Hold(1, *rest))
     monkeypatch.setattr("storage.apply.approved.Approvals", lambda _, *rest: Approvals(1, *rest))
+    monkeypatch.setattr("storage.apply.catalogue.check_change", lambda *_: None)
     (hold if forged == "hold" else require)(leader)
     with refused_for("table-change", "number"):
         install(leader, follower)

@@ -20,8 +20,9 @@ from stele.format.signed_write import (
     write_statement,
 )
 from stele.format.signing import sign_statement
+from stele.rules.erasure import DAY_US
 from storage.approval_requests import nonce_prefix
-from storage.command_versions import LATEST_VERSION, MARKED_REQUEST_VERSION
+from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -36,7 +37,7 @@ from storage.commands import (
 )
 from storage.errors import RulesViolated
 from storage.ledger_state import LedgerState
-from storage.retention import DAY_US
+from storage.legacy import MARKED_REQUEST_VERSION, legacy_at
 from tests.storage.apply.signing import rule, set_rules
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot import refused_for
@@ -95,7 +96,7 @@ def removal(driver: Driver, nonce: str | None) -> Command:
 
 def release(driver: Driver, copy_id: str | None) -> Command:
     hold(driver)
-    held = state_of(driver).tables["cars"].holds[0].id
+    held = state_of(driver).tables["cars"].entry.holds[0].id
     signature = ADA.sign_bytes(release_text(state_of(driver).row.id.hex(), "cars@1", held, copy_id).encode())
     return SignedRelease(
         LEDGER, "cars", held, ((release_key(ADA.verifier_key()), signature),), *stamps(driver)
@@ -122,9 +123,11 @@ def relabelled(driver: Driver, act: Callable[[Driver, None], Command]) -> Comman
 MISUSED: dict[str, Callable[[Driver], Command]] = {
     "half of a transaction": lambda d: transfer(d, 1),
     "write in another copy": lambda d: put(d, OTHER_COPY),
-    "request in another copy": lambda d: put(d, nonce_prefix(OTHER_COPY, LATEST_VERSION) + "0" * 32),
+    "request in another copy": lambda d: put(d, nonce_prefix(OTHER_COPY) + "0" * 32),
     # A leader can search for a copy id whose short prefix begins any given nonce.
-    "short prefix": lambda d: put(d, nonce_prefix(None, MARKED_REQUEST_VERSION).ljust(32, "0")),
+    "short prefix": lambda d: put(
+        d, legacy_at(MARKED_REQUEST_VERSION).nonce(nonce_prefix(None)).ljust(32, "0")
+    ),
     "erasure in another copy": lambda d: erasure(d, OTHER_COPY),
     "rules in another copy": lambda d: removal(d, OTHER_COPY),
     "expired": lambda d: put(d, None, "2001-01-01T00:00:00.000000Z"),

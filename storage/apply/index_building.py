@@ -7,17 +7,13 @@ apply.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from storage import keys, limits, rows
+from storage.apply.transition import Transition
 from storage.errors import InvariantBroken
 from storage.index.definition import Document, Index, IndexValueTooLarge, Progress
-
-if TYPE_CHECKING:
-    from storage.apply.transition import Transition
-    from storage.ledger_state import LedgerState, TableState
+from storage.ledger_state import LedgerState, TableState
 
 _PUT = rows.OP_NUMBERS["put"]
 

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from storage import keys, rows
+from storage.apply.index_writes import entries_of
+from storage.apply.transition import Transition
 from storage.index.change_log import DocumentChange, Entry
-from storage.index.writes import entries_of
-
-if TYPE_CHECKING:
-    from storage.apply.transition import Transition
-    from storage.ledger_state import TableState
+from storage.ledger_state import TableState
 
 _LEAF_MAX = (1 << 32) - 1
 

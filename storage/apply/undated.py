@@ -48,7 +48,7 @@ class UndatedEntry:
         transition.at = getattr(command, "at", 0)
         if state is None:
             return self._apply_current(transition, command, self._index)
-        if state.has_rules or state.indexed or state.row.importing:
+        if state.has_rules or state.indexed or state.phase != "live":
             return _REFUSED  # These are newer, and the entry would get around them.
         # A block could have the time of the previous one, and `next_at` is after `last_at`.
         size = state.size

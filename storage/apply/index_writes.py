@@ -7,18 +7,16 @@ values.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from storage import keys, rows
+from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.errors import InvariantBroken
 from storage.index.change_log import DocumentChange, Entry
 from storage.index.definition import Document, Index, IndexValueTooLarge
+from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
-
-if TYPE_CHECKING:
-    from storage.apply.transition import Transition
-    from storage.ledger_state import LedgerState, TableState
 
 _PUT = rows.OP_NUMBERS["put"]
 

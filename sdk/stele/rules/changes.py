@@ -1,0 +1,188 @@
+"""Whether a table may change. The checks raise RuleBroken, and InvalidSignedWrite for a key or signature."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from stele.format.errors import InvalidSignedWrite
+from stele.format.hold import Hold, check_recorded, release_key
+from stele.format.signed_write import ApprovalRule, disagreeing
+from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
+from stele.rules.table import Table, TableEntry
+
+RETENTION_DAYS_MAX = 36_500
+HOLD_REASON_LENGTH_MAX = 1_000
+RELEASE_KEYS_MAX = 16
+
+UNREQUIRE = "have the rules removed first, with `stele approval unrequire`"
+
+
+def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Table:
+    """The table of an entry in block `seq`, with the checks that need no earlier entry."""
+    if entry.name != name:
+        raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
+    number = entry.number(seq, prev_seq)
+    if entry.is_creation:
+        if entry != TableEntry(name, "active", holds=entry.holds) or entry.has_own_holds:
+            raise RuleBroken("malformed", "a new table must have no indexes, retention, holds or rules")
+    elif not 0 < (number or 0) <= (prev_seq or 0):
+        raise RuleBroken("malformed", "no earlier revision has created the table")
+    _check_rules_stay(entry)
+    return Table(f"{name}@{number}", entry)
+
+
+def check_change(
+    ledger: str, before: Table | None, after: Table, seq: int, at_us: int, waived: Waiver
+) -> None:
+    """Check a change in block `seq`, with its signatures. `before` is None if the name is new."""
+    check_step(before, after, seq, waived)
+    if before is None or after.entry.is_creation:
+        return
+    old, new = before.entry, after.entry
+    for hold in released_holds(old, new):
+        try:
+            is_signed = check_recorded(ledger, after.id, hold, new.released_by, new.released_in)
+        except InvalidSignedWrite as error:
+            raise RuleBroken("rule-refused", str(error)) from error
+        if not is_signed and Waiver.UNRECORDED_RELEASE not in waived:
+            raise RuleBroken("rule-refused", f"it lacks the signatures that release hold {hold.id}")
+    if new.approvals != old.approvals:
+        if new.approvals is None or new.approvals.since != seq:
+            raise RuleBroken("malformed", "new approval rules must have the number of their block")
+        demanded = rules_to_agree(old.rules, new.rules, waived)
+        if lacks := disagreeing(ledger, after.id, old.approvals, new.approvals, at_us, demanded):
+            ask = "unrequire" if len(new.rules) < len(old.rules) else "require"
+            raise ApprovalsMissing(*lacks, f"a change of the rules in table {new.name!r}", ask)
+
+
+def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> None:
+    """Check that block `seq` makes at most one permitted change, apart from its signatures."""
+    if before is None or after.entry.is_creation:
+        _check_creation(before, after.entry, waived)
+        return
+    old, new = before.entry, after.entry
+    if after.id != before.id:
+        raise RuleBroken("malformed", f"the id in its next entry is {after.id}, not {before.id}")
+    undropped_seq = seq if (old.state, new.state) == ("dropped", "active") else old.undropped_seq
+    if new.undropped_seq != undropped_seq:
+        raise RuleBroken("malformed", f"undropped_seq is {new.undropped_seq}, not {undropped_seq}")
+    _check_holds(old, new, seq)
+    _check_indexes(old, new, seq)
+    if len(changed := differences(old, new)) > 1:
+        raise RuleBroken("malformed", f"a revision makes one change, not several: {', '.join(changed)}")
+    if old.state == "dropped":
+        if new.approvals != old.approvals or new.indexes:
+            raise RuleBroken("malformed", "a dropped table gets no indexes or approval rules")
+    elif new.state == "dropped" and old.has_own_holds and Waiver.DROP_ON_HOLD not in waived:
+        fact = f"table {old.name!r} cannot be dropped with its holds, such as {old.holds_on()[0].id}"
+        raise RuleBroken("held", fact, "release them first")
+    _check_rules_stay(new)
+    if new.retention != old.retention:
+        _check_retention(old, new, waived)
+
+
+def differences(old: TableEntry, new: TableEntry) -> list[str]:
+    """The names of the changes between two entries of a table."""
+    return [
+        *["state"] * (new.state != old.state),
+        *["retention"] * (new.retention != old.retention),
+        *["approval rules"] * (new.approvals != old.approvals),
+        *sorted(f"hold {each.id}" for each in {*old.holds} ^ {*new.holds}),
+        *sorted(f"index {each.name}" for each in {*old.live_indexes} ^ {*new.indexes}),
+    ]
+
+
+def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:
+    return [each for each in old.holds if each not in new.holds]
+
+
+def rules_to_agree(
+    old: Sequence[ApprovalRule], new: Sequence[ApprovalRule], waived: Waiver
+) -> tuple[ApprovalRule, ...]:
+    """The rules whose approvers must sign a change: those that it alters, or all if it adds one."""
+    added = {rule.operation for rule in new} - {rule.operation for rule in old}
+    if added and Waiver.UNAPPROVED_NEW_RULE not in waived:
+        return tuple(old)
+    return tuple([rule for rule in old if rule not in new])
+
+
+def is_former(table: Table, other_id: str, was_created: Callable[[str], object]) -> bool:
+    """Whether an id is that of an earlier table with this name, which a hold may name."""
+    return (
+        other_id != table.id and other_id.startswith(f"{table.entry.name}@") and bool(was_created(other_id))
+    )
+
+
+def _check_creation(before: Table | None, new: TableEntry, waived: Waiver) -> None:
+    old = TableEntry(new.name, "dropped") if before is None else before.entry
+    if not new.is_creation:
+        raise RuleBroken("malformed", "no earlier revision has created the table")
+    if old.state == "active":
+        fact = f"table {new.name!r} exists already, and cannot be replaced without being dropped"
+        raise RuleBroken("table-exists", fact)
+    if old.has_own_holds and Waiver.DROP_ON_HOLD not in waived:
+        raise RuleBroken("held", f"a dropped table {new.name!r} has holds", "release them, or undrop it")
+    if list(new.holds) != [each for each in old.holds if each.table_id is not None]:
+        raise RuleBroken("held", "a new table must have the same holds on former tables as the last one")
+
+
+def _check_rules_stay(entry: TableEntry) -> None:
+    if entry.state == "dropped" and entry.rules:
+        fact = f"table {entry.name!r} cannot be dropped with its approval rules"
+        raise RuleBroken("approval-required", fact, UNREQUIRE)
+
+
+def _check_holds(old: TableEntry, new: TableEntry, seq: int) -> None:
+    left = tuple([each for each in old.holds if each in new.holds])
+    placed = new.holds[len(left) :]
+    # Signatures name the id: with an earlier one, those of an earlier release would be valid.
+    if new.holds[: len(left)] != left or [each.id for each in placed] not in ([], [seq]):
+        raise RuleBroken("malformed", "a new hold must come last, and have the number of its block as id")
+    if (new.released_by and left == old.holds) or (new.released_in is not None and not new.released_by):
+        raise RuleBroken("malformed", "signatures of a release belong to the revision that releases a hold")
+    if placed and (fault := _fault_of(placed[0])):
+        raise RuleBroken("rule-refused", fault)
+
+
+def _fault_of(hold: Hold) -> str | None:
+    if hold.key is not None and hold.prefix is not None:
+        return "a hold names a key or a prefix, not both"
+    if not 0 < len(hold.reason) <= HOLD_REASON_LENGTH_MAX:
+        return f"a hold needs a reason of up to {HOLD_REASON_LENGTH_MAX} characters"
+    if len(hold.release_keys) > RELEASE_KEYS_MAX:
+        return f"a hold has at most {RELEASE_KEYS_MAX} release keys"
+    count = len({release_key(each) for each in hold.release_keys})
+    if count != len(hold.release_keys):
+        return "a release key is listed twice"
+    if not min(count, 1) <= hold.release_quorum <= count:
+        return f"release_quorum must be 1 to {count}, the number of release keys"
+    return None
+
+
+def _check_indexes(old: TableEntry, new: TableEntry, seq: int) -> None:
+    left = tuple([each for each in old.live_indexes if each in new.indexes])
+    created = new.indexes[len(left) :]
+    if new.indexes[: len(left)] != left or [each.created_seq for each in created] not in ([], [seq]):
+        raise RuleBroken("malformed", "a new index must come last, and have the number of its block")
+    if created and any(each.name == created[0].name for each in left):
+        raise RuleBroken("index-exists", f"table {new.name!r} has an index {created[0].name!r} already")
+
+
+def _check_retention(old: TableEntry, new: TableEntry, waived: Waiver) -> None:
+    days, expiry = new.keep_days, new.erase_after_days
+    if not 0 <= days <= RETENTION_DAYS_MAX:
+        raise RuleBroken("rule-refused", f"keep_days must be 0 to {RETENTION_DAYS_MAX}, got {days}")
+    if days < old.keep_days or new.retention is None:
+        fact = f"this shortens the retention of {old.name!r} from {old.keep_days} to {days} days"
+        raise RuleBroken("rule-refused", fact, "it can only be made longer")
+    if expiry is None:
+        return
+    if not max(days, 1) <= expiry <= RETENTION_DAYS_MAX:
+        bounds = f"at least 1 and at least keep_days ({days}), and at most {RETENTION_DAYS_MAX}"
+        raise RuleBroken("rule-refused", f"erase_after_days must be {bounds}, got {expiry}")
+    # An expiry needs no approvals, so it would bypass the rule.
+    is_sooner = old.erase_after_days is None or expiry < old.erase_after_days
+    if is_sooner and old.rule("erase") is not None and Waiver.SOONER_EXPIRY not in waived:
+        fact = f"contents of table {old.name!r} would expire sooner, and erasing them needs approvals"
+        advice = "have the rule for 'erase' removed first, with `stele approval unrequire`"
+        raise RuleBroken("approval-required", fact, advice)

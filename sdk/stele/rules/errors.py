@@ -1,0 +1,48 @@
+"""Broken rules, and the named exceptions to them."""
+
+from __future__ import annotations
+
+from enum import Flag, auto
+from typing import Literal
+
+from stele.format.signed_write import ApprovalRule
+
+Code = Literal[
+    "approval-required", "held", "index-exists", "malformed", "retained", "rule-refused", "table-exists"
+]
+
+
+class RuleBroken(Exception):
+    """A rule forbids something. `fact` is for readers of a journal, who need no advice.
+
+    Replicas store the message of a refused write or erasure, so its wording is fixed.
+    """
+
+    def __init__(self, code: Code, fact: str, advice: str = "", *, message: str = "") -> None:
+        super().__init__(message or (f"{fact}: {advice}" if advice else fact))
+        self.code = code
+        self.fact = fact
+
+
+class ApprovalsMissing(RuleBroken):
+    """Too few approvers of `rule` have signed. `ask` is the subcommand that asks them."""
+
+    def __init__(self, rule: ApprovalRule, missing: int, what: str, ask: str) -> None:
+        names = ", ".join(each.partition("+")[0] for each in rule.approvers)
+        fact = f"{what} needs the signatures of {rule.required} of {names}, and {missing} are missing"
+        super().__init__("approval-required", fact, f"ask for them with `stele approval {ask}`")
+        self.rule = rule
+
+
+class Waiver(Flag):
+    """Violations that earlier versions wrote or imported."""
+
+    NONE = 0
+    UNRECORDED_RELEASE = auto()
+    """A hold ends without its signatures in the journal. Any journal may have this."""
+    UNAPPROVED_NEW_RULE = auto()
+    SOONER_EXPIRY = auto()
+    HOLD_ON_UNKNOWN_TABLE = auto()
+    DROP_ON_HOLD = auto()
+    ERASURE_ON_HOLD = auto()
+    EARLY_ERASURE = auto()

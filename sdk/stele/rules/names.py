@@ -1,0 +1,42 @@
+"""Whether a table may take a name. Only the leader checks this, so journals need not obey it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from stele.format.times import format_time
+from stele.rules import erasure
+from stele.rules.errors import RuleBroken
+from stele.rules.table import Table
+
+
+class ProtectedTable(NamedTuple):
+    """A table that keeps its name until `until_us`; None: as long as its rules stay."""
+
+    id: str
+    until_us: int | None
+
+
+def name_protection(table: Table, changed_us: int, has_revisions: bool) -> ProtectedTable | None:
+    """How long a table keeps its name, if at all. `changed_us` is the time of its entry."""
+    entry = table.entry
+    if entry.rules or entry.has_own_holds or (entry.keep_days and entry.state == "active"):
+        return ProtectedTable(table.id, None)
+    until_us = min(changed_us + entry.keep_days * erasure.DAY_US, erasure.END_OF_TIME_US)
+    return ProtectedTable(table.id, until_us) if entry.keep_days and has_revisions else None
+
+
+def check_name_free(name: str, namesakes: Mapping[str, ProtectedTable], at_us: int) -> None:
+    """Raise RuleBroken if a table would hide one of these, which have its name in any case, from reads."""
+    own = namesakes.get(name)
+    if own is not None and own.until_us is not None and own.until_us > at_us:
+        fact = f"the dropped table {name!r} keeps its contents and its name until {format_time(own.until_us)}"
+        raise RuleBroken("retained", fact, f'choose another name, or run UNDROP TABLE "{own.id}"')
+    for other, (_, until_us) in namesakes.items():
+        if other != name and (until_us is None or until_us > at_us):
+            fact = (
+                f"table {other!r} has a retention, holds or approval rules, and queries could take "
+                f"{name!r} for it, because they ignore case"
+            )
+            raise RuleBroken("retained", fact, "choose another name")

@@ -1,0 +1,106 @@
+"""A table's entry in the catalogue. It holds all rules of the table, so they are in the journal."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from stele.format.canonical import canonicalize
+from stele.format.hold import Hold
+from stele.format.signed_write import ApprovalRule, Approvals, Signature
+
+
+class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The days for which a table keeps contents, and without a change after which it erases them."""
+
+    keep_days: int
+    erase_after_days: int | None = None
+
+
+class IndexDefinition(msgspec.Struct, frozen=True):
+    """An index, which block `created_seq` created.
+
+    A field is a path, such as `address.city`. A step with a dot or a quote is in double quotes: `"a.b".c`.
+    """
+
+    name: str
+    created_seq: int
+    fields: tuple[str, ...]
+    unique: bool
+
+
+class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A table's document in the catalogue; its key is the name. A dropped table keeps its retention."""
+
+    name: str
+    state: Literal["active", "dropped"]
+    created_seq: int | None = None
+    undropped_seq: int | None = None
+    """The newest block that restored the table."""
+    indexes: tuple[IndexDefinition, ...] = ()
+    retention: Retention | None = None
+    approvals: Approvals | None = None
+    holds: tuple[Hold, ...] = ()
+    released_by: tuple[Signature, ...] = ()
+    """The signatures of the hold that this revision releases."""
+    released_in: str | None = None
+    """The id of the copy of the ledger for which these signatures were given."""
+
+    @property
+    def is_creation(self) -> bool:
+        """Whether the revision creates a table, and so gives the name a new id."""
+        return self.state == "active" and self.created_seq is None
+
+    @property
+    def rules(self) -> tuple[ApprovalRule, ...]:
+        return () if self.approvals is None else self.approvals.rules
+
+    @property
+    def keep_days(self) -> int:
+        return 0 if self.retention is None else self.retention.keep_days
+
+    @property
+    def erase_after_days(self) -> int | None:
+        return None if self.retention is None else self.retention.erase_after_days
+
+    @property
+    def live_indexes(self) -> tuple[IndexDefinition, ...]:
+        """The indexes that exist. The revision that drops a table still lists those that end with it."""
+        return self.indexes if self.state == "active" else ()
+
+    @property
+    def has_own_holds(self) -> bool:
+        return bool(self.holds_on())
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether a rule keeps contents from being written or erased."""
+        return bool(self.holds or self.rules or self.keep_days)
+
+    def rule(self, operation: str) -> ApprovalRule | None:
+        return None if self.approvals is None else self.approvals.rule(operation)
+
+    def holds_on(self, former: str | None = None) -> tuple[Hold, ...]:
+        """The holds on this table, or on the one with the id `former` that had its name."""
+        return tuple([each for each in self.holds if each.table_id == former])
+
+    def number(self, seq: int, prev_seq: int | None) -> int | None:
+        """The block that created the table, given the blocks of this revision and the previous one.
+
+        The entry omits it if it is `seq` or, in a drop, `prev_seq` (docs/adr/0002-table-ids.md).
+        """
+        if self.created_seq is not None:
+            return self.created_seq
+        return seq if self.state == "active" else prev_seq
+
+    def encode(self) -> bytes:
+        """The canonical JSON, which always lists the indexes."""
+        return canonicalize({"indexes": [], **msgspec.to_builtins(self)})
+
+
+class Table(NamedTuple):
+    """The newest table with a name."""
+
+    id: str
+    entry: TableEntry

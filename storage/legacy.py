@@ -1,0 +1,131 @@
+"""How earlier versions of the protocol differ from the current one.
+
+All replicas must make the same blocks, so a change of apply takes effect only once the log requires its
+version. Apply and the checks of snapshots ask this module, and compare no versions themselves.
+storage/apply/undated.py applies the entries of store formats 5 and 6.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from stele.rules.erasure import DAY_US
+from stele.rules.errors import Waiver
+from storage.commands import Command, ImportedBlock, ReleaseHold, RequestApproval, SetApprovals
+from storage.outcomes import Refused
+
+STRICT_VERSION = 6
+OWN_AGE_VERSION = 7
+UNIQUE_ID_VERSION = 8
+MARKED_REQUEST_VERSION = 9
+LONG_NONCE_VERSION = 10
+OWN_STATEMENT_VERSION = 11
+SHARED_RULES_VERSION = 12
+
+_IMPORTED_BEFORE = {
+    Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
+    Waiver.DROP_ON_HOLD: UNIQUE_ID_VERSION,
+    Waiver.UNAPPROVED_NEW_RULE: SHARED_RULES_VERSION,
+    Waiver.SOONER_EXPIRY: SHARED_RULES_VERSION,
+    Waiver.HOLD_ON_UNKNOWN_TABLE: SHARED_RULES_VERSION,
+    Waiver.EARLY_ERASURE: SHARED_RULES_VERSION,
+}
+"""The version from which on imports refuse each violation."""
+
+_TWINS: dict[type, Waiver] = {
+    SetApprovals: Waiver.UNAPPROVED_NEW_RULE,
+    ReleaseHold: Waiver.UNRECORDED_RELEASE,
+    RequestApproval: Waiver.NONE,
+}
+"""Commands that a stricter subclass has replaced, and the rule that each does not obey."""
+
+_SHORT_NONCE_LENGTH = 32
+_SHORT_NONCE_PREFIX_LENGTH = 12
+
+
+class Legacy:
+    """The old behaviour that remains while the log requires `version`. Today, every flag is False."""
+
+    def __init__(self, version: int) -> None:
+        self.version = version
+        self.accepts_twins = version < STRICT_VERSION
+        self.accepts_any_signer_name = version < STRICT_VERSION
+        self.reserves_no_holds = version < STRICT_VERSION
+        self.shifts_signatures = version < STRICT_VERSION
+        """After a delete that a bulk load leaves out, lines get the signatures of earlier ones."""
+        self.imports_missing_contents = version < STRICT_VERSION
+        self.reuses_ledger_ids = version < STRICT_VERSION
+        self.writes_before_unique_rebuild = version < STRICT_VERSION
+        self.correction_may_shorten_retention = version < STRICT_VERSION
+        self.expires_by_newest_revision = version < OWN_AGE_VERSION
+        self.keeps_unfinished_copies = version < OWN_AGE_VERSION
+        self.reuses_transaction_ids = version < UNIQUE_ID_VERSION
+        self.streams_past_quota = version < UNIQUE_ID_VERSION
+        self.has_unmarked_requests = version < MARKED_REQUEST_VERSION
+        self.correction_prolongs_days = version < MARKED_REQUEST_VERSION
+        self.accepts_nonce_of_any_request = version < OWN_STATEMENT_VERSION
+        self.quota_ignores_blocks = version < SHARED_RULES_VERSION
+        self.waived_in_imports = Waiver.UNRECORDED_RELEASE
+        for waiver, refused_from in _IMPORTED_BEFORE.items():
+            if version < refused_from:
+                self.waived_in_imports |= waiver
+
+    def refusal_of_twin(self, command: Command) -> Refused | None:
+        """The refusal of a replaced command, which a compromised leader could otherwise choose."""
+        wanted = command.wanted if isinstance(command, RequestApproval) else command
+        if self.accepts_twins or not (type(command) in _TWINS or type(wanted) in _TWINS):
+            return None
+        detail = f"only nodes before version {STRICT_VERSION} of the protocol propose this, and none is left"
+        return Refused("rule-refused", detail)
+
+    def nonce(self, prefix: str, rest: str = "") -> str:
+        """The nonce of a request, or its beginning, in the form of this version."""
+        if self.version >= LONG_NONCE_VERSION:
+            return prefix + rest
+        short = "" if self.has_unmarked_requests else prefix[1 : 1 + _SHORT_NONCE_PREFIX_LENGTH]
+        return (short + rest)[:_SHORT_NONCE_LENGTH]
+
+    def waived_in_snapshots(self, *, is_known: bool) -> Waiver:
+        """The violations that missed commands may have written. `is_known`: this node has the ledger."""
+        if not self.accepts_twins:
+            return Waiver.NONE
+        return Waiver.UNAPPROVED_NEW_RULE | (Waiver.NONE if is_known else Waiver.UNRECORDED_RELEASE)
+
+
+legacy_at = cache(Legacy)
+
+
+def legacy_of_missed(received_version: int) -> Legacy:
+    """The behaviour for a snapshot's blocks, which may have been imported before the shared rules applied."""
+    return legacy_at(min(received_version, SHARED_RULES_VERSION - 1))
+
+
+def is_twin(command: Command) -> bool:
+    """Whether a command was replaced. Such a release records no signatures, and a request has no nonce."""
+    return type(command) in _TWINS
+
+
+def waived_for(command: Command) -> Waiver:
+    return _TWINS.get(type(command), Waiver.NONE)
+
+
+def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
+    """The retention of a ledger after a correction has set its time from `last_at_us` to `at_us`."""
+    return keep_days + max(0, -(-(last_at_us - at_us) // DAY_US)) if keep_days else 0
+
+
+def version_of_block(block: ImportedBlock) -> int:
+    """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
+
+    Also 6 if it lacks contents: earlier versions do not check that a later block has erased them.
+    """
+    nonce, found = b'"nonce":', 0
+    if nonce in block.information:
+        found = 5
+    for each in block.revisions:
+        is_entry = b'"table":"$tables@0"' in each.leaf
+        if each.erased_by is not None or (is_entry and b'"released_in":' in each.payload):
+            return 6
+        if nonce in each.leaf or (is_entry and (nonce in each.payload or b'"released_by":' in each.payload)):
+            found = 5
+    return found

@@ -1,0 +1,233 @@
+"""Apply, import, snapshot and verifier decide every case alike."""
+
+import json
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from stele.rules.erasure import DAY_US
+from stele.verify.chain import Chain
+from stele.verify.errors import Malformed, Unapproved
+from storage.command_versions import LATEST_VERSION
+from storage.commands import (
+    CreateLedger,
+    Import,
+    PlaceHold,
+    PlaceHoldById,
+    ReleaseHold,
+    RequireVersion,
+    SetRetention,
+    SignedRelease,
+)
+from storage.errors import ClockBehind, RulesViolated
+from storage.legacy import SHARED_RULES_VERSION
+from tests.storage.apply.signing import rule, set_rules, signed_operation, write
+from tests.storage.driver import LEDGER, Driver, committed, refused
+from tests.storage.index.replica import Replica
+from tests.storage.snapshot.test_protected import (
+    ADA,
+    BEN,
+    drop_table,
+    erase,
+    hold,
+    hold_simply,
+    install,
+    leader_of,
+    stamps,
+)
+
+
+def entry_of(driver):
+    return driver.store.machine.ledgers[LEDGER].tables["cars"].entry
+
+
+def retain(keep_days, erase_after_days=None):
+    return lambda d: d.one(SetRetention(LEDGER, "cars", keep_days, erase_after_days, *stamps(d)))
+
+
+def require(*operations, by=()):
+    def step(driver):
+        rules, present = [rule(each, 1, [ADA]) for each in operations], entry_of(driver).approvals
+        return set_rules(driver, *rules, keys=by, since=present and present.since)
+
+    return step
+
+
+def put(*keys):
+    def step(driver):
+        operation = driver.put("cars", "b", {})
+        return write(driver, operation, signed_operation(driver, operation, keys, 0) if keys else None)
+
+    return step
+
+
+def erase_after(days):
+    def step(driver):
+        driver.now += days * DAY_US
+        return erase(driver)
+
+    return step
+
+
+def place(key, prefix=None):
+    return lambda d: d.one(PlaceHold(LEDGER, "cars", key, prefix, "case", (), 0, *stamps(d)))
+
+
+def hold_on(table_id):
+    return lambda d: d.one(
+        PlaceHoldById(LEDGER, "cars", None, None, "case", (), 0, *stamps(d), table_id=table_id)
+    )
+
+
+def release(driver, kind=SignedRelease):
+    return driver.one(kind(LEDGER, "cars", entry_of(driver).holds[0].id, (), *stamps(driver)))
+
+
+def create(driver):
+    return driver.one(driver.create_table("cars"))
+
+
+def index(driver):
+    return driver.one(driver.create_index("cars", "by_n", "n"))
+
+
+GUARDED = [retain(0, 100), require("erase")]
+CASES = {
+    "later expiry": (GUARDED, retain(0, 200), None),
+    "sooner expiry": (GUARDED, retain(0, 1), "approval-required"),
+    "new rule": (GUARDED, require("erase", "put"), "approval-required"),
+    "signed new rule": (GUARDED, require("erase", "put", by=[ADA]), None),
+    "removed rule": (GUARDED, require(by=[BEN]), "approval-required"),
+    "longer retention": ([retain(30)], retain(31), None),
+    "shorter retention": ([retain(30)], retain(29), "rule-refused"),
+    "expiry within keep_days": ([], retain(30, 29), "rule-refused"),
+    "drop": ([retain(30), index], drop_table, None),
+    "drop with rules": (GUARDED, drop_table, "approval-required"),
+    "drop on hold": ([hold], drop_table, "held"),
+    "replace": ([drop_table], create, None),
+    "replace without a drop": ([], create, "table-exists"),
+    "replace on hold": ([drop_table, hold], create, "held"),
+    "index twice": ([index], index, "index-exists"),
+    "hold on key and prefix": ([], place("a", "b"), "rule-refused"),
+    "hold on a former table": ([drop_table, create], hold_on("cars@1"), None),
+    "release": ([hold_simply], release, None),
+    "approved put": ([require("put")], put(ADA), None),
+    "unsigned put": ([require("put")], put(), "approval-required"),
+    "put by another": ([require("put")], put(BEN), "approval-required"),
+    "erasure within keep_days": ([retain(30)], erase_after(29), "retained"),
+    "erasure after keep_days": ([retain(30)], erase_after(30), None),
+    "erasure on hold": ([hold], erase, "held"),
+    "erasure beside a hold": ([place("b")], erase, None),
+    "unapproved erasure": ([require("erase")], erase, "approval-required"),
+    "erasure before expiry": (GUARDED, erase_after(99), "approval-required"),
+    "erasure after expiry": (GUARDED, erase_after(100), None),
+}
+"""Earlier steps, the step in question, and the reason for which apply refuses it."""
+
+CHECKS = (
+    "catalogue.check_change",
+    "catalogue.check_release",
+    "approved.check_write",
+    "erasure.contents_kept",
+    "erasure.erasure_refusal",
+)
+
+
+def prepared(folder, steps, act, version=LATEST_VERSION):
+    """A node before the step in question, and one that has taken it without checks."""
+    honest = Driver(folder / "honest")
+    honest.one(RequireVersion(version))
+    honest.create("cars")
+    committed(honest.one(honest.transact(honest.put("cars", "a", {"n": 1}))))
+    for step in steps:
+        committed(step(honest))
+    lax = leader_of(honest, folder)
+    with pytest.MonkeyPatch.context() as patch:
+        for name in CHECKS:
+            patch.setattr(f"storage.apply.{name}", lambda *_: None)
+        patch.setattr("storage.apply.catalogue.is_former", lambda *_: True)
+        committed(act(lax))
+    return honest, lax
+
+
+def blocks_of(driver):
+    source = SimpleNamespace(disk=driver.store.engine, state=driver.store.machine.ledgers[LEDGER])
+    return tuple(Replica.exported(source, seq) for seq in range(source.state.size))
+
+
+def line_of(block):
+    revisions = [
+        {"leaf": json.loads(each.leaf)}
+        | (
+            {"erased": each.erased_by}
+            if each.erased_by
+            else {"salt": each.salt.hex(), "data": json.loads(each.payload)}
+        )
+        for each in block.revisions
+    ]
+    return json.dumps(
+        {"header": json.loads(block.header), "info": json.loads(block.information), "revisions": revisions}
+    ).encode()
+
+
+def check_import_and_verifier(folder, source, *, is_valid):
+    *earlier, last = blocks_of(source)
+    target, chain = Driver(folder / "target"), Chain(source.store.id_of(LEDGER).hex(), LEDGER)
+    with closing(target.store):
+        target.one(RequireVersion(LATEST_VERSION))
+        committed(target.one(Import(LEDGER, tuple(earlier))))
+        (committed if is_valid else refused)(target.one(Import(LEDGER, (last,))))
+    for block in earlier:
+        chain.append(line_of(block))
+    with nullcontext() if is_valid else pytest.raises((Unapproved, Malformed)):
+        chain.append(line_of(last))
+    return chain
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_all_paths_agree(tmp_path, case):
+    steps, act, reason = CASES[case]
+    honest, lax = prepared(tmp_path, steps, act)
+    check_import_and_verifier(tmp_path, lax, is_valid=reason is None)
+
+    def check_time(at_us):
+        if at_us > lax.now:
+            raise ClockBehind
+
+    honest.store.machine.check_time = check_time
+    with nullcontext() if reason is None else pytest.raises((RulesViolated, ClockBehind)):
+        install(lax, honest)
+    assert getattr(act(honest), "reason", None) == reason
+
+
+@pytest.mark.parametrize(
+    ("steps", "act"),
+    [
+        *(CASES[each][:2] for each in ("sooner expiry", "new rule", "erasure within keep_days")),
+        ([], hold_on("cars@2")),
+    ],
+)
+def test_what_older_replicas_import_is_imported_and_stops_no_follower(tmp_path, steps, act):
+    _, lax = prepared(tmp_path, steps, act)
+    check_import_and_verifier(tmp_path, lax, is_valid=False)
+    follower = Driver(tmp_path / "old" / "follower")
+    follower.one(RequireVersion(SHARED_RULES_VERSION - 1))
+    follower.one(CreateLedger("other", b"o" * 16, b"t" * 16, follower.tick(), "tester", True))
+    leader = leader_of(follower, tmp_path / "old")
+    committed(leader.one(Import(LEDGER, blocks_of(lax), finish=True, copy_nonce=b"n")))
+    leader.one(RequireVersion(LATEST_VERSION))
+    install(leader, follower)
+
+
+def test_a_release_without_recorded_signatures_is_imported_and_counted(tmp_path):
+    _, old = prepared(tmp_path, [hold], lambda driver: release(driver, ReleaseHold), version=4)
+    assert check_import_and_verifier(tmp_path, old, is_valid=True).approvals.unsigned_releases == 1
+
+
+def test_a_dropped_table_keeps_its_name_during_its_retention(tmp_path):
+    _, driver = prepared(tmp_path, [retain(30)], drop_table)
+    for name in ("cars", "CARS"):
+        command = driver.create_table(name)
+        assert driver.store.name_refusal(command, driver.now + 29 * DAY_US).reason == "retained"
+        assert driver.store.name_refusal(command, driver.now + 30 * DAY_US) is None
