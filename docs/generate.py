@@ -19,10 +19,10 @@ from cyclopts import App, Argument
 import node
 from node import telemetry
 from node.api.edge.openapi import build_document
-from node.api.edge.problems import CATALOGUE
 from node.api.v1.routes import ROUTES
 from node.cli.main import app as steled
 from node.config import Config
+from node.problems import CATALOGUE
 from stele.cli.main import build_app
 
 PACKAGES = ("stele.client", "stele.verify", "stele.load", "stele.journal", "stele.hardware")

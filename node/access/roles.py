@@ -10,6 +10,7 @@ import msgspec
 
 from node.ledger.own_ledgers import ACCESS_LEDGER, SYSTEM_LEDGER
 from node.problems import Problem
+from stele.wire.access import Role as Role
 
 Permission = Literal[
     "public",
@@ -34,7 +35,6 @@ alarms. operate: members, leadership, clocks. grant: tokens and grants. copy: th
 backup.
 """
 
-Role = Literal["reader", "writer", "auditor", "eraser", "operator", "admin"]
 
 ROLES: Mapping[Role, frozenset[Permission]] = {
     "reader": frozenset(("verify", "audit", "read")),

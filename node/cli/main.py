@@ -6,13 +6,13 @@ import sys
 from collections.abc import Sequence
 
 from cyclopts import App, CycloptsError
-from stele.cli.streams import prepare_streams
 
 import node
 from node.cli.exits import EXIT_OK, EXIT_USAGE, fail
 from node.cli.settings import ways_to_set
 from node.config import ConfigInvalid
 from stele.cli.given_values import check_values
+from stele.cli.standard_streams import prepare_streams
 from stele.cli.usage_errors import describe_usage
 
 COMMANDS = {

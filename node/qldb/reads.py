@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import msgspec
-from stele.query.past import USER_TABLES, Moment
 
 from node import limits
 from node.qldb.strand import Strand, Strands
@@ -16,6 +15,7 @@ from node.service.statement_reads import StatementReads, former_tables_of, table
 from stele.qldb.document import to_json
 from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue
+from stele.query.plan.past import USER_TABLES, Moment
 from storage.index.reading import IndexInfo
 from storage.view import Revision, View
 

@@ -9,8 +9,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import msgspec
-from stele.query.schema import CreateTable
-from stele.query.tokens import without_literals
 
 from node import limits
 from node.access.roles import require
@@ -32,6 +30,8 @@ from node.service.writer import Writer, check_permissions, refusal
 from stele.format.names import OWN_LEDGERS
 from stele.qldb.errors import InvalidId, InvalidIon
 from stele.qldb.ids import id_bytes, id_text
+from stele.query.syntax.schema import CreateTable
+from stele.query.syntax.tokens import without_literals
 from storage.commands import Erase, Transact
 from storage.errors import LedgerUnknown
 from storage.ledger_state import CATALOGUE_TABLE

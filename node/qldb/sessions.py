@@ -20,7 +20,7 @@ from node.query.qldb_blocks import Statement
 from stele.qldb import commit_digest
 from stele.qldb.ids import id_text
 from stele.qldb.tree import dot
-from stele.query.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
+from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
 
 _SECRET_SIZE_BYTES = 24
 

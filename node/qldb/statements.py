@@ -6,14 +6,6 @@ import re
 from dataclasses import dataclass
 
 from msgspec.structs import replace
-from stele.query.schema import (
-    CreateIndex,
-    CreateTable,
-    DropIndex,
-    SchemaChange,
-    Table,
-    UndropTable,
-)
 
 from node import limits
 from node.access.roles import Principal, require
@@ -34,6 +26,7 @@ from node.service.writer import Definition as SchemaCommand
 from node.service.writer import Writer
 from stele.format.names import check_table_name
 from stele.qldb.ids import id_text
+from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, SchemaChange, Table, UndropTable
 from storage import commands
 from storage.index.definition import check as check_index
 from storage.journal.blocks import decode_leaf

@@ -11,7 +11,7 @@ from msgspec.json import encode
 from msgspec.structs import replace
 
 from node import limits
-from stele.query.advice import Observed
+from stele.query.plan.advice import Observed
 
 _Way = tuple[bytes, str, str, str | None, tuple[str, ...]]
 

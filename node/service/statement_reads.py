@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 
 import msgspec
 from msgspec.json import encode
-from stele.query.past import USER_TABLES, History, Moment, Past
-from stele.query.schema import Index, Table
 
 from node import limits
 from node.access.roles import require
@@ -22,6 +20,8 @@ from node.service.views import Views
 from stele.format.block import commitment, leaf_bytes
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
+from stele.query.plan.past import USER_TABLES, History, Moment, Past
+from stele.query.syntax.schema import Index, Table
 from storage.errors import TableUnknown
 from storage.index.reading import IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id

@@ -11,17 +11,6 @@ from typing import NamedTuple, assert_never
 
 from msgspec.json import encode
 from msgspec.structs import replace
-from stele.query.parser import parse
-from stele.query.schema import (
-    CreateIndex,
-    CreateTable,
-    DropIndex,
-    DropTable,
-    SchemaChange,
-    Table,
-    UndropTable,
-)
-from stele.query.tree import Delete, Insert, Update
 
 from node import limits
 from node.access.roles import Principal, require
@@ -47,6 +36,17 @@ from node.service.writer import (
 from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name
+from stele.query.syntax.parser import parse
+from stele.query.syntax.schema import (
+    CreateIndex,
+    CreateTable,
+    DropIndex,
+    DropTable,
+    SchemaChange,
+    Table,
+    UndropTable,
+)
+from stele.query.syntax.tree import Delete, Insert, Update
 from storage import commands
 from storage.index.definition import IndexInvalid
 from storage.index.definition import check as check_index

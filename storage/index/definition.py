@@ -11,7 +11,7 @@ import msgspec
 
 from stele.format.errors import InvalidName
 from stele.format.names import check_index_name
-from stele.query.names import fold
+from stele.query.values.names import fold
 from stele.rules.table import IndexDefinition
 from storage import keys, limits
 from storage.index.encoding import KeyTooLarge, encode

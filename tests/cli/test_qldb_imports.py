@@ -21,7 +21,6 @@ from botocore.exceptions import ClientError
 
 from node import limits
 from stele.client.blocking import BlockingClient, BlockingLedger
-from stele.client.models import QldbImported
 from stele.format.block import genesis_header_bytes
 from stele.format.canonical import canonicalize
 from stele.format.times import format_time
@@ -34,6 +33,7 @@ from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import original_block
 from stele.qldb.tree import follow, root
 from stele.verify.history import CATALOGUE
+from stele.wire.ledgers import QldbImported
 from storage.check import fsck
 from tests.cli.conftest import Stele
 from tests.node.qldb.driver import Driver, client

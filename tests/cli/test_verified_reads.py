@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.cli import policies
 from stele.client import BlockingClient
-from stele.client.models import ClusterKeys
 from stele.format.cosignature import Cosigner
+from stele.wire.cluster import ClusterKeys
 from tests.cli.conftest import Stele
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster

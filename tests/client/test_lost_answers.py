@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 
 from stele.client import Client, DeletionProtected, Gone, NotFound, OutcomeUnknown, ServerFailed, SteleError
-from stele.client.models import IndexInfo
+from stele.wire.ledgers import IndexInfo
 from tests.client.conftest import url_of
 from tests.client.served import drop, problem, serving
 from tests.cluster.cluster import Cluster

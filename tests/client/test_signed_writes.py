@@ -38,7 +38,6 @@ from stele.client import (
 )
 from stele.client.answer import Answer
 from stele.client.errors import error_of, parse_problem
-from stele.client.models import TableRules
 from stele.client.signed_writes import NextVersion
 from stele.client.transaction import Transaction
 from stele.client.transactions import Transactions
@@ -47,6 +46,7 @@ from stele.verify import TrustPolicy as Policy
 from stele.verify import VerifierKey, verify_export
 from stele.verify.errors import Unapproved, VerificationError
 from stele.verify.receipt import ReceiptVerifier
+from stele.wire.retention import TableRules
 from tests.client.conftest import url_of
 from tests.cluster.cluster import Cluster
 

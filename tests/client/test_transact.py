@@ -22,8 +22,9 @@ from stele.client import (
     Unavailable,
 )
 from stele.client.answer import Answer
-from stele.client.transaction import Begun, Reruns
+from stele.client.transaction import Reruns
 from stele.client.transport import Request
+from stele.wire.transactions import Begun
 from tests.client.conftest import url_of
 from tests.client.test_lost_answers import lossy
 from tests.cluster.cluster import Cluster

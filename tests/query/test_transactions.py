@@ -13,12 +13,12 @@ from unittest.mock import patch
 import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from node.api.v1.statement_reads import StatementReads
 
 from node import limits
 from node.ledger.transaction import Transaction
 from node.query.codec import codec
 from node.query.reading import Page, Tables, Wanted
+from node.service.statement_reads import StatementReads
 from node.stamps import Stamps
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError

@@ -17,6 +17,7 @@ from node.api.edge.problems import SERVER
 from node.api.edge.route import JSON, NDJSON, Call
 from node.problems import Problem
 from stele.format.times import format_time
+from stele.wire.members import as_sent
 from storage.view import Revision
 
 encode = msgspec.json.Encoder().encode
@@ -114,7 +115,7 @@ def answer(
 
 
 def answer_struct(value: Shown, *, status: int = 200, location: str | None = None) -> WholeAnswer[Shown]:
-    return answer(encode(value), status=status, location=location)
+    return answer(encode(as_sent(value)), status=status, location=location)
 
 
 class StreamedAnswer(web.StreamResponse):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from inspect import getdoc
 from typing import Any, get_args
@@ -15,6 +16,7 @@ from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, JSON, Content, Route
 from node.problems import CATALOGUE, ProblemDocument
 from stele.format.api_token import KEY_ID_PATTERN
 from stele.format.tiles import TILE_LEVEL_MAX
+from stele.wire.members import IS_REQUIRED
 
 _REF_TEMPLATE = "#/components/schemas/{name}"
 _VALUE_REF = {"$ref": "#/components/schemas/Value"}
@@ -107,6 +109,33 @@ _IMPLIED = {
 }
 """Problems of all routes on a ledger, on a table, with a query parameter, or with a header."""
 
+_SCHEMA_NAMES = {
+    "Begun": "SessionBegun",
+    "CheckpointPage": "Checkpoints",
+    "ClusterStatus": "Cluster",
+    "Committed": "TransactionAnswer",
+    "DatabaseFile": "BackedUpFile",
+    "DatabaseHead": "BackupHead",
+    "GrantInfo": "GrantShown",
+    "GrantList": "Grants",
+    "Hold": "HoldAnswer",
+    "IndexInfo": "Index",
+    "IndexList": "Indexes",
+    "LedgerInfo": "Ledger",
+    "LedgerList": "Ledgers",
+    "MemberInfo": "MemberChanged",
+    "MemberStatus": "Member",
+    "ReplicaKeys": "ReplicaKey",
+    "TableInfo": "Table",
+    "TableList": "Tables",
+    "TableRules": "RetentionAnswer",
+    "TokenInfo": "TokenShown",
+    "TokenList": "Tokens",
+    "ZoneStatus": "Zone",
+    "Erasure": "ErasureAnswer",
+}
+"""Classes of `stele.wire` that have another name in the API."""
+
 _SHOWN = {
     "Stele-Ledger-Id": "The id of the ledger, in hex. A later ledger can have the same name.",
     "Stele-Read-Seq": "Of a read: the block as of which it was answered.",
@@ -121,6 +150,7 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
     _, components = msgspec.json.schema_components(
         list(dict.fromkeys(structs)), schema_hook=lambda _any: _VALUE_REF, ref_template=_REF_TEMPLATE
     )
+    components = _published(components)
     queries = {route.query.__name__: components[route.query.__name__] for route in routes}
     paths: dict[str, dict[str, Any]] = {}
     for route in routes:
@@ -150,6 +180,32 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
             },
         },
     }
+
+
+def _published(components: dict[str, Any]) -> dict[str, Any]:
+    """The schemas under their published names, with the members as nodes send them."""
+    # A route's subclass with further members replaces the shared class of that name.
+    components = dict(sorted(components.items(), key=lambda each: each[0] not in _SCHEMA_NAMES))
+    text = json.dumps(list(components.values()))
+    # msgspec adds the module to a name that two classes have.
+    names = [
+        _SCHEMA_NAMES.get(each["title"], key)
+        if key.startswith("stele.wire") or "." not in key
+        else each["title"]
+        for key, each in components.items()
+    ]
+    for key, name in zip(components, names, strict=True):
+        text = text.replace(f'schemas/{key}"', f'schemas/{name}"')
+    schemas = {name: each | {"title": name} for name, each in zip(names, json.loads(text), strict=True)}
+    for schema in schemas.values():
+        for name, member in schema.get("properties", {}).items():
+            if IS_REQUIRED in member:
+                del member["default"]
+                if member.pop(IS_REQUIRED):
+                    schema["required"].append(name)
+                if "anyOf" in member:  # None is only the default: nodes never send null here.
+                    member |= member.pop("anyOf")[0]
+    return schemas
 
 
 def _answered(route: Route) -> type[msgspec.Struct] | None:
@@ -219,7 +275,9 @@ def _headers(route: Route) -> Iterable[dict[str, Any]]:
 def _content(body: type[msgspec.Struct] | Content) -> dict[str, Any]:
     if isinstance(body, Content):
         return {body.media_type: {"schema": body.schema}}
-    return {JSON: {"schema": {"$ref": _REF_TEMPLATE.format(name=body.__name__)}}}
+    return {
+        JSON: {"schema": {"$ref": _REF_TEMPLATE.format(name=_SCHEMA_NAMES.get(body.__name__, body.__name__))}}
+    }
 
 
 def _answers(route: Route) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from node.access.aws_credentials import AwsCredentials
 from node.access.registry import GrantDocument, Registry, Token
-from node.access.roles import PRINCIPAL, RESERVED, Grant, Role
+from node.access.roles import PRINCIPAL, RESERVED, Grant
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
@@ -21,7 +21,8 @@ from node.ledger.reads import Reads
 from node.problems import Problem
 from stele.format.api_token import HASH_PATTERN, key_id_of, token_hash
 from stele.format.errors import InvalidTime
-from stele.format.times import format_time, parse_time
+from stele.format.times import datetime_of, format_time, parse_time
+from stele.wire.access import AwsKey, GrantInfo, GrantList, TokenInfo, TokenList, Whoami
 
 ROUTES = Routes("access", "/v1/access")
 
@@ -47,39 +48,6 @@ class NewToken(Strict, kw_only=True, frozen=True):
         str, Meta(pattern=f"^{HASH_PATTERN}$", description="SHA-256 of the whole token, in hex.")
     ]
     expires_at: Moment
-
-
-class TokenShown(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
-    id: str
-    principal: str
-    expires_at: str
-    revoked: bool
-
-
-class Tokens(msgspec.Struct, kw_only=True, frozen=True):
-    tokens: list[TokenShown]
-
-
-class GrantShown(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
-    principal: str
-    role: Role
-    ledger: str | UnsetType = UNSET
-    table: str | UnsetType = UNSET
-
-
-class Grants(msgspec.Struct, kw_only=True, frozen=True):
-    grants: list[GrantShown]
-
-
-class AwsKey(msgspec.Struct, kw_only=True, frozen=True):
-    access_key_id: str
-    secret_access_key: str
-
-
-class Whoami(msgspec.Struct, kw_only=True, frozen=True):
-    principal: str
-    access_control: bool
-    grants: list[GrantShown]
 
 
 @ROUTES("GET", "/whoami", "The principal and its grants.", permission="connect", shows_cluster_only=True)
@@ -126,10 +94,10 @@ async def get_aws_key(call: Call, gate: Gate, credentials: AwsCredentials) -> Wh
 
 
 @ROUTES("GET", "/tokens", "The tokens, by key id.", permission="grant")
-async def list_tokens(call: Call, registry: Registry, reads: Reads) -> WholeAnswer[Tokens]:
+async def list_tokens(call: Call, registry: Registry, reads: Reads) -> WholeAnswer[TokenList]:
     """List the API tokens, expired and revoked ones included."""
     await reads.strong()
-    return answer_struct(Tokens(tokens=[_token(*each) for each in sorted(registry.tokens().items())]))
+    return answer_struct(TokenList(tokens=[_token(*each) for each in sorted(registry.tokens().items())]))
 
 
 @ROUTES(
@@ -140,7 +108,7 @@ async def list_tokens(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     body=NewToken,
     problems=("access-refused",),
 )
-async def put_token(call: Call, bodies: Bodies, registry: Registry) -> WholeAnswer[TokenShown]:
+async def put_token(call: Call, bodies: Bodies, registry: Registry) -> WholeAnswer[TokenInfo]:
     """Register an API token.
 
     The path has its key id. It is valid until it expires. Other nodes accept it as soon as they have applied
@@ -166,7 +134,7 @@ async def put_token(call: Call, bodies: Bodies, registry: Registry) -> WholeAnsw
     permission="grant",
     problems=("token-unknown", "access-refused"),
 )
-async def revoke_token(call: Call, registry: Registry) -> WholeAnswer[TokenShown]:
+async def revoke_token(call: Call, registry: Registry) -> WholeAnswer[TokenInfo]:
     """Revoke an API token permanently.
 
     The leader refuses it at once, the other nodes as soon as they have applied the change.
@@ -179,11 +147,11 @@ async def revoke_token(call: Call, registry: Registry) -> WholeAnswer[TokenShown
 
 
 @ROUTES("GET", "/grants", "The grants, by principal.", permission="grant")
-async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnswer[Grants]:
+async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnswer[GrantList]:
     """List the grants."""
     await reads.strong()
     found = [_grant(each.principal, each) for _, each in sorted(registry.grants().items())]
-    return answer_struct(Grants(grants=found))
+    return answer_struct(GrantList(grants=found))
 
 
 @ROUTES(
@@ -193,7 +161,7 @@ async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     permission="grant",
     problems=("access-refused",),
 )
-async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeAnswer[GrantShown]:
+async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeAnswer[GrantInfo]:
     """Grant a role on the cluster, on a ledger or on a table.
 
     The ledger or table need not exist yet. A grant belongs to the name, and stays until it is revoked, even
@@ -229,13 +197,16 @@ def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
     )
 
 
-def _token(key_id: str, token: Token) -> TokenShown:
-    return TokenShown(
-        id=key_id, principal=token.principal, expires_at=token.expires_at, revoked=token.revoked
+def _token(key_id: str, token: Token) -> TokenInfo:
+    return TokenInfo(
+        id=key_id,
+        principal=token.principal,
+        expires_at=datetime_of(parse_time(token.expires_at)),
+        revoked=token.revoked,
     )
 
 
-def _grant(principal: str, grant: Grant) -> GrantShown:
-    return GrantShown(
-        principal=principal, role=grant.role, ledger=grant.ledger or UNSET, table=grant.table or UNSET
+def _grant(principal: str, grant: Grant) -> GrantInfo:
+    return GrantInfo(
+        principal=principal, role=grant.role, ledger=grant.ledger or None, table=grant.table or None
     )

@@ -28,6 +28,7 @@ from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.format.signed_write import ApprovalRule
 from stele.format.times import format_time
+from stele.wire.transactions import ApprovalState
 from storage.approval_requests import ApprovalRequest, Wanted, demanded, missing, table_of
 from storage.commands import (
     ChangeApprovals,
@@ -130,15 +131,6 @@ class Approval(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
 class Approvals(msgspec.Struct, kw_only=True, frozen=True):
     approvals: list[Approval]
     read_seq: schemas.ReadSeq
-
-
-class ApprovalState(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
-    """The state of a request. Once it is committed, `seq` is its block."""
-
-    id: schemas.Hex32
-    state: Literal["waiting", "committed", "refused"]
-    missing: int = 0
-    seq: schemas.Count | UnsetType = UNSET
 
 
 @ROUTES(

@@ -20,11 +20,12 @@ from node.api.edge.connection import Connection
 from node.api.edge.gate import Gate
 from node.api.edge.route import Call, Content, Routes
 from node.api.v1.restarts import LeadersView
-from node.api.v1.schemas import BackedUpFile, BackupHead, BackupRequest
+from node.api.v1.schemas import BackupRequest
 from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
 from node.telemetry import Metrics
+from stele.wire.cluster import DatabaseFile, DatabaseHead
 from storage.errors import DiskSpaceShort
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
@@ -141,8 +142,8 @@ async def _send(
     known = (
         set(map(tuple, map(msgspec.structs.astuple, asked.files))) if asked.database == copy.database else ()
     )
-    files = [BackedUpFile(*each, sent=each not in known) for each in copy.files]
-    head = BackupHead(config.cluster, config.node_id, copy.database, copy.applied_index, files)
+    files = [DatabaseFile(*each, sent=each not in known) for each in copy.files]
+    head = DatabaseHead(config.cluster, config.node_id, copy.database, copy.applied_index, files)
     response = await begin_stream(call, config.node_id, "application/octet-stream")
     encoded = msgspec.json.encode(head)
     await response.write(len(encoded).to_bytes(4, "big") + encoded)
@@ -159,7 +160,7 @@ async def _send(
 
 
 async def _send_file(
-    response: web.StreamResponse, descriptor: int, file: BackedUpFile, check: Callable[[], Awaitable[None]]
+    response: web.StreamResponse, descriptor: int, file: DatabaseFile, check: Callable[[], Awaitable[None]]
 ) -> None:
     """Send a file, as long as `check` passes: the sender may lose its permission meanwhile."""
     sent = 0

@@ -18,6 +18,7 @@ from node.problems import Problem
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.membership import with_addresses
+from stele.wire.cluster import ClusterStatus, Transferred
 
 ROUTES = Routes("cluster", "/v1/cluster")
 
@@ -35,7 +36,7 @@ async def get_cluster(
     reads: Reads,
     clocks: Clocks,
     disk_space: DiskSpace,
-) -> WholeAnswer[cluster_schemas.Cluster]:
+) -> WholeAnswer[ClusterStatus]:
     """Get the state of the cluster.
 
     By default as the answering node sees it. Only the leader knows the progress of each member, and so which
@@ -60,7 +61,7 @@ async def get_cluster(
 )
 async def transfer_leadership(
     call: Call, bodies: Bodies, config: Config, replica: Replica
-) -> WholeAnswer[cluster_schemas.Transferred]:
+) -> WholeAnswer[Transferred]:
     """Transfer the leadership to another node.
 
     Without a target, the node with the most complete log takes over. Writes wait for it, for about a
@@ -72,7 +73,7 @@ async def transfer_leadership(
         _check_target(replica.membership, target_id)
     leads = target_id == config.node_id
     leader_id = config.node_id if leads else await replica.transfer_leadership(target_id)
-    return answer_struct(cluster_schemas.Transferred(leader=leader_id))
+    return answer_struct(Transferred(leader=leader_id))
 
 
 def _check_target(membership: Membership, target_id: str) -> None:

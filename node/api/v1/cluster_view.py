@@ -6,14 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal
 
-from msgspec import UNSET
-
 from consensus.config import MemberStatus, ReplicaStatus, Role
 from consensus.membership import Member, Membership
 from consensus.zones import zone_loss, zone_majorities
 from node import limits
-from node.api.v1 import cluster_schemas
 from node.config import address
+from stele.wire import cluster as wire
 
 _ASK_THE_LEADER = "only the leader knows how far the others are; ask with ?consistency=strong"
 
@@ -24,13 +22,13 @@ def cluster_view(
     membership: Membership,
     clocks_off: Mapping[str, float],
     disks_low: Sequence[str],
-) -> cluster_schemas.Cluster:
+) -> wire.ClusterStatus:
     """The cluster as the node with this status sees it.
 
     `clocks_off` maps members with a wrong clock to its offset in seconds. `disks_low` has a text for each
     member with little free disk space.
     """
-    return cluster_schemas.Cluster(
+    return wire.ClusterStatus(
         cluster=cluster,
         node=status.node_id,
         leader=status.leader_id,
@@ -42,7 +40,7 @@ def cluster_view(
         ],
         zones=_zones(status),
         warnings=[
-            cluster_schemas.ClusterWarning(kind=kind, detail=detail)
+            wire.ClusterWarning(kind=kind, detail=detail)
             for kind, detail in (
                 *_warnings(status),
                 *_of_clocks(clocks_off),
@@ -53,7 +51,7 @@ def cluster_view(
         applied_index=status.applied_index,
         membership_index=status.membership_index,
         change_pending=status.change_pending,
-        missing=list(_missing(status, membership)) if status.role is Role.LEADER else UNSET,
+        missing=list(_missing(status, membership)) if status.role is Role.LEADER else None,
     )
 
 
@@ -91,10 +89,10 @@ def healthy_voters(status: ReplicaStatus) -> set[str]:
     return {member.id for member in status.members if member.voter and is_healthy(status, member)}
 
 
-def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> cluster_schemas.Member:
+def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> wire.MemberStatus:
     leads = status.role is Role.LEADER
     own = seen.id == status.node_id
-    return cluster_schemas.Member(
+    return wire.MemberStatus(
         id=member.id,
         zone=member.zone,
         http=member.http,
@@ -103,11 +101,11 @@ def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> cluste
         voter=member.voter,
         connected=seen.connected or own,
         healthy=is_healthy(status, seen),
-        match_index=UNSET if seen.match_index is None else seen.match_index,
-        lag=UNSET if seen.match_index is None else max(0, status.last_index - seen.match_index),
-        caught_up=(own or seen.caught_up) if leads else UNSET,
-        last_heard_s=UNSET if own or seen.last_heard_s is None else round(seen.last_heard_s, 3),
-        snapshotting=seen.snapshotting if leads else UNSET,
+        match_index=seen.match_index,
+        lag=None if seen.match_index is None else max(0, status.last_index - seen.match_index),
+        caught_up=(own or seen.caught_up) if leads else None,
+        last_heard_s=None if own or seen.last_heard_s is None else round(seen.last_heard_s, 3),
+        snapshotting=seen.snapshotting if leads else None,
     )
 
 
@@ -124,8 +122,8 @@ def _role(
     return "follower" if status.leader_id is not None else "unknown"
 
 
-def _zones(status: ReplicaStatus) -> dict[str, cluster_schemas.Zone]:
-    zones: dict[str, cluster_schemas.Zone] = {}
+def _zones(status: ReplicaStatus) -> dict[str, wire.ZoneStatus]:
+    zones: dict[str, wire.ZoneStatus] = {}
     # A connected member that is silent, because it hangs or its machine has failed, does not count.
     members = [
         replace(member, connected=member.connected and (member.id == status.node_id or _heard(member)))
@@ -134,9 +132,7 @@ def _zones(status: ReplicaStatus) -> dict[str, cluster_schemas.Zone]:
     for zone in sorted({member.zone for member in members}):
         why = zone_loss(members, zone) if status.role is Role.LEADER else _ASK_THE_LEADER
         voters = [member.id for member in status.members if member.zone == zone and member.voter]
-        zones[zone] = cluster_schemas.Zone(
-            voters=voters, can_lose=why is None, why=UNSET if why is None else why
-        )
+        zones[zone] = wire.ZoneStatus(voters=voters, can_lose=why is None, why=why)
     return zones
 
 

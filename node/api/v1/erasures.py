@@ -17,7 +17,7 @@ from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
 from node.api.edge.sender import stamp
-from node.api.v1.schemas import ErasureAnswer, ErasureBody, ErasureReplica
+from node.api.v1.schemas import ErasureBody
 from node.config import Config
 from node.problems import Problem
 from node.service.views import Views
@@ -26,7 +26,8 @@ from node.upkeep.erasing import Erasing
 from stele.format.block import parse_header
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
-from stele.format.times import format_time
+from stele.format.times import datetime_of
+from stele.wire.retention import Erasure, ErasureReplica
 from storage.commands import Erase
 from storage.directory import unused_databases
 from storage.errors import LedgerUnknown
@@ -51,7 +52,7 @@ class Progress:
     forwarder: Forwarder
     erasing: Erasing
 
-    async def describe(self, ledger: str, seq: int) -> ErasureAnswer:
+    async def describe(self, ledger: str, seq: int) -> Erasure:
         """Describe an erasure, with the progress of all nodes.
 
         Raises Problem, LedgerUnknown and LedgerReplaced.
@@ -61,7 +62,7 @@ class Progress:
         replicas = await asyncio.gather(*(self._of(member.id, ledger, seq) for member in members))
         self.store.check_identity(ledger, ledger_id)
         header = parse_header(found.block.header)
-        return ErasureAnswer(
+        return Erasure(
             ledger=ledger,
             table=found.erasure.table,
             key=found.erasure.key,
@@ -69,7 +70,7 @@ class Progress:
             reason=found.erasure.reason,
             seq=seq,
             tx=header.tx,
-            at=header.at,
+            at=datetime_of(header.at_us),
             complete=all(replica.complete for replica in replicas),
             replicas=replicas,
         )
@@ -101,7 +102,7 @@ class Progress:
             return ErasureReplica(id=node_id, complete=False, waiting_for=waiting_for)
         if unused_databases(self.config.data_dir):
             return ErasureReplica(id=node_id, complete=False, waiting_for="copies")
-        return ErasureReplica(id=node_id, complete=True, completed_at=format_time(found.completed_at))
+        return ErasureReplica(id=node_id, complete=True, completed_at=datetime_of(found.completed_at))
 
     def check_sender(self, call: Call, seq: int) -> None:
         """Raise Problem unless block `seq` is an erasure in a table that the sender may audit."""
@@ -143,7 +144,7 @@ def _no_erasure(ledger: str, seq: int) -> Problem:
 )
 async def erase_revisions(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, progress: Progress
-) -> WholeAnswer[ErasureAnswer]:
+) -> WholeAnswer[Erasure]:
     """Erase the content of revisions of a document permanently.
 
     Reads of them are answered 410 from then on. Their proofs stay valid. Each replica clears its log and
@@ -191,7 +192,7 @@ async def erase_revisions(
 )
 async def get_erasure(
     call: Call, query: LedgerQuery, views: Views, progress: Progress
-) -> WholeAnswer[ErasureAnswer]:
+) -> WholeAnswer[Erasure]:
     """Get an erasure and the progress of each replica."""
     ledger, text = call.names
     await views.journal(call.reading(query), int(text) + 1)

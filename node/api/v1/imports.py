@@ -14,11 +14,11 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.route import NDJSON, Call, Content, Routes
-from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.writer import Writer, committed, refusal
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError
+from stele.wire.ledgers import Imported
 from storage.commands import Import, ImportedBlock, ImportedRevision
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 
@@ -74,7 +74,7 @@ _decode_header = msgspec.json.Decoder(_Header).decode
 )
 async def import_blocks(
     call: Call, query: ImportQuery, bodies: Bodies, writer: Writer, gate: Gate
-) -> WholeAnswer[schemas.Imported]:
+) -> WholeAnswer[Imported]:
     """Import blocks of an exported journal, one a line.
 
     Blocks keep their ids, times and hashes. The first block creates the ledger, which accepts other writes
@@ -116,7 +116,7 @@ async def import_blocks(
         if last_seq is not None:
             _check_end(writer, ledger, last_seq)
         seq = await commit(finish=True)
-    return answer_struct(schemas.Imported(size=seq + 1))
+    return answer_struct(Imported(size=seq + 1))
 
 
 def _parsed(body: bytes) -> list[_Parsed]:

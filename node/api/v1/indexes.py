@@ -17,6 +17,8 @@ from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Origin, Writer
+from stele.wire import ledgers as wire
+from stele.wire.ledgers import IndexList
 from storage.commands import CreateIndex, DropIndex
 from storage.errors import IndexUnknown
 from storage.index.definition import IndexInvalid, check
@@ -67,12 +69,10 @@ async def post_index(
 
 
 @ROUTES("GET", "", "The indexes.", permission="verify")
-async def list_indexes(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[schemas.Indexes]:
+async def list_indexes(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[IndexList]:
     """List the indexes of a table in the order of their creation."""
     view = await views.view(call.reading(query))
-    return answer_struct(
-        schemas.Indexes(indexes=described_indexes(call, view, call.names[1]), read_seq=view.seq)
-    )
+    return answer_struct(IndexList(indexes=described_indexes(call, view, call.names[1]), read_seq=view.seq))
 
 
 @ROUTES("GET", "/{index}", "The index.", permission="verify", problems=("index-unknown",))
@@ -124,7 +124,7 @@ async def create_index(call: Call, writer: Writer, wanted: schemas.IndexSettings
     return True
 
 
-def described_indexes(call: Call, view: View, table: str) -> list[schemas.Index]:
+def described_indexes(call: Call, view: View, table: str) -> list[wire.IndexInfo]:
     """The current indexes of an active table."""
     may_read = call.principal.may("read", view.ledger, table)
     return [_described(each, may_read) for each in view.indexes(table)]
@@ -138,7 +138,7 @@ def _found(call: Call, view: View, name: str) -> schemas.Index:
     raise IndexUnknown(table, name)
 
 
-def _described(info: IndexInfo, may_read: bool, read_seq: int | UnsetType = UNSET) -> schemas.Index:
+def _described(info: IndexInfo, may_read: bool, read_seq: int = -1) -> schemas.Index:
     """Describe an index. `detail` names documents, so readers only get it."""
     return schemas.Index(
         name=info.name,
@@ -148,6 +148,6 @@ def _described(info: IndexInfo, may_read: bool, read_seq: int | UnsetType = UNSE
         created_seq=info.created_seq,
         documents_done=info.documents_done,
         documents_total=info.documents_total,
-        detail=(may_read and info.detail) or UNSET,
+        detail=(may_read and info.detail) or None,
         read_seq=read_seq,
     )

@@ -35,6 +35,7 @@ from node.trust.signing import Signing
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.verify.proof_shape import BlockProof
+from stele.wire.journal import CheckpointPage, Consistency, Inclusion, KeptCheckpoint
 from storage.errors import BlockUnknown, LedgerUnknown, NotSealed
 from storage.journal.blocks import Journal, decode_leaf
 from storage.rows import RevisionRow, Sealed, StoredBlock
@@ -216,7 +217,7 @@ async def get_checkpoint(call: Call, query: CheckpointQuery, views: Views, proof
 )
 async def list_checkpoints(
     call: Call, query: CheckpointsQuery, store: Store, signing: Signing
-) -> WholeAnswer[schemas.Checkpoints]:
+) -> WholeAnswer[CheckpointPage]:
     """List the checkpoints that the answering node has stored, smallest first.
 
     A node stores every checkpoint that it has signed, with its cosignatures, permanently.
@@ -231,9 +232,9 @@ async def list_checkpoints(
         detail = f"this node has no checkpoint of {query.size} blocks"
         raise Problem("checkpoint-unknown", detail, field="size")
     return answer_struct(
-        schemas.Checkpoints(
-            checkpoints=[schemas.KeptCheckpoint(size=size, note=note) for size, note in found[:limit]],
-            next=found[-1][0] if len(found) > limit and not one else UNSET,
+        CheckpointPage(
+            checkpoints=[KeptCheckpoint(size=size, note=note) for size, note in found[:limit]],
+            next=found[-1][0] if len(found) > limit and not one else None,
         )
     )
 
@@ -245,9 +246,7 @@ async def list_checkpoints(
     permission="verify",
     problems=("block-unknown",),
 )
-async def get_inclusion_proof(
-    call: Call, query: InclusionQuery, views: Views
-) -> WholeAnswer[schemas.Inclusion]:
+async def get_inclusion_proof(call: Call, query: InclusionQuery, views: Views) -> WholeAnswer[Inclusion]:
     """Prove that a block is in the tree of a given size (RFC 6962)."""
     if query.size is not UNSET and query.seq >= query.size:
         detail = f"block {query.seq} is not among the first {query.size} blocks"
@@ -255,7 +254,7 @@ async def get_inclusion_proof(
     journal = await views.journal(call.reading(query), None if query.size is UNSET else query.size)
     size = journal.size if query.size is UNSET else query.size
     return answer_struct(
-        schemas.Inclusion(
+        Inclusion(
             seq=query.seq,
             size=size,
             path=[node.hex() for node in journal.inclusion(query.seq, size)],
@@ -267,7 +266,7 @@ async def get_inclusion_proof(
 @ROUTES("GET", "/proofs/consistency", "The path.", permission="verify", problems=("block-unknown",))
 async def get_consistency_proof(
     call: Call, query: ConsistencyQuery, views: Views
-) -> WholeAnswer[schemas.Consistency]:
+) -> WholeAnswer[Consistency]:
     """Prove that a larger tree begins with a smaller one (RFC 6962)."""
     _check_order(query.old, query.new)
     journal = await views.journal(call.reading(query), None if query.new is UNSET else query.new)
@@ -275,7 +274,7 @@ async def get_consistency_proof(
     if query.old > new:
         raise BlockUnknown(query.old - 1, new)
     path = [node.hex() for node in journal.consistency(query.old, new)]
-    return answer_struct(schemas.Consistency(from_size=query.old, to_size=new, path=path))
+    return answer_struct(Consistency(from_size=query.old, to_size=new, path=path))
 
 
 @ROUTES("GET", "/proofs/state", "The proof, as of a seal.", permission="audit", by_table=True)

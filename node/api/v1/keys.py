@@ -13,13 +13,14 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.forward import Forwarder
 from node.api.edge.route import TEXT, Call, Content, Routes
-from node.api.v1.schemas import ClusterKeys, KeyStatement, ReplicaKey
+from node.api.v1.schemas import ClusterKeys, KeyStatement
 from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.trust.signing import Signing
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
+from stele.wire.cluster import ReplicaKeys
 
 PATH = "/v1/cluster/keys"
 ROUTES = Routes("cluster", PATH)
@@ -124,9 +125,15 @@ def _described(cluster: str, signing: Signing) -> ClusterKeys:
         cluster=cluster,
         log=None if history.log is None else str(history.log),
         replicas=[
-            *(ReplicaKey.of(each, keys, "active") for each, keys in sorted(history.replicas.items())),
-            *(ReplicaKey.of(each, keys, "former") for each, keys in sorted(history.former.items())),
-            *(ReplicaKey.of(each, (key,), "retired") for each, key in history.retired),
+            *(
+                ReplicaKeys(each, list(map(str, keys)), "active")
+                for each, keys in sorted(history.replicas.items())
+            ),
+            *(
+                ReplicaKeys(each, list(map(str, keys)), "former")
+                for each, keys in sorted(history.former.items())
+            ),
+            *(ReplicaKeys(each, [str(key)], "retired") for each, key in history.retired),
         ],
         statements=[KeyStatement(seq=each.seq, statement=each.note) for each in signing.keys.statements()],
     )

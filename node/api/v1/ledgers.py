@@ -21,7 +21,8 @@ from node.upkeep.clocks import Clocks
 from stele.format.block import parse_header
 from stele.format.errors import InvalidTime
 from stele.format.names import OWN_LEDGERS
-from stele.format.times import format_time, parse_time
+from stele.format.times import datetime_of, format_time, parse_time
+from stele.wire import ledgers as wire
 from storage.commands import CorrectTime, CreateLedger, DropLedger, SetLedger
 from storage.errors import LedgerUnknown
 from storage.limits import TIME_AHEAD_US
@@ -42,7 +43,7 @@ ROUTES = Routes("ledgers", "/v1/ledgers")
 )
 async def put_ledger(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, reads: Reads, signing: Signing
-) -> WholeAnswer[schemas.Ledger]:
+) -> WholeAnswer[wire.LedgerInfo]:
     """Create a ledger, or change its settings."""
     (name,) = call.names
     settings, _ = await bodies.parse(call, schemas.LedgerSettings)
@@ -69,7 +70,7 @@ async def put_ledger(
 @ROUTES("GET", "", "All ledgers, by name.", permission="connect")
 async def list_ledgers(
     call: Call, query: ReadQuery, store: Store, reads: Reads, signing: Signing
-) -> WholeAnswer[schemas.Ledgers]:
+) -> WholeAnswer[wire.LedgerList]:
     """List the ledgers on which the sender has a role."""
     if query.consistency == "strong":
         await reads.strong()
@@ -78,20 +79,20 @@ async def list_ledgers(
         for info in store.ledgers()
         if info.name not in OWN_LEDGERS and call.principal.may("verify", info.name)
     ]
-    return answer_struct(schemas.Ledgers(ledgers=found))
+    return answer_struct(wire.LedgerList(ledgers=found))
 
 
 @ROUTES("GET", "/{ledger}", "The ledger.", permission="verify")
 async def get_ledger(
     call: Call, query: ReadQuery, views: Views, signing: Signing
-) -> WholeAnswer[schemas.Ledger]:
+) -> WholeAnswer[wire.LedgerInfo]:
     """Get a ledger and its settings."""
     await views.fresh(call.reading(query))
     return answer_struct(_shown(call, views.store, signing))
 
 
 @ROUTES("GET", "/{ledger}/usage", "The usage.", permission="verify")
-async def get_usage(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[schemas.Usage]:
+async def get_usage(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[wire.Usage]:
     """Get the size of a ledger and its tables.
 
     Lists only tables on which the sender has a role. Without a role on the whole ledger,
@@ -103,13 +104,13 @@ async def get_usage(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
     found = views.store.usage(name)
     call.shows(views.store.id_of(name), found.seq)
     tables = [
-        schemas.TableUsage(each.name, each.id, each.use.documents, each.use.revisions, each.use.size_bytes)
+        wire.TableUsage(each.name, each.id, each.use.documents, each.use.revisions, each.use.size_bytes)
         for each in found.tables
         if call.principal.may("verify", name, each.name)
     ]
     sees_all = call.principal.has_role_on_all_of(name)
     return answer_struct(
-        schemas.Usage(
+        wire.Usage(
             content_size_bytes=(
                 found.content_size_bytes if sees_all else sum(each.content_size_bytes for each in tables)
             ),
@@ -132,7 +133,7 @@ async def get_usage(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
 )
 async def correct_time(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, clocks: Clocks
-) -> WholeAnswer[schemas.TimeCorrection]:
+) -> WholeAnswer[wire.TimeCorrection]:
     """Correct the time of a ledger after a wrong clock has put it ahead.
 
     Appends a block that records the correction. Earlier blocks with a later time count as committed at the
@@ -148,12 +149,12 @@ async def correct_time(
     journal = writer.store.journal(name)
     before = journal.seq_at(outcome.at - 1)
     return answer_struct(
-        schemas.TimeCorrection(
+        wire.TimeCorrection(
             ledger=name,
             seq=outcome.seq,
-            at=format_time(outcome.at),
+            at=datetime_of(outcome.at),
             tx=outcome.tx.hex(),
-            previous_at=parse_header(journal.header(outcome.seq - 1)).at,
+            previous_at=datetime_of(parse_time(parse_header(journal.header(outcome.seq - 1)).at)),
             first_seq=0 if before is None else before + 1,
         ),
         status=201,
@@ -196,7 +197,7 @@ async def _check_now(clocks: Clocks, text: str) -> None:
         )
 
 
-def _shown(call: Call, store: Store, signing: Signing) -> schemas.Ledger:
+def _shown(call: Call, store: Store, signing: Signing) -> wire.LedgerInfo:
     (name,) = call.names
     info = store.ledger(name)
     if info is None:
@@ -205,17 +206,17 @@ def _shown(call: Call, store: Store, signing: Signing) -> schemas.Ledger:
     return _described(info, signing)
 
 
-def _described(info: LedgerInfo, signing: Signing) -> schemas.Ledger:
-    corrections = [schemas.CorrectedTime(seq=seq, at=format_time(at)) for seq, at in info.corrections]
-    return schemas.Ledger(
+def _described(info: LedgerInfo, signing: Signing) -> wire.LedgerInfo:
+    corrections = [wire.CorrectedTime(seq=seq, at=datetime_of(at)) for seq, at in info.corrections]
+    return wire.LedgerInfo(
         name=info.name,
         id=info.id.hex(),
         size=info.size,
-        created_at=format_time(info.created_at),
+        created_at=datetime_of(info.created_at),
         deletion_protection=info.deletion_protection,
         quota_size_bytes=info.quota_size_bytes,
         verifier_key=signing.checkpoints.verifier_key(info.name),
-        copy_id=UNSET if info.copy_id is None else info.copy_id,
-        importing=info.importing or UNSET,
-        time_corrections=corrections or UNSET,
+        copy_id=info.copy_id,
+        importing=info.importing,
+        time_corrections=corrections or None,
     )

@@ -11,13 +11,14 @@ from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.route import Call, Routes
-from node.api.v1.cluster_schemas import MemberChanged, NewMember
+from node.api.v1.cluster_schemas import NewMember
 from node.config import Config, ConfigInvalid, address, check_http_url, is_loopback, parse_address
 from node.problems import Problem
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
 from stele.client import Invalid
 from stele.client.route import is_downgrade, parse_endpoint
+from stele.wire.cluster import MemberInfo
 
 _CHANGES = ("change-in-progress", "leader-not-ready")
 _KNOWN = ("member-unknown", "member-removed")
@@ -43,7 +44,7 @@ ROUTES = Routes("cluster", "/v1/cluster/members")
 )
 async def add_member(
     call: Call, bodies: Bodies, config: Config, replica: Replica, watch: MembershipWatch
-) -> WholeAnswer[MemberChanged]:
+) -> WholeAnswer[MemberInfo]:
     """Add a node to the cluster as a learner.
 
     The node must be started with join = true. It receives the log, and has no vote until it is promoted. A
@@ -71,7 +72,7 @@ async def add_member(
     permission="operate",
     problems=(*_CHANGES, *_KNOWN, "member-not-caught-up", "quorum-at-risk", "too-many-members"),
 )
-async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -> WholeAnswer[MemberChanged]:
+async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -> WholeAnswer[MemberInfo]:
     """Promote a learner that has caught up to a voter."""
     (member_id,) = call.names
     membership = await watch.settled()
@@ -170,8 +171,8 @@ def _same_place(one: Member, other: Member) -> bool:
     )
 
 
-def _changed(member: Member) -> MemberChanged:
-    return MemberChanged(
+def _changed(member: Member) -> MemberInfo:
+    return MemberInfo(
         id=member.id,
         zone=member.zone,
         raft=address(member.host, member.port),

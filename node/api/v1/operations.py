@@ -19,7 +19,7 @@ from node.api.edge.gate import Gate
 from node.api.edge.openapi import build_document
 from node.api.edge.parameters import Query
 from node.api.edge.route import JSON, TEXT, Call, Content, Route, Routes
-from node.api.v1 import cluster_schemas, schemas
+from node.api.v1 import schemas
 from node.api.v1.restarts import LeadersView, no_margin, not_counted
 from node.config import Config
 from node.ledger.past import Past
@@ -33,6 +33,7 @@ from node.upkeep.expiry import CertificateExpiry
 from node.upkeep.resources import few_open_files
 from node.upkeep.snapshots import Sink
 from node.upkeep.upgrading import Upgrading
+from stele.wire.cluster import ClusterStatus, Readiness
 from storage.directory import unused_databases
 from storage.store import Store
 
@@ -111,7 +112,7 @@ class Health:
         if outvoted is not None:
             raise Problem("split-view", outvoted)
 
-    async def check_majority(self) -> cluster_schemas.Cluster:
+    async def check_majority(self) -> ClusterStatus:
         """Return the leader's view, in which this node counts towards the majority. Raises Problem."""
         cluster = await self.leaders_view.ask(confirmed=True)
         if cluster is None:
@@ -180,7 +181,7 @@ async def get_liveness(call: Call) -> WholeAnswer[schemas.Liveness]:
 )
 async def get_readiness(
     call: Call, query: ReadinessQuery, health: Health, gate: Gate
-) -> WholeAnswer[schemas.Readiness]:
+) -> WholeAnswer[Readiness]:
     """Check whether the node can serve requests, or the next one may be restarted."""
     health.check()
     gate.check_first_token()
@@ -190,9 +191,9 @@ async def get_readiness(
         await health.check_restart()
     alarms = health.alarms()
     if not alarms or not await gate.may_name_ledgers(call):
-        return answer_struct(schemas.Readiness())
+        return answer_struct(Readiness())
     texts, codes = [each.text for each in alarms], [each.code for each in alarms]
-    return answer_struct(schemas.Readiness(alarms=texts, alarm_codes=codes))
+    return answer_struct(Readiness(alarms=texts, alarm_codes=codes))
 
 
 @ROUTES("GET", "/version", "The versions.", permission="public")

@@ -17,7 +17,6 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, NDJSON, Call, Content, Routes
-from node.api.v1 import schemas
 from node.ledger.committer import CommandTooLarge
 from node.problems import Problem
 from node.service.writer import Writer
@@ -28,6 +27,7 @@ from stele.format.names import check_ledger_name, check_table_name
 from stele.qldb.errors import InvalidId
 from stele.qldb.ids import following_id, id_bytes
 from stele.qldb.outline import imported_block_hash, previous_block_hash
+from stele.wire.ledgers import QldbImported
 from storage.commands import (
     Command,
     CreateTable,
@@ -106,7 +106,7 @@ _decode_information = msgspec.json.Decoder(_Information).decode
 )
 async def import_qldb(
     call: Call, query: QldbQuery, bodies: Bodies, writer: Writer, imports: QldbImports, gate: Gate
-) -> WholeAnswer[schemas.QldbImported]:
+) -> WholeAnswer[QldbImported]:
     """Import transactions of a QLDB journal, one a line.
 
     They keep their ids, times and original blocks. The first one creates the ledger. Transactions that exist
@@ -136,9 +136,9 @@ async def import_qldb(
         await importing.commit()
         info = writer.store.ledger(ledger)
     if info is None:
-        return answer_struct(schemas.QldbImported(size=0, next=None, finished=False))
+        return answer_struct(QldbImported(size=0, next=None, finished=False))
     call.ledger_id = info.id
-    return answer_struct(schemas.QldbImported(info.size, info.replayed, finished=not info.importing))
+    return answer_struct(QldbImported(info.size, info.replayed, finished=not info.importing))
 
 
 def _check_begun(call: Call, writer: Writer) -> None:

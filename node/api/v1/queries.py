@@ -9,7 +9,6 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 from msgspec import Meta
-from stele.query.tokens import may_change
 
 from node import limits
 from node.api.edge.answers import WholeAnswer, begin_stream, encode
@@ -31,6 +30,7 @@ from node.service.views import Views
 from node.service.writer import Signatures
 from stele.format.deprecation import moved
 from stele.format.names import OWN_LEDGERS
+from stele.query.syntax.tokens import may_change
 from storage.commands import SignedOperation
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.route import Call, Routes
-from node.api.v1 import schemas
 from node.service.query_workers import QueryWorkers
 from stele.format.times import format_time
+from stele.wire.ledgers import QueryStatistics
 from storage.store import Store
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query-statistics")
@@ -18,7 +18,7 @@ ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query-statistics")
 @ROUTES("GET", "", "The statistics of this node.", permission="verify", leader="never")
 async def get_query_statistics(
     call: Call, query: LedgerQuery, store: Store, workers: QueryWorkers
-) -> WholeAnswer[schemas.QueryStatistics]:
+) -> WholeAnswer[QueryStatistics]:
     """Get statistics on how statements have read tables through this node.
 
     Shows only tables on which the sender has a role. `conditions` and `missing` are empty unless the sender
@@ -35,4 +35,4 @@ async def get_query_statistics(
         for each in found
         if call.principal.may("verify", ledger, each.table)
     ]
-    return answer_struct(schemas.QueryStatistics(format_time(workers.statistics.since_us), shown))
+    return answer_struct(QueryStatistics(format_time(workers.statistics.since_us), shown))

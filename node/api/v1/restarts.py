@@ -10,10 +10,10 @@ import msgspec
 from consensus.errors import ConsensusError
 from consensus.replica import Replica
 from node.api.edge.forward import Forwarder
-from node.api.v1 import cluster_schemas
 from node.api.v1.cluster_view import cluster_view
 from node.config import Config
 from node.ledger.reads import Reads
+from stele.wire.cluster import ClusterStatus
 
 LEADER_ASKED_TIMEOUT_S = 2.0
 """How long a node waits for the leader's view of the cluster."""
@@ -28,7 +28,7 @@ class LeadersView:
     reads: Reads
     forwarder: Forwarder
 
-    async def ask(self, *, confirmed: bool) -> cluster_schemas.Cluster | None:
+    async def ask(self, *, confirmed: bool) -> ClusterStatus | None:
         """Ask the leader for its view; None without an answer in time.
 
         With `confirmed`, the leader first confirms its leadership with a majority.
@@ -40,7 +40,7 @@ class LeadersView:
                 return None
             path = f"/v1/cluster?consistency={'strong' if confirmed else 'snapshot'}"
             body = await self.forwarder.get(leader_id, path, LEADER_ASKED_TIMEOUT_S)
-            seen = None if body is None else msgspec.json.decode(body, type=cluster_schemas.Cluster)
+            seen = None if body is None else msgspec.json.decode(body, type=ClusterStatus)
             return seen if seen is not None and seen.node == seen.leader else None
         if confirmed:
             try:
@@ -51,7 +51,7 @@ class LeadersView:
         return cluster_view(self.config.cluster, replica.status(), replica.membership, {}, [])
 
 
-def not_counted(cluster: cluster_schemas.Cluster, node_id: str) -> str | None:
+def not_counted(cluster: ClusterStatus, node_id: str) -> str | None:
     """Why this node does not count towards the majority; None if it does."""
     own = next((each for each in cluster.members if each.id == node_id), None)
     if own is None:
@@ -65,7 +65,7 @@ def not_counted(cluster: cluster_schemas.Cluster, node_id: str) -> str | None:
     return None
 
 
-def no_margin(cluster: cluster_schemas.Cluster) -> str | None:
+def no_margin(cluster: ClusterStatus) -> str | None:
     """Why no further voter may stop now; None if one may.
 
     A cluster of one or two voters never has a margin, so there it is enough that no voter is missing.
@@ -80,7 +80,7 @@ def no_margin(cluster: cluster_schemas.Cluster) -> str | None:
     )
 
 
-def majority_lost_without(cluster: cluster_schemas.Cluster, node_id: str) -> str | None:
+def majority_lost_without(cluster: ClusterStatus, node_id: str) -> str | None:
     """Why the cluster loses its majority without this node.
 
     None if it keeps the majority, or has no other voter.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from node.api.edge.answers import WholeAnswer, answer_struct
@@ -20,10 +19,12 @@ from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.errors import InvalidName
 from stele.format.hold import Hold, release_text
 from stele.format.names import check_document_key
+from stele.rules.changes import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
+from stele.wire import retention as wire
 from storage.commands import PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
-from storage.limits import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX, RETENTION_DAYS_MAX
+from storage.limits import RETENTION_DAYS_MAX
 from storage.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
@@ -70,38 +71,8 @@ class ReleaseBody(schemas.Strict, kw_only=True, frozen=True):
     notes: Annotated[tuple[str, ...], Meta(max_length=RELEASE_KEYS_MAX)] = ()
 
 
-class HoldAnswer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A hold. `id` is the block that placed it; `release_keys` sign `release_text`."""
-
-    id: schemas.Count
-    table_id: str
-    by: str
-    reason: str
-    key: str | UnsetType = UNSET
-    prefix: str | UnsetType = UNSET
-    release_keys: tuple[str, ...] = ()
-    release_quorum: int = 0
-    release_text: str
-
-
-class RetentionAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """Retention and holds of a table.
-
-    Without a retention rule, `keep_days` is null, and contents can be erased at any time. `holds`
-    include those on dropped tables whose name this one has taken, which have another `table_id`, unless the
-    request names a `table_id`. While the ledger is `importing`, erasure and expiry wait for the end of the
-    import.
-    """
-
-    table_id: str
-    keep_days: int | None
-    erase_after_days: int | None
-    holds: list[HoldAnswer]
-    read_seq: schemas.ReadSeq
-
-
 @ROUTES("GET", "/retention", "The rules.", permission="audit")
-async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAnswer[RetentionAnswer]:
+async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAnswer[wire.TableRules]:
     """Get the retention rule and the holds of a table."""
     ledger, table = call.names
     await views.view(call.reading(query))
@@ -118,7 +89,7 @@ async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAns
 )
 async def put_retention(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
-) -> WholeAnswer[RetentionAnswer]:
+) -> WholeAnswer[wire.TableRules]:
     """Set the retention rule of a table.
 
     `keep_days` can be increased, never reduced. With 0, contents can be erased at any time.
@@ -143,7 +114,7 @@ async def put_retention(
     body=HoldBody,
     problems=("rule-refused",),
 )
-async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer) -> WholeAnswer[HoldAnswer]:
+async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer) -> WholeAnswer[wire.Hold]:
     """Place a hold: keep contents until it is released, regardless of the retention.
 
     A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal.
@@ -190,7 +161,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
 )
 async def release_hold(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
-) -> WholeAnswer[RetentionAnswer]:
+) -> WholeAnswer[wire.TableRules]:
     """Release a hold, with the signatures that it requires."""
     ledger, table, hold = call.names
     signed, _ = await bodies.parse(call, ReleaseBody)
@@ -235,10 +206,10 @@ def _signatures(rules: TableRules, hold: Hold, notes: tuple[str, ...]) -> tuple[
     return tuple(found)
 
 
-def _rules(call: Call, rules: TableRules) -> RetentionAnswer:
+def _rules(call: Call, rules: TableRules) -> wire.TableRules:
     call.shows(rules.ledger_id, rules.read_seq)
     retention = rules.retention
-    return RetentionAnswer(
+    return wire.TableRules(
         table_id=rules.table_id,
         keep_days=None if retention is None else retention.keep_days,
         erase_after_days=None if retention is None else retention.erase_after_days,
@@ -247,15 +218,15 @@ def _rules(call: Call, rules: TableRules) -> RetentionAnswer:
     )
 
 
-def _described(rules: TableRules, hold: Hold) -> HoldAnswer:
-    return HoldAnswer(
+def _described(rules: TableRules, hold: Hold) -> wire.Hold:
+    return wire.Hold(
         id=hold.id,
         table_id=hold.table_id or rules.table_id,
         by=hold.by,
         reason=hold.reason,
-        key=UNSET if hold.key is None else hold.key,
-        prefix=UNSET if hold.prefix is None else hold.prefix,
-        release_keys=hold.release_keys,
+        key=hold.key,
+        prefix=hold.prefix,
+        release_keys=list(hold.release_keys),
         release_quorum=hold.release_quorum,
         release_text=_release_text(rules, hold),
     )

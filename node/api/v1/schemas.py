@@ -6,12 +6,10 @@ decode the answers into them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
-from stele.query.advice import Observed
 
 from node.api.edge.parameters import NUMBER_MAX
 from node.limits import ERASURE_REASON_LENGTH_MAX, ERASURE_VERSIONS_MAX, QUERY_SIZE_BYTES_MAX
@@ -24,6 +22,9 @@ from stele.format.limits import (
 from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
+from stele.wire import cluster, transactions
+from stele.wire.ledgers import IndexInfo
+from stele.wire.members import Omitted
 from storage.limits import (
     CONDITIONS_PER_TRANSACTION_MAX,
     INDEX_FIELD_LENGTH_MAX,
@@ -82,92 +83,6 @@ class LedgerSettings(Strict, kw_only=True, frozen=True):
     quota_size_bytes: QuotaSize | UnsetType = UNSET
 
 
-class CorrectedTime(msgspec.Struct, kw_only=True, frozen=True):
-    """A correction of the time in block `seq`. Earlier blocks with a later time count as committed `at`."""
-
-    seq: Count
-    at: Moment
-
-
-class Ledger(msgspec.Struct, kw_only=True, frozen=True):
-    """A ledger.
-
-    One that was imported or recovered has a `copy_id`, which signed statements contain as `nonce`.
-    `importing` is present while its import is unfinished: retention, holds and approval rules then do not
-    prevent its deletion.
-    """
-
-    name: LedgerName
-    id: Hex32
-    size: Count
-    created_at: Moment
-    deletion_protection: bool
-    quota_size_bytes: QuotaSize
-    verifier_key: str
-    copy_id: Hex32 | UnsetType = UNSET
-    importing: bool | UnsetType = UNSET
-    time_corrections: list[CorrectedTime] | UnsetType = UNSET
-
-
-class Ledgers(msgspec.Struct, kw_only=True, frozen=True):
-    ledgers: list[Ledger]
-
-
-class TableUsage(msgspec.Struct, frozen=True):
-    """The size of a table: live documents, revisions, and unerased contents in bytes.
-
-    A dropped table keeps its revisions.
-    """
-
-    table: str
-    id: str
-    documents: Count
-    revisions: Count
-    content_size_bytes: Count
-
-
-class Usage(msgspec.Struct, kw_only=True, frozen=True):
-    """The size of a ledger, without the overhead on a node's disk.
-
-    `blocks_size_bytes` is the size of the journal's blocks without contents, and 0 for a sender with roles
-    on some tables only. `content_size_bytes` then counts these tables.
-    """
-
-    content_size_bytes: Count
-    blocks_size_bytes: Count
-    quota_size_bytes: QuotaSize
-    tables: list[TableUsage]
-    read_seq: ReadSeq
-
-
-class QueryStatistics(msgspec.Struct, frozen=True):
-    """How statements have read tables through one node since a time.
-
-    Statements that differ only in their values are counted together.
-    """
-
-    since: Moment
-    observed: list[Observed]
-
-
-class Imported(msgspec.Struct, frozen=True):
-    """The number of blocks that the ledger has now."""
-
-    size: Count
-
-
-class QldbImported(msgspec.Struct, frozen=True):
-    """The progress of an import from QLDB.
-
-    `size` is the number of blocks of the ledger, and `next` the sequenceNo of the first QLDB block that it
-    lacks. Once `finished`, it accepts no more of them.
-    """
-
-    size: Count
-    next: Count | None
-    finished: bool
-
-
 class KnownFile(Strict, frozen=True):
     """A file of an earlier backup. `modified_us` is microseconds since the epoch."""
 
@@ -183,25 +98,6 @@ class BackupRequest(Strict, kw_only=True, frozen=True):
     files: list[KnownFile] = []
 
 
-class BackedUpFile(msgspec.Struct, frozen=True):
-    """A file of the database. Its content follows if `sent` is true."""
-
-    name: str
-    size_bytes: Count
-    modified_us: Count
-    sent: bool
-
-
-class BackupHead(msgspec.Struct, frozen=True):
-    """The table of contents of a backup, as of a Raft log entry (`applied_index`)."""
-
-    cluster: str
-    node: str
-    database: str
-    applied_index: Count
-    files: list[BackedUpFile]
-
-
 class TimeCorrectionBody(Strict, kw_only=True, frozen=True):
     """A request to correct a ledger's time.
 
@@ -210,20 +106,6 @@ class TimeCorrectionBody(Strict, kw_only=True, frozen=True):
 
     reason: Annotated[str, Meta(min_length=1, max_length=ERASURE_REASON_LENGTH_MAX)]
     now: Moment
-
-
-class TimeCorrection(msgspec.Struct, kw_only=True, frozen=True):
-    """Block `seq` set the ledger's time back from `previous_at` to `at`.
-
-    Blocks from `first_seq` up to it count as committed at `at`.
-    """
-
-    ledger: LedgerName
-    seq: Count
-    at: Moment
-    tx: Hex32
-    previous_at: Moment
-    first_seq: Count
 
 
 IndexFields = Annotated[
@@ -250,26 +132,10 @@ class IndexSettings(Strict, kw_only=True, frozen=True):
     ] = False
 
 
-class Index(msgspec.Struct, kw_only=True, frozen=True):
-    """An index of a table. Queries use it once it is `ready`.
+class Index(IndexInfo, frozen=True):
+    """An index of a table. Queries use it once it is `ready`. Only readers of the table get `detail`."""
 
-    `detail` says why it could not be built. Only senders who may read the table get it.
-    """
-
-    name: Name
-    fields: IndexFields
-    unique: bool
-    state: Literal["building", "ready", "failed"]
-    created_seq: Count
-    documents_done: Count
-    documents_total: Count
-    detail: str | UnsetType = UNSET
-    read_seq: ReadSeq | UnsetType = UNSET
-
-
-class Indexes(msgspec.Struct, kw_only=True, frozen=True):
-    indexes: list[Index]
-    read_seq: ReadSeq
+    read_seq: Omitted[ReadSeq] = -1
 
 
 class TableSettings(Strict, kw_only=True, frozen=True):
@@ -282,32 +148,13 @@ class TableSettings(Strict, kw_only=True, frozen=True):
     ] = []
 
 
-class Table(msgspec.Struct, kw_only=True, frozen=True):
-    name: str
-    id: str
-    state: Literal["active", "dropped"]
-    created_seq: Count
-    indexes: Annotated[list[Index], Meta(description="The table's current indexes.")] = []
-    read_seq: ReadSeq | UnsetType = UNSET
-
-
-class Tables(msgspec.Struct, kw_only=True, frozen=True):
-    tables: list[Table]
-    read_seq: ReadSeq
-    next: str | UnsetType = UNSET
-
-
 # --- documents --------------------------------------------------------------------------------
 
 
-class Written(msgspec.Struct, kw_only=True, frozen=True):
+class Written(transactions.Written, frozen=True):
+    """A committed put or delete of one document."""
+
     ledger: Name
-    table: Name
-    key: str
-    version: Count
-    seq: Count
-    tx: Hex32
-    at: Moment
 
 
 class DocumentAnswer(msgspec.Struct, kw_only=True, frozen=True):
@@ -475,36 +322,6 @@ class TransactionBody(Strict, kw_only=True, frozen=True):
     ) = UNSET
 
 
-class RevisionMade(msgspec.Struct, kw_only=True, frozen=True):
-    table: str
-    key: str
-    version: Count
-
-
-class TransactionAnswer(msgspec.Struct, kw_only=True, frozen=True):
-    tx: Hex32
-    seq: Count
-    at: Moment
-    revisions: list[RevisionMade]
-
-
-class TransactionStatus(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
-    """The state of a transaction.
-
-    A request that is `waiting` has `approvals`, and needs `missing` more. `detail` says how a request ended:
-    refused by whom and why, withdrawn, or expired.
-    """
-
-    tx: Hex32
-    status: Literal["committed", "refused", "waiting", "unknown"]
-    seq: Count | UnsetType = UNSET
-    approvals: Count | UnsetType = UNSET
-    missing: Count | UnsetType = UNSET
-    reason: str | UnsetType = UNSET
-    detail: str | UnsetType = UNSET
-    read_seq: ReadSeq
-
-
 # --- erasures ---------------------------------------------------------------------------------
 
 
@@ -530,37 +347,6 @@ class ErasureBody(Strict, kw_only=True, frozen=True):
     ] = UNSET
 
 
-class ErasureReplica(msgspec.Struct, kw_only=True, frozen=True):
-    """The progress of an erasure on one node.
-
-    The node waits for the block itself, for its log or files to be cleared, or for an operator to delete
-    copies of its database; or it did not answer.
-    """
-
-    id: str
-    complete: bool
-    completed_at: Moment | UnsetType = UNSET
-    waiting_for: Literal["block", "log", "files", "copies", "answer"] | UnsetType = UNSET
-
-
-class ErasureAnswer(msgspec.Struct, kw_only=True, frozen=True):
-    """An erasure. `versions` are inclusive ranges, `table` is the table's id.
-
-    `complete` means that no replica has the content any more.
-    """
-
-    ledger: Name
-    table: str
-    key: str
-    versions: list[tuple[Count, Count]]
-    reason: str
-    seq: Count
-    tx: Hex32
-    at: Moment
-    complete: bool
-    replicas: list[ErasureReplica]
-
-
 # --- journal ----------------------------------------------------------------------------------
 
 
@@ -573,33 +359,10 @@ class Blocks(msgspec.Struct, kw_only=True, frozen=True):
     next: Count | UnsetType = UNSET
 
 
-class Inclusion(msgspec.Struct, kw_only=True, frozen=True):
-    seq: Count
-    size: Count
-    leaf_hash: Hash
-    path: list[Hash]
-
-
-class Consistency(msgspec.Struct, kw_only=True, frozen=True, rename={"from_size": "from", "to_size": "to"}):
-    from_size: Count
-    to_size: Count
-    path: list[Hash]
-
-
 class ProvedState(msgspec.Struct, kw_only=True, frozen=True):
     table: str
     key: str
     proof: DocumentProof
-
-
-class KeptCheckpoint(msgspec.Struct, kw_only=True, frozen=True):
-    size: Count
-    note: str
-
-
-class Checkpoints(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
-    checkpoints: list[KeptCheckpoint]
-    next: Count | UnsetType = UNSET
 
 
 # --- queries ----------------------------------------------------------------------
@@ -663,12 +426,6 @@ class Liveness(msgspec.Struct, kw_only=True, frozen=True):
     status: Literal["ok"] = "ok"
 
 
-class Readiness(msgspec.Struct, kw_only=True, frozen=True):
-    status: Literal["ok"] = "ok"
-    alarms: list[str] | UnsetType = UNSET
-    alarm_codes: Annotated[list[str], Meta(description="The code of each alarm.")] | UnsetType = UNSET
-
-
 class VersionAnswer(msgspec.Struct, kw_only=True, frozen=True):
     version: str
     api: str
@@ -677,36 +434,16 @@ class VersionAnswer(msgspec.Struct, kw_only=True, frozen=True):
 # --- keys -------------------------------------------------------------------------------------
 
 
-class ReplicaKey(msgspec.Struct, kw_only=True, frozen=True):
-    """The keys of a replica.
-
-    A `former` key was replaced by the active one, and may still sign until that one is replaced, too.
-    """
-
-    node: str
-    verifier_keys: list[str]
-    state: Literal["active", "former", "retired"]
-
-    @classmethod
-    def of(
-        cls, node: str, keys: Iterable[object], state: Literal["active", "former", "retired"]
-    ) -> ReplicaKey:
-        return cls(node=node, verifier_keys=list(map(str, keys)), state=state)
-
-
 class KeyStatement(msgspec.Struct, kw_only=True, frozen=True):
     seq: Count
     statement: str
 
 
-class ClusterKeys(msgspec.Struct, kw_only=True, frozen=True):
+class ClusterKeys(cluster.ClusterKeys, kw_only=True, frozen=True):
     """The verifier keys of the cluster, sorted by state.
 
     `log` is null until the first leader has recorded it.
     """
 
-    cluster: str
     ledger: Literal["$system"] = "$system"
-    log: str | None
-    replicas: list[ReplicaKey]
     statements: list[KeyStatement]

@@ -29,6 +29,8 @@ from node.problems import Problem
 from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
 from stele.format.block import parse_header
+from stele.format.times import datetime_of
+from stele.wire.transactions import Begun, RevisionMade, SessionCommitted
 from storage.journal.blocks import decode_leaf
 from storage.outcomes import Refused
 from storage.store import Store
@@ -36,16 +38,6 @@ from storage.store import Store
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
 
 _DOCUMENT = "/{tx}/tables/{table}/documents/{key}"
-
-
-class SessionBegun(msgspec.Struct, kw_only=True, frozen=True):
-    """An open transaction.
-
-    `session` is its id, also after the commit; `read_seq` is the block that it reads.
-    """
-
-    session: schemas.Hex32
-    read_seq: schemas.ReadSeq
 
 
 class SessionDocument(msgspec.Struct, kw_only=True, frozen=True):
@@ -62,15 +54,6 @@ class SessionDocument(msgspec.Struct, kw_only=True, frozen=True):
 class SessionDocuments(msgspec.Struct, kw_only=True, frozen=True):
     documents: list[SessionDocument]
     next: str | UnsetType = UNSET
-
-
-class SessionCommitted(msgspec.Struct, kw_only=True, frozen=True):
-    """A committed transaction. Without writes, it has no `seq` and no `at`."""
-
-    tx: schemas.Hex32
-    revisions: list[schemas.RevisionMade]
-    seq: schemas.Count | UnsetType = UNSET
-    at: schemas.Moment | UnsetType = UNSET
 
 
 class CommitBody(schemas.Strict, kw_only=True, frozen=True):
@@ -126,7 +109,7 @@ class OpenTransactions:
 )
 async def begin_session(
     call: Call, query: LedgerQuery, reads: Reads, writer: Writer, sessions: Sessions
-) -> WholeAnswer[SessionBegun]:
+) -> WholeAnswer[Begun]:
     """Open an interactive transaction.
 
     It reads the newest state as of now, and sees its own writes. It expires a minute after its last request.
@@ -140,7 +123,7 @@ async def begin_session(
     sessions.begin(tx, call.principal.name, view)
     call.shows(view.ledger_id, view.seq)
     return answer_struct(
-        SessionBegun(session=tx.hex(), read_seq=view.seq),
+        Begun(session=tx.hex(), read_seq=view.seq),
         status=201,
         location=f"/v1/ledgers/{ledger}/sessions/{tx.hex()}",
     )
@@ -361,9 +344,9 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
         SessionCommitted(
             tx=header.tx,
             seq=seq,
-            at=header.at,
+            at=datetime_of(header.at_us),
             revisions=[
-                schemas.RevisionMade(table=leaf.table.partition("@")[0], key=leaf.key, version=leaf.version)
+                RevisionMade(table=leaf.table.partition("@")[0], key=leaf.key, version=leaf.version)
                 for leaf in map(decode_leaf, block.leaves)
             ],
         )

@@ -19,6 +19,7 @@ from node.api.v1.indexes import check_settings, create_index, described_indexes
 from node.service.statement_reads import tables_of
 from node.service.views import Views
 from node.service.writer import Writer
+from stele.wire import ledgers as wire
 from storage.commands import CreateTable, DropTable
 from storage.errors import TableUnknown
 from storage.outcomes import Refused
@@ -65,7 +66,7 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
 )
 async def put_table(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
-) -> WholeAnswer[schemas.Table]:
+) -> WholeAnswer[wire.TableInfo]:
     """Create a table, and the given indexes if they are missing."""
     ledger, name = call.names
     settings, _ = await bodies.parse(call, schemas.TableSettings)
@@ -86,7 +87,7 @@ async def put_table(
 @ROUTES(
     "GET", "", "Tables by name; pass `next` as `after`.", permission="verify", problems=("ledger-importing",)
 )
-async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnswer[schemas.Tables]:
+async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnswer[wire.TableList]:
     """List the tables on which the sender has a role, including dropped ones.
 
     Dropped tables whose name is in use again are only in `information_schema.user_tables` (`POST …/query`).
@@ -102,16 +103,16 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
         shown = list(islice(found, query.limit + 1))
     more, shown = len(shown) > query.limit, shown[: query.limit]
     return answer_struct(
-        schemas.Tables(
+        wire.TableList(
             tables=[_described(call, view, each) for each in shown],
             read_seq=view.seq,
-            next=f"{shown[-1].name}/{view.ledger_id.hex()}" if more else UNSET,
+            next=f"{shown[-1].name}/{view.ledger_id.hex()}" if more else None,
         )
     )
 
 
 @ROUTES("GET", "/{table}", "The table.", permission="verify", problems=("ledger-importing",))
-async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[schemas.Table]:
+async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[wire.TableInfo]:
     """Get a table and its indexes."""
     _, name = call.names
     view = await views.view(call.reading(query))
@@ -129,7 +130,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[s
     headers=(IMPORT,),
     problems=("approval-required",),
 )
-async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[schemas.Table]:
+async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[wire.TableInfo]:
     """Drop a table. Its history stays readable."""
     ledger, name = call.names
     origin = origin_of(call, query, writer)
@@ -139,7 +140,7 @@ async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAns
     return answer_struct(_changed(call, writer.store))
 
 
-def _changed(call: Call, store: Store) -> schemas.Table:
+def _changed(call: Call, store: Store) -> wire.TableInfo:
     """The table after a change."""
     ledger, name = call.names
     view = store.view(ledger)
@@ -150,8 +151,8 @@ def _changed(call: Call, store: Store) -> schemas.Table:
     return _described(call, view, info, view.seq)
 
 
-def _described(call: Call, view: View, info: TableInfo, read_seq: int | UnsetType = UNSET) -> schemas.Table:
-    return schemas.Table(
+def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> wire.TableInfo:
+    return wire.TableInfo(
         name=info.name,
         id=info.id,
         state=info.state,

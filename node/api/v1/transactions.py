@@ -21,7 +21,8 @@ from node.service.writer import Writer, committed
 from node.stamps import Stamps
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key, check_table_name
-from stele.format.times import format_time
+from stele.format.times import datetime_of
+from stele.wire import transactions as wire
 from storage.approval_requests import ApprovalRequest, missing, table_of
 from storage.commands import Condition, Operation, SignedOperation, Transact
 from storage.outcomes import Committed, Refused
@@ -54,7 +55,7 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
 )
 async def post_transaction(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
-) -> WholeAnswer[schemas.TransactionAnswer]:
+) -> WholeAnswer[wire.Committed]:
     """Write and delete several documents in one block, if all conditions are met."""
     (ledger,) = call.names
     wanted, documents, canonical = await bodies.transaction(call, schemas.TransactionBody)
@@ -91,12 +92,12 @@ async def post_transaction(
     if (view := writer.view_after(ledger, block)) is not None:
         call.ledger_id = view.ledger_id
     response = answer_struct(
-        schemas.TransactionAnswer(
+        wire.Committed(
             tx=block.tx.hex(),
             seq=block.seq,
-            at=format_time(block.at),
+            at=datetime_of(block.at),
             revisions=[
-                schemas.RevisionMade(table=operation.table, key=operation.key, version=version)
+                wire.RevisionMade(table=operation.table, key=operation.key, version=version)
                 for operation, version in zip(operations, block.versions, strict=True)
             ],
         )
@@ -193,7 +194,7 @@ def _check_names(field: str, table: str, key: str | None) -> None:
 )
 async def get_transaction(
     call: Call, query: LedgerQuery, writer: Writer
-) -> WholeAnswer[schemas.TransactionStatus]:
+) -> WholeAnswer[wire.TransactionStatus]:
     """Get the outcome of a transaction.
 
     If it is still open, it is aborted. An open one of another principal is 404 session-unknown. A request for
@@ -210,29 +211,29 @@ async def get_transaction(
     if request is not None:
         return answer_struct(_waiting(call, store, request, view.seq))
     return answer_struct(
-        schemas.TransactionStatus(
+        wire.TransactionStatus(
             tx=text,
             status="unknown" if found is None else "refused" if isinstance(found, Refused) else "committed",
-            seq=found.seq if isinstance(found, Committed) else UNSET,
-            reason=found.reason if isinstance(found, Refused) else UNSET,
+            seq=found.seq if isinstance(found, Committed) else None,
+            reason=found.reason if isinstance(found, Refused) else None,
             # Details of other refusals may show contents, which this permission does not include.
             detail=found.detail
             if isinstance(found, Refused) and found.reason == "approval-refused"
-            else UNSET,
+            else None,
             read_seq=view.seq,
         )
     )
 
 
-def _waiting(call: Call, store: Store, request: ApprovalRequest, read_seq: int) -> schemas.TransactionStatus:
+def _waiting(call: Call, store: Store, request: ApprovalRequest, read_seq: int) -> wire.TransactionStatus:
     """The status of a request for approvals. Its author and readers of the table see how many it has."""
     ledger, table = call.names[0], table_of(request.wanted)
     is_shown = call.principal.name == request.wanted.by or call.principal.may("read", ledger, table)
     rules = store.table_rules(ledger, table).approvals
-    return schemas.TransactionStatus(
+    return wire.TransactionStatus(
         tx=request.id.hex(),
         status="waiting",
-        approvals=len(request.signatures) if is_shown else UNSET,
-        missing=missing(rules, request) if is_shown else UNSET,
+        approvals=len(request.signatures) if is_shown else None,
+        missing=missing(rules, request) if is_shown else None,
         read_seq=read_seq,
     )

@@ -14,7 +14,6 @@ from typing import Literal
 from stele.audit.journal_copy import Incoming, JournalCopy
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
-from stele.client.models import KeptCheckpoint
 from stele.spilled_puts import SpilledPuts
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
@@ -22,6 +21,7 @@ from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, Ver
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
 from stele.verify.withheld import LateErasure, WithheldPlaces
+from stele.wire.journal import KeptCheckpoint
 
 Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""

@@ -20,8 +20,9 @@ from stele.backup.repository import (
     is_database_file,
 )
 from stele.client import Client, ServerFailed, SteleError
-from stele.client.database_copy import DatabaseCopy, DatabaseFile
+from stele.client.database_copy import DatabaseCopy
 from stele.client.retry import CONNECTION_ERRORS, RetryLater, final_error, wait_s
+from stele.wire.cluster import DatabaseFile
 
 _FAILURES_MAX = 5
 """Consecutive disconnects without a newly copied file before a backup fails."""

@@ -12,8 +12,8 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
-from stele.client.models import Role
 from stele.files import token_in, write_private
+from stele.wire.access import Role
 
 TOKEN_COLUMNS = ("id", "principal", "expires_at", "revoked")
 GRANT_COLUMNS = ("principal", "role", "ledger", "table")

@@ -12,9 +12,9 @@ from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import Bar
 from stele.cli.waiting import WAIT_S_DEFAULT, wait_until
 from stele.client import ClusterStatus, IndexInfo, SteleError
-from stele.client.models import QueryStatistics
-from stele.query.advice import advise
-from stele.query.schema import Index, index_name
+from stele.query.plan.advice import advise
+from stele.query.syntax.schema import Index, index_name
+from stele.wire.ledgers import QueryStatistics
 
 COLUMNS = ("name", "fields", "unique", "state", "documents_done", "documents_total", "detail")
 

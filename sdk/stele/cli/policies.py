@@ -12,12 +12,12 @@ from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
 from stele.client.errors import Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
-from stele.client.models import ClusterKeys
 from stele.client.trust import parse_key
 from stele.files import destination
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.policy import Group, TrustPolicy, Witness
+from stele.wire.cluster import ClusterKeys
 
 policy_app = App(name="policy", help="Trust policies: the signatures that a checkpoint must have.")
 policy_app.command("stele.cli.retention:explain_retention", name="explain")

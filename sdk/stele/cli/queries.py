@@ -12,7 +12,7 @@ from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Sess
 from stele.cli.exits import UsageError, complain
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.load.sources import read_whole
-from stele.query.tokens import first_word, may_change
+from stele.query.syntax.tokens import first_word, may_change
 
 STATEMENT_SIZE_BYTES_MAX = 1 << 20
 
@@ -85,8 +85,8 @@ def columns_of(statement: str) -> Sequence[str]:
     """The columns that a query names; empty if they depend on the documents."""
     # Imported on demand, because the parser is slow to import.
     from stele.query.errors import QueryError
-    from stele.query.parser import parse
-    from stele.query.tree import Select, column_names
+    from stele.query.syntax.parser import parse
+    from stele.query.syntax.tree import Select, column_names
 
     try:
         tree = parse(statement).tree

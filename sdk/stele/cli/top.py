@@ -20,7 +20,7 @@ from rich.text import Text
 from stele.cli.connection import CONNECTION, Connection
 from stele.cli.member_addresses import with_reachable_addresses
 from stele.client import Client, ClusterStatus, Forbidden, SteleError
-from stele.client.models import MemberStatus
+from stele.wire.cluster import MemberStatus
 
 _SAMPLE = re.compile(r"^(stele_[a-z_]+)(?:\{(.*)\})? ([-+0-9.eE]+|\+Inf)$", re.MULTILINE)
 _LABEL = re.compile(r'([a-z_]+)="((?:[^"\\]|\\.)*)"')

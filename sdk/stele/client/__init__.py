@@ -45,41 +45,17 @@ from stele.client.memory import CheckpointFile, CheckpointMemory, InProcessMemor
 from stele.client.models import (
     Approval,
     ApprovalRules,
-    ApprovalState,
     Change,
     ChangedRevision,
-    ClusterStatus,
-    ClusterWarning,
-    Committed,
-    Consistency,
-    CorrectedTime,
     Delete,
     Document,
     ErasedVersions,
-    Erasure,
-    ErasureReplica,
-    GrantInfo,
-    Hold,
-    Inclusion,
-    IndexInfo,
-    LedgerInfo,
-    MemberInfo,
-    MemberStatus,
     Put,
     Read,
     Revision,
-    TableInfo,
-    TableRules,
-    TableUsage,
-    TimeCorrection,
-    TokenInfo,
     TransactionDocument,
-    TransactionStatus,
     Unchanged,
     VersionIs,
-    Whoami,
-    Written,
-    ZoneStatus,
 )
 from stele.client.transaction import Transaction
 from stele.client.trust import SignedCheckpoint, TrustPolicy
@@ -88,6 +64,12 @@ from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
 from stele.verify.approvals import RequiredSigners
+from stele.wire.access import GrantInfo, TokenInfo, Whoami
+from stele.wire.cluster import ClusterStatus, ClusterWarning, MemberInfo, MemberStatus, ZoneStatus
+from stele.wire.journal import Consistency, Inclusion
+from stele.wire.ledgers import CorrectedTime, IndexInfo, LedgerInfo, TableInfo, TableUsage, TimeCorrection
+from stele.wire.retention import Erasure, ErasureReplica, Hold, TableRules
+from stele.wire.transactions import ApprovalState, Committed, TransactionStatus, Written
 
 __all__ = [
     "Client",

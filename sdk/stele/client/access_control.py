@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from stele.client.encoding import encode_json
-from stele.client.models import AwsKey, GrantInfo, GrantList, Role, TokenInfo, TokenList, Whoami
 from stele.client.transport import Request, Transport, path_segment
 from stele.format.api_token import key_id_of, new_token, token_hash
+from stele.wire.access import AwsKey, GrantInfo, GrantList, Role, TokenInfo, TokenList, Whoami
 
 _PATH = "/v1/access"
 

@@ -12,15 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from stele.client.encoding import encode_json
 from stele.client.errors import Conflict, Invalid, VerificationFailed
-from stele.client.models import (
-    Approval,
-    ApprovalList,
-    ApprovalRules,
-    ApprovalState,
-    Delete,
-    Json,
-    Put,
-)
+from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Put
 from stele.client.signed_writes import SignedWrites, canonical
 from stele.client.times import time_text
 from stele.client.transport import Request, path_segment
@@ -35,6 +27,7 @@ from stele.format.signed_write import (
     write_statement,
 )
 from stele.format.signing import sign_statement
+from stele.wire.transactions import ApprovalState
 
 _is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
 _is_of_request = re.compile("r[0-9a-f]{64}").fullmatch

@@ -25,12 +25,13 @@ from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.memory import CheckpointMemory
-from stele.client.models import Committed, Operation
+from stele.client.models import Operation
 from stele.client.transaction import Reruns, Transaction
 from stele.client.trust import TrustPolicy
 from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
+from stele.wire.transactions import Committed
 
 T = TypeVar("T")
 

@@ -11,28 +11,20 @@ from types import TracebackType
 from typing import Literal
 
 from stele.client.access_control import AccessControl
-from stele.client.database_copy import DatabaseCopy, DatabaseFile, open_copy
+from stele.client.database_copy import DatabaseCopy, open_copy
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, LedgerReplaced, NotFound
 from stele.client.ledger import Ledger
 from stele.client.limits import STATUS_TIMEOUT_S, TIMEOUT_S_DEFAULT
 from stele.client.memory import CheckpointMemory, InProcessMemory
-from stele.client.models import (
-    ClusterKeys,
-    ClusterStatus,
-    LedgerInfo,
-    LedgerList,
-    MemberInfo,
-    Readiness,
-    TimeCorrection,
-    Transferred,
-)
 from stele.client.succession import follow_keys
 from stele.client.transport import Request, Transport, path_segment
 from stele.client.trust import TrustPolicy, is_key_of
 from stele.format.api_token import key_id_of
 from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
+from stele.wire.cluster import ClusterKeys, ClusterStatus, DatabaseFile, MemberInfo, Readiness, Transferred
+from stele.wire.ledgers import LedgerInfo, LedgerList, TimeCorrection
 
 _MEMBER_ID = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 

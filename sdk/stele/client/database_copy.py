@@ -13,33 +13,12 @@ from stele.client.encoding import encode_json
 from stele.client.errors import ServerFailed
 from stele.client.limits import LINE_SIZE_BYTES_MAX, STALL_TIMEOUT_S
 from stele.client.transport import Request, Transport
+from stele.wire.cluster import DatabaseFile, DatabaseHead
 
 _LENGTH_SIZE_BYTES = 4
 _PIECE_SIZE_BYTES_MAX = 1 << 20
 _MADE_WITHIN_S = 120.0
 """Time for the node to flush its memtables to files first."""
-
-
-class DatabaseFile(msgspec.Struct, frozen=True):
-    """An immutable file. `modified_us` is microseconds since the epoch.
-
-    `sent` is False for a file that the request listed as known.
-    """
-
-    name: str
-    size_bytes: int
-    modified_us: int
-    sent: bool = True
-
-
-class DatabaseHead(msgspec.Struct, frozen=True):
-    """The origin of the files: cluster, node, database, and last Raft log entry."""
-
-    cluster: str
-    node: str
-    database: str
-    applied_index: int
-    files: list[DatabaseFile]
 
 
 class DatabaseCopy:

@@ -14,24 +14,14 @@ from stele.client.encoding import encode_json
 from stele.client.errors import Gone, Invalid
 from stele.client.ledger_base import idempotency_key_of, name_and_id
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
-from stele.client.models import (
-    Delete,
-    Document,
-    DocumentPage,
-    Json,
-    Put,
-    Revision,
-    RevisionPage,
-    TableInfo,
-    TableList,
-    Usage,
-    Written,
-)
+from stele.client.models import Delete, Document, DocumentPage, Json, Put, Revision, RevisionPage
 from stele.client.proved import ProvedReads, Question
 from stele.client.signed_writes import SignedWrites
 from stele.client.times import moment_of
 from stele.client.transport import Request
 from stele.verify.entry import Moment
+from stele.wire.ledgers import TableInfo, TableList, Usage
+from stele.wire.transactions import Written
 
 ReadConsistency = Literal["strong", "snapshot"]
 

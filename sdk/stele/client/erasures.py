@@ -21,12 +21,12 @@ from stele.client.errors import (
     VerificationFailed,
 )
 from stele.client.ledger_base import idempotency_key_of
-from stele.client.models import Erasure
 from stele.client.receipts import Receipts
 from stele.client.transport import Request
 from stele.format.erasure import version_ranges
 from stele.observer import Warn, log_warning
 from stele.verify.proof import Proven
+from stele.wire.retention import Erasure
 
 _Versions = list[int] | Literal["all"]
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from stele.client.encoding import encode_json
 from stele.client.errors import NotFound, SteleError
-from stele.client.models import IndexInfo, IndexList, QueryStatistics
 from stele.client.proved import ProvedReads
 from stele.client.transport import Request
+from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics
 
 _UNKNOWN_TO_OLDER_NODES = ("unknown-parameter", "upgrade-incomplete")
 

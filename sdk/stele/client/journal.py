@@ -20,16 +20,7 @@ from stele.client.errors import (
 )
 from stele.client.export import ExportHead, export_lines
 from stele.client.limits import PAGE_SIZE_MAX
-from stele.client.models import (
-    BlockPage,
-    CheckpointPage,
-    Imported,
-    Inclusion,
-    KeptCheckpoint,
-    QldbImported,
-    TransactionStatus,
-    Whoami,
-)
+from stele.client.models import BlockPage
 from stele.client.receipts import Receipts
 from stele.client.transport import LEDGER_ID, Request, path_segment
 from stele.client.trust import SignedCheckpoint
@@ -43,6 +34,10 @@ from stele.verify.merkle import leaf_hash
 from stele.verify.note import open_note, split_note
 from stele.verify.shape import Information
 from stele.verify.withheld import LateErasure, WithheldPlaces
+from stele.wire.access import Whoami
+from stele.wire.journal import CheckpointPage, Inclusion, KeptCheckpoint
+from stele.wire.ledgers import Imported, QldbImported
+from stele.wire.transactions import TransactionStatus
 
 
 class Journal(Receipts):

@@ -32,7 +32,6 @@ from stele.client.limits import (
     RETRY_WAIT_INITIAL_S,
 )
 from stele.client.memory import CheckpointMemory, Remembered
-from stele.client.models import Consistency, Inclusion, LedgerInfo
 from stele.client.succession import (
     NOT_COSIGNED,
     follow_keys,
@@ -49,6 +48,8 @@ from stele.format.note import SigningKey
 from stele.verify import shape
 from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash, verify_inclusion
+from stele.wire.journal import Consistency, Inclusion
+from stele.wire.ledgers import LedgerInfo
 
 T = TypeVar("T")
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from stele.query.errors import QueryInvalid
-from stele.query.parser import parse
-from stele.query.selection import plan
-from stele.query.tree import names_in
+from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tree import names_in
 
 
 def needed_tables(statement: str, tables: Collection[str]) -> list[str]:

@@ -14,12 +14,12 @@ from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.needed_tables import check_unambiguous, needed_tables
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
-from stele.query.answers import json_of
 from stele.query.errors import QueryError
-from stele.query.parser import parse
-from stele.query.run import Table
-from stele.query.selection import plan
-from stele.query.tree import Define, Delete, Explain, Insert, Name, Update, names_in
+from stele.query.execute.run import Table
+from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tree import Define, Delete, Explain, Insert, Name, Update, names_in
+from stele.query.values.answers import json_of
 
 Prove = Callable[[str, str], Awaitable[dict[str, Any] | None]]
 """Returns the document of a table with a key, or None for a proved absence."""

@@ -34,7 +34,7 @@ from stele.client.times import moment_of
 from stele.client.transaction import ANY_KEY, Transaction
 from stele.client.transactions import Transactions
 from stele.client.transport import LEDGER_ID, Request
-from stele.query.tokens import DEFINING, first_word, may_change
+from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.verify.entry import Moment
 
 

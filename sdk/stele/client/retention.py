@@ -11,13 +11,13 @@ from msgspec.structs import astuple, replace
 from stele.client.encoding import encode_json
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
 from stele.client.ledger_base import name_and_id
-from stele.client.models import Hold, TableRules
 from stele.client.signed_writes import SignedWrites
 from stele.client.transport import Request
 from stele.format.hold import Hold as RecordedHold
 from stele.format.hold import release_text
 from stele.format.note import SigningKey, sign_note
 from stele.observer import log_warning
+from stele.wire.retention import Hold, TableRules
 
 
 class Retentions(SignedWrites):

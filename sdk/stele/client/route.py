@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from stele.client.errors import Invalid
 from stele.client.limits import CLUSTER_REFRESH_S_MIN, ENDPOINT_DOWN_S, ENDPOINTS_MAX
-from stele.client.models import ClusterStatus
+from stele.wire.cluster import ClusterStatus
 
 
 def parse_endpoint(text: str) -> str:

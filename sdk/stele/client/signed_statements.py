@@ -20,14 +20,14 @@ from stele.client.needed_tables import needed_tables
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.names import check_table_name
 from stele.format.times import format_time
-from stele.query.answers import document_of, json_of
 from stele.query.errors import QueryError
-from stele.query.parser import parse
-from stele.query.run import Documents, RunContext, Table
-from stele.query.selection import plan
-from stele.query.timestamps import Timestamp
-from stele.query.tree import Name, Node, Source, names_in
-from stele.query.values import MISSING
+from stele.query.execute.run import Documents, RunContext, Table
+from stele.query.plan.statement import plan
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tree import Name, Node, Source, names_in
+from stele.query.values.answers import document_of, json_of
+from stele.query.values.model import MISSING
+from stele.query.values.timestamps import Timestamp
 
 T = TypeVar("T")
 Read = tuple[str, dict[str, Any]]

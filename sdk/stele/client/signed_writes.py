@@ -13,7 +13,7 @@ from stele.client.encoding import encode_json
 from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, Problem, VerificationFailed
 from stele.client.ledger_base import LedgerCopy, idempotency_key_of
 from stele.client.limits import SIGNATURE_VALID_S, SIGNED_LOOKUPS_MAX
-from stele.client.models import Committed, Delete, Json, Operation, Written
+from stele.client.models import Delete, Json, Operation
 from stele.client.proved import ProvedReads, checked, note_of, withhold
 from stele.client.transaction import Reruns
 from stele.client.transport import Request
@@ -25,6 +25,7 @@ from stele.format.signed_write import transaction_nonce, write_statement
 from stele.format.signing import sign_statement
 from stele.format.times import format_time
 from stele.verify.proof import ProofVerifier, Proven
+from stele.wire.transactions import Committed, Written
 
 
 class NextVersion(NamedTuple):

@@ -19,8 +19,8 @@ import msgspec
 from stele.client.answer import read_body
 from stele.client.errors import ServerFailed
 from stele.client.limits import PROBE_TIMEOUT_S, SILENCE_S
-from stele.client.models import ClusterStatus
 from stele.client.route import Route
+from stele.wire.cluster import ClusterStatus
 
 _STATUS_PATH = "/v1/cluster"
 

@@ -9,12 +9,12 @@ from stele.client.errors import ClientOutdated, ServerFailed, SteleError, Verifi
 from stele.client.export import ExportHead, export_lines
 from stele.client.limits import KEY_CHECKPOINTS_MAX
 from stele.client.memory import CarriedPolicy, CheckpointMemory
-from stele.client.models import CheckpointPage
 from stele.client.transport import Request, Transport
 from stele.verify.errors import NewerFormat, UnknownForm, Unsigned, VerificationError
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.succession import KEY_LEDGER, KeyReplay, Succession, carry_over
+from stele.wire.journal import CheckpointPage
 
 _PATH = f"/v1/ledgers/{KEY_LEDGER}"
 COSIGNERS_UNKNOWN = "cosigners-unknown"

@@ -7,7 +7,6 @@ import random
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
 from itertools import pairwise
 from types import TracebackType
 from typing import Any
@@ -35,44 +34,20 @@ from stele.client.limits import (
     RERUN_WAIT_INITIAL_S,
     RERUN_WAIT_MAX_S,
 )
-from stele.client.models import (
-    Committed,
-    Delete,
-    Json,
-    Operation,
-    Put,
-    QueryRows,
-    RevisionMade,
-    TransactionDocument,
-)
+from stele.client.models import Delete, Json, Operation, Put, QueryRows, TransactionDocument
 from stele.client.transport import Request
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
-from stele.query.tokens import DEFINING, first_word, may_change
+from stele.query.syntax.tokens import DEFINING, first_word, may_change
+from stele.wire.transactions import Begun, Committed, SessionCommitted
 
 ANY_KEY = "-"
 """A key to ask for, whether it exists or not, when only the table matters."""
 
 
-class Begun(msgspec.Struct, frozen=True):
-    """The answer to the request that opens a transaction."""
-
-    session: str
-    read_seq: int
-
-
 class _Page(msgspec.Struct, frozen=True):
     documents: list[TransactionDocument]
     next: str | None = None
-
-
-class _CommitAnswer(msgspec.Struct, frozen=True):
-    """Without `seq`, the transaction had no writes and made no block."""
-
-    tx: str
-    revisions: list[RevisionMade]
-    seq: int | None = None
-    at: datetime | None = None
 
 
 class Transaction:
@@ -304,7 +279,7 @@ class Transaction:
                 signed = await self._sign(writes)
                 body = encode_json({"signed": signed})
             answer = (await self._send(Request("POST", f"{self._path}/commit", body=body))).decode(
-                _CommitAnswer
+                SessionCommitted
             )
         except (ConditionFailed, TransactionEnded) as error:
             self.failure = error

@@ -13,12 +13,13 @@ from stele.client.bulk_lines import Line
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger_base import idempotency_key_of
-from stele.client.models import Committed, Condition, Delete, Operation, Put, Read
+from stele.client.models import Condition, Delete, Operation, Put, Read
 from stele.client.signed_load import SignedLoad
 from stele.client.signed_writes import SignedWrites
-from stele.client.transaction import Begun, Reruns, Transaction
+from stele.client.transaction import Reruns, Transaction
 from stele.client.transport import Request
 from stele.format.deprecation import warn_replaced
+from stele.wire.transactions import Begun, Committed
 
 T = TypeVar("T")
 

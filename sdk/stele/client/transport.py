@@ -32,11 +32,11 @@ from stele.client.errors import (
     parse_problem,
 )
 from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S, TRANSACTIONS_OPEN_MAX
-from stele.client.models import ClusterStatus
 from stele.client.proxies import reason_of
 from stele.client.route import Route
 from stele.client.silence import SilenceWatch
 from stele.client.window import Window
+from stele.wire.cluster import ClusterStatus
 
 LEDGER_ID = "Stele-Ledger-Id"
 """The header with the id of the ledger that answered: names of deleted ledgers can be reused."""

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
 from stele.client.memory import CheckpointMemory, Remembered
-from stele.client.models import Consistency
 from stele.text import NotText, restored
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
@@ -23,6 +22,7 @@ from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy as Policy
 from stele.verify.proof import ProofVerifier
+from stele.wire.journal import Consistency
 
 
 class TrustPolicy:

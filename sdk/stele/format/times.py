@@ -40,6 +40,11 @@ def format_time(us: int) -> str:
         raise InvalidTime(f"{us} microseconds since 1970 lies outside the years 1 to 9999") from None
 
 
+def datetime_of(us: int) -> datetime:
+    """Microseconds since the epoch as a time in UTC."""
+    return (_EPOCH + us * _MICROSECOND).replace(tzinfo=UTC)
+
+
 @lru_cache(maxsize=64)
 def _second(seconds: int) -> str:
     """A second as text. Cached, because consecutive blocks often have the same second."""

@@ -10,7 +10,6 @@ import msgspec
 
 from stele.client import Conflict
 from stele.client.blocking import BlockingClient, BlockingLedger
-from stele.client.models import QldbImported
 from stele.errors import InputError, UsageError
 from stele.journal import ImportedLedger
 from stele.observer import LOGGING, Observer, Warn
@@ -22,6 +21,7 @@ from stele.qldb.export.place import ExportPlace
 from stele.qldb.export.reading import Wanted
 from stele.qldb.held_blocks import HeldBlocks
 from stele.qldb.ledger_tables import LedgerTables, named
+from stele.wire.ledgers import QldbImported
 
 CHUNK_SIZE_BYTES = 1 << 20
 """Of lines per request."""

@@ -5,13 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec import UNSET
 
 from consensus.config import MemberStatus, ReplicaStatus, Role
 from consensus.membership import Member, Membership
 from node import limits
-from node.api.v1.cluster_schemas import Cluster
 from node.api.v1.cluster_view import cluster_view
+from stele.wire.cluster import ClusterStatus
 
 LAST_INDEX = 100
 
@@ -27,7 +26,7 @@ def view(
     role: Role = Role.LEADER,
     leader_id: str | None = "n0",
     clocks_off: dict[str, float] | None = None,
-) -> Cluster:
+) -> ClusterStatus:
     members = tuple(
         Member(id=each.id, zone=each.zone, host="::1", port=1, http=f"http://{each.id}", voter=each.voter)
         for each in statuses
@@ -48,7 +47,7 @@ def view(
     return cluster_view("c", status, Membership(members), clocks_off or {}, ())
 
 
-def kinds(cluster: Cluster) -> list[str]:
+def kinds(cluster: ClusterStatus) -> list[str]:
     return [warning.kind for warning in cluster.warnings]
 
 
@@ -86,7 +85,7 @@ def test_what_a_zone_would_take_with_it_is_said() -> None:
         assert [cluster.zones[zone].can_lose for zone in "abc"] == [False, False, True]
     assert "n2" in str(cluster.zones["a"].why)
     assert cluster.zones["c"].can_lose
-    assert cluster.zones["c"].why is UNSET
+    assert cluster.zones["c"].why is None
 
 
 def test_a_zone_with_a_majority_and_an_even_number_of_voters_are_warned_of() -> None:
@@ -112,7 +111,7 @@ def test_a_follower_says_only_what_it_knows() -> None:
     members = [seen(f"n{n}", f"z{n}", **unknown) for n in range(3)]
     cluster = view(*members, role=Role.FOLLOWER, leader_id="n1")
     assert [member.role for member in cluster.members] == ["follower", "leader", "follower"]
-    assert all(member.healthy and member.lag is UNSET for member in cluster.members)
+    assert all(member.healthy and member.lag is None for member in cluster.members)
     assert kinds(cluster) == []
     assert not any(zone.can_lose for zone in cluster.zones.values())
     assert "consistency=strong" in str(cluster.zones["z0"].why)

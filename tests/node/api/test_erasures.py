@@ -14,7 +14,6 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
-from node.api.v1 import schemas
 from stele.client import BlockingClient
 from stele.client import TrustPolicy as ClientPolicy
 from stele.verify import ProofVerifier, verify_absence, verify_document
@@ -25,6 +24,7 @@ from stele.verify.export import verify_export
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
+from stele.wire.retention import Erasure
 from storage import directory
 from tests.node.served import Answer, ServedNode
 from tests.storage.files import files_with
@@ -63,7 +63,7 @@ def test_readers_get_410_with_the_erasures_block(node: ServedNode, ledger: str) 
     past = node.size(ledger) - 1
     answer = erase(node, ledger)
     assert answer.status == 202
-    made = msgspec.json.decode(answer.body, type=schemas.ErasureAnswer)
+    made = msgspec.json.decode(answer.body, type=Erasure)
     assert (made.seq, made.table, made.key, made.versions) == (past + 1, "cars@1", "k", [(0, 2)])
     assert answer.headers["Location"] == f"/v1/ledgers/{ledger}/erasures/{made.seq}"
     for query in (

@@ -10,8 +10,8 @@ import pytest
 
 from node import limits
 from stele.query.errors import QueryError
-from stele.query.timestamps import Timestamp
-from stele.query.values import order_key
+from stele.query.values.order import order_key
+from stele.query.values.timestamps import Timestamp
 from tests.node.served import ServedNode
 from tests.query import naive, random_queries
 

@@ -7,7 +7,8 @@ import re
 import msgspec
 
 import node as node_package
-from node.api.v1 import cluster_schemas, schemas
+from stele.wire.cluster import ClusterStatus
+from stele.wire.ledgers import LedgerInfo, LedgerList, Usage
 from tests.node.served import ServedNode
 
 
@@ -16,11 +17,11 @@ def test_creating_a_ledger_is_idempotent_and_protected(node: ServedNode) -> None
     again = node.ask("PUT", "/v1/ledgers/books")
     assert (first.status, again.status) == (201, 200)
     assert first.json == again.json
-    described = msgspec.json.decode(first.body, type=schemas.Ledger)
+    described = msgspec.json.decode(first.body, type=LedgerInfo)
     assert described.deletion_protection
     assert described.size == 1
     assert described.verifier_key.startswith("stele/books+")
-    assert described in msgspec.json.decode(node.ask("GET", "/v1/ledgers").body, type=schemas.Ledgers).ledgers
+    assert described in msgspec.json.decode(node.ask("GET", "/v1/ledgers").body, type=LedgerList).ledgers
 
 
 def test_a_protected_ledger_is_not_deleted(node: ServedNode) -> None:
@@ -40,7 +41,7 @@ def test_usage_is_counted_and_a_quota_refuses_more(node: ServedNode) -> None:
     assert node.ask("PUT", f"{documents}/a", {"n": 1}).status == 201
     refused = node.ask("PUT", f"{documents}/b", {"text": "x" * 2000})
     assert (refused.status, refused.slug) == (409, "quota-exceeded")
-    usage = msgspec.json.decode(node.ask("GET", "/v1/ledgers/small/usage").body, type=schemas.Usage)
+    usage = msgspec.json.decode(node.ask("GET", "/v1/ledgers/small/usage").body, type=Usage)
     (cars,) = [each for each in usage.tables if each.table == "cars"]
     assert (cars.documents, cars.revisions, cars.content_size_bytes) == (1, 1, len('{"n":1}'))
     assert usage.quota_size_bytes == 2000
@@ -114,7 +115,7 @@ def test_unknown_tables_and_ledgers(node: ServedNode, ledger: str) -> None:
 
 
 def test_the_cluster_describes_itself(node: ServedNode) -> None:
-    status = msgspec.json.decode(node.ask("GET", "/v1/cluster").body, type=cluster_schemas.Cluster)
+    status = msgspec.json.decode(node.ask("GET", "/v1/cluster").body, type=ClusterStatus)
     assert (status.cluster, status.node, status.leader) == ("stele", "n0", "n0")
     assert [(each.id, each.zone, each.role, each.http) for each in status.members] == [
         ("n0", "zone-a", "leader", node.url)

@@ -10,8 +10,8 @@ import pytest
 
 from node import app
 from node.access.first_token import give_first_token
-from node.api.v1.cluster_schemas import Cluster
 from node.api.v1.restarts import majority_lost_without, no_margin, not_counted
+from stele.wire.cluster import ClusterStatus
 from tests.node.api.test_cluster_view import LAST_INDEX, seen, view
 from tests.node.served import ServedNode
 from tests.waiting import eventually
@@ -20,7 +20,7 @@ DOWN = {"connected": False}
 BEHIND = {"caught_up": False, "match_index": 7}
 
 
-def voters(*troubles: dict[str, Any]) -> Cluster:
+def voters(*troubles: dict[str, Any]) -> ClusterStatus:
     """n0, which leads, n1, …, each with what is wrong with it."""
     return view(*(seen(f"n{number}", f"zone-{number}", **each) for number, each in enumerate(troubles)))
 

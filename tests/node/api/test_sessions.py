@@ -11,9 +11,10 @@ import msgspec
 import pytest
 
 from node import limits
-from node.api.v1.sessions import SessionCommitted, SessionDocuments
+from node.api.v1.sessions import SessionDocuments
 from stele.format.canonical import canonicalize
 from stele.verify import verify_export
+from stele.wire.transactions import SessionCommitted
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
 

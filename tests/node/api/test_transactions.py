@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.v1 import schemas
+from stele.wire.transactions import Committed
 from tests.node.served import Answer, ServedNode
 
 
@@ -31,7 +31,7 @@ def test_all_operations_stand_in_one_block(node: ServedNode, ledger: str) -> Non
     transact(node, ledger, put("old", 0))
     answer = transact(node, ledger, put("a", 1), put("b", 2), delete("old"))
     assert answer.status == 200
-    made = msgspec.json.decode(answer.body, type=schemas.TransactionAnswer)
+    made = msgspec.json.decode(answer.body, type=Committed)
     assert [(revision.key, revision.version) for revision in made.revisions] == [
         ("a", 0),
         ("b", 0),

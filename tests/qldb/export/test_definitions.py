@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stele.qldb.export.definitions import Definitions
-from stele.query.tokens import DEFINING, first_word
+from stele.query.syntax.tokens import DEFINING, first_word
 from tests.qldb.export.synthetic import made_id
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stele.query.names import fold
+from stele.query.values.names import fold
 from storage import limits
 from storage.index import definition
 from storage.index.definition import Document, IndexInvalid, check, key_of, parse_field

@@ -22,9 +22,9 @@ from stele.cli.shell.script import is_complete
 from stele.cli.shell.shell import Shell
 from stele.client.memory import state_path
 from stele.files import write_private
-from stele.query.expressions import AGGREGATES, WINDOW_FUNCTIONS
-from stele.query.functions import FUNCTIONS, OPTIONED
-from stele.query.tokens import KEYWORDS, RESERVED, spans
+from stele.query.syntax.expressions import AGGREGATES, WINDOW_FUNCTIONS
+from stele.query.syntax.tokens import KEYWORDS, RESERVED, spans
+from stele.query.values.functions import FUNCTIONS, OPTIONED
 
 HISTORY_SIZE_BYTES_MAX = 1 << 20
 """Maximum size of the history file. Its older half is dropped beyond."""

@@ -19,9 +19,9 @@ from stele.cli.queries import can_be_proved, columns_of, warn_of_unproved_rows
 from stele.cli.shell.pager import paged
 from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
-from stele.client.models import IndexInfo
 from stele.client.times import time_text
-from stele.query.tokens import first_word, spans
+from stele.query.syntax.tokens import first_word, spans
+from stele.wire.ledgers import IndexInfo
 
 SAMPLE_DOCUMENTS = 100
 """Documents that `\\d` reads to find their fields."""

@@ -25,7 +25,7 @@ from stele.qldb.ids import is_id
 from stele.qldb.ion import IonValue
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.tree import dot, root
-from stele.query.tokens import DEFINING, first_word
+from stele.query.syntax.tokens import DEFINING, first_word
 from stele.verify.errors import Malformed, Mismatch
 
 HASH_SIZE_BYTES = 32

@@ -11,10 +11,10 @@ from stele.qldb.errors import InvalidIon
 from stele.qldb.ids import following_id, id_bytes
 from stele.qldb.ion import read_text
 from stele.query.errors import QueryInvalid
-from stele.query.parser import parse
-from stele.query.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
-from stele.query.tree import Define, Name
-from stele.query.values import Literals, Value
+from stele.query.syntax.parser import parse
+from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
+from stele.query.syntax.tree import Define, Name
+from stele.query.values.model import Literals, Value
 
 _SHOWN_LENGTH_MAX = 200
 

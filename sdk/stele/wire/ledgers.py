@@ -1,0 +1,142 @@
+"""Responses about ledgers, tables, indexes and imports."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from stele.query.plan.advice import Observed
+from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
+
+
+class CorrectedTime(Response, frozen=True):
+    """A correction of the time in block `seq`. Earlier blocks with a later time count as committed `at`."""
+
+    seq: Count
+    at: Time
+
+
+class LedgerInfo(Response, frozen=True):
+    """One ledger. `size` is the number of blocks in its journal.
+
+    `copy_id` distinguishes one that was imported or recovered from others with its `id`. While it is
+    `importing`, retention, holds and approval rules do not prevent its deletion.
+    """
+
+    name: str
+    id: Hex32
+    size: Count
+    created_at: Time
+    deletion_protection: bool
+    verifier_key: str
+    quota_size_bytes: Always[Count] = 0
+    copy_id: Omitted[Hex32 | None] = None
+    importing: Omitted[bool] = False
+    time_corrections: Omitted[list[CorrectedTime] | None] = None
+
+
+class LedgerList(Response, frozen=True):
+    ledgers: list[LedgerInfo]
+
+
+class TimeCorrection(Response, frozen=True):
+    """Block `seq` set a ledger's time back from `previous_at` to `at`.
+
+    Blocks from `first_seq` up to it count as committed at `at`.
+    """
+
+    ledger: str
+    seq: Count
+    at: Time
+    tx: Hex32
+    previous_at: Time
+    first_seq: Count
+
+
+class TableUsage(Response, frozen=True):
+    """Storage used by a table.
+
+    Counts live documents, revisions, and the bytes of all revisions' contents.
+    """
+
+    table: str
+    id: str
+    documents: Count
+    revisions: Count
+    content_size_bytes: Count
+
+
+class Usage(Response, frozen=True):
+    """Storage used by a ledger, without indexes and other overhead on disk.
+
+    `blocks_size_bytes` is the size of the journal's blocks without contents, and 0 for a client with roles on
+    some tables only; `content_size_bytes` then counts these tables. A quota of 0 means none.
+    """
+
+    content_size_bytes: Count
+    blocks_size_bytes: Count
+    quota_size_bytes: Count
+    tables: list[TableUsage]
+    read_seq: ReadSeq
+
+
+class IndexInfo(Response, frozen=True):
+    """An index of a table.
+
+    `documents_done` counts indexed documents; `detail` says why a build failed.
+    """
+
+    name: str
+    fields: list[str]
+    unique: bool
+    state: Literal["building", "ready", "failed"]
+    created_seq: Count
+    documents_done: Count
+    documents_total: Count
+    detail: Omitted[str | None] = None
+
+
+class IndexList(Response, frozen=True):
+    indexes: list[IndexInfo]
+    read_seq: Always[ReadSeq] = -1
+
+
+class TableInfo(Response, frozen=True):
+    """One table. `id` is its name with the seq of the block that created it."""
+
+    name: str
+    id: str
+    state: Literal["active", "dropped"]
+    created_seq: Count
+    indexes: list[IndexInfo] = []
+    read_seq: Omitted[ReadSeq] = -1
+
+
+class TableList(Response, frozen=True):
+    tables: list[TableInfo]
+    read_seq: Always[ReadSeq] = -1
+    next: Omitted[str | None] = None
+
+
+class QueryStatistics(Response, frozen=True):
+    """How statements have read tables through one node since a point in time."""
+
+    since: Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
+    observed: list[Observed]
+
+
+class Imported(Response, frozen=True):
+    size: Count
+
+
+class QldbImported(Response, frozen=True):
+    """The progress of an import from QLDB.
+
+    It has the number of blocks in the ledger, the sequenceNo of the next QLDB block to send, and whether the
+    import was finished, after which the ledger takes no more of them.
+    """
+
+    size: Count
+    next: Count | None
+    finished: bool

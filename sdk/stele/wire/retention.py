@@ -1,0 +1,70 @@
+"""Responses about retention, holds and erasures."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time, one_of
+
+
+class Hold(Response, frozen=True):
+    """A hold, which keeps contents until it is released.
+
+    `id` is the block that placed it, `table_id` the table. The owners of `release_keys` release it by signing
+    `release_text`.
+    """
+
+    id: Count
+    by: str
+    reason: str
+    release_text: str
+    key: Omitted[str | None] = None
+    prefix: Omitted[str | None] = None
+    release_keys: Omitted[list[str]] = []
+    release_quorum: Omitted[int] = 0
+    table_id: Always[str] = ""
+
+
+class TableRules(Response, frozen=True):
+    """Retention of a table.
+
+    In days: since a revision was written, and without a change before a document's contents are erased.
+    `holds` include those on dropped tables whose name this one has taken, which have another `table_id`.
+    """
+
+    keep_days: int | None
+    erase_after_days: int | None
+    holds: list[Hold]
+    read_seq: ReadSeq
+    table_id: Always[str] = ""
+
+
+class ErasureReplica(Response, frozen=True):
+    """The progress of an erasure on one node.
+
+    `waiting_for` says what is pending: the block, clearing the Raft log, clearing the files, deleting copies
+    of the database that an operator has left (the node's alarms name them), or an answer.
+    """
+
+    id: str
+    complete: bool
+    completed_at: Omitted[Time | None] = None
+    waiting_for: Omitted[Annotated[str, one_of("block", "log", "files", "copies", "answer")] | None] = None
+
+
+class Erasure(Response, frozen=True):
+    """An erasure. `versions` are inclusive ranges, `table` is the table's id.
+
+    `complete`: no replica stores the erased contents any more.
+    """
+
+    ledger: str
+    table: str
+    key: str
+    versions: list[tuple[Count, Count]]
+    reason: str
+    seq: Count
+    tx: Hex32
+    at: Time
+    complete: bool
+    replicas: list[ErasureReplica]

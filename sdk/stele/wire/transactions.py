@@ -1,0 +1,78 @@
+"""Responses about writes and transactions."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
+
+
+class Written(Response, frozen=True):
+    """A committed put or delete of one document."""
+
+    table: str
+    key: str
+    version: Count
+    seq: Count
+    tx: Hex32
+    at: Time
+
+
+class RevisionMade(Response, frozen=True):
+    table: str
+    key: str
+    version: Count
+
+
+class Committed(Response, frozen=True):
+    """A committed transaction, with one entry per operation, in order."""
+
+    tx: Hex32
+    seq: Count
+    at: Time
+    revisions: list[RevisionMade]
+
+
+class TransactionStatus(Response, frozen=True):
+    """The outcome of a transaction.
+
+    A request that is `waiting` has `approvals`, and needs `missing` more. `detail` says how a request for
+    approvals ended, if it was refused, withdrawn, or has expired.
+    """
+
+    tx: Hex32
+    status: Literal["committed", "refused", "waiting", "unknown"]
+    seq: Omitted[Count | None] = None
+    approvals: Omitted[Count | None] = None
+    missing: Omitted[Count | None] = None
+    reason: Omitted[str | None] = None
+    detail: Omitted[str | None] = None
+    read_seq: Always[ReadSeq] = -1
+
+
+class ApprovalState(Response, frozen=True):
+    """The state of a request.
+
+    It needs `missing` more signatures, or was committed as block `seq`.
+    """
+
+    id: Hex32
+    state: Literal["waiting", "committed", "refused"]
+    missing: Omitted[int] = 0
+    seq: Omitted[Count | None] = None
+
+
+class Begun(Response, frozen=True):
+    """The answer to the request that opens a transaction."""
+
+    session: Hex32
+    read_seq: ReadSeq
+
+
+class SessionCommitted(Response, frozen=True):
+    """Without `seq`, the transaction had no writes and made no block."""
+
+    tx: Hex32
+    revisions: list[RevisionMade]
+    seq: Omitted[Count | None] = None
+    at: Omitted[Time | None] = None
