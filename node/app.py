@@ -47,6 +47,15 @@ from node.wiring import Services
 from stele.format.structures import work_out_structures
 from storage.store import Store
 
+DRAIN_TIMEOUT_S = 5.0
+"""How long a stopping node accepts connections while requests still arrive, so that load balancers notice."""
+
+LAST_CONNECTIONS_S = 0.1
+LAST_CONNECTIONS_ROUNDS_MAX = 10
+"""A stopping node accepts the connections that clients have begun for so many intervals at most."""
+
+LISTEN_BACKLOG = 1_024
+
 __all__ = ["ROUTES", "Node", "Services", "StartFailed", "build_document", "freeze_objects", "run"]
 
 _log = structlog.get_logger("node")
@@ -191,12 +200,12 @@ class Node:
     async def _listen(self) -> None:
         """Bind the HTTP port. Raises ConfigInvalid and StartFailed."""
         host, port = self.config.http_host, self.config.http_port
-        self._listeners = await _listening("http", host, port, listen(host, port, limits.LISTEN_BACKLOG))
+        self._listeners = await _listening("http", host, port, listen(host, port, LISTEN_BACKLOG))
         self._runner = web.ServerRunner(self._http, shutdown_timeout=CANCEL_TIMEOUT_S, handle_signals=False)
         await self._runner.setup()
         for each in self._listeners:
             site = (
-                web.SockSite(self._runner, each, backlog=limits.LISTEN_BACKLOG)
+                web.SockSite(self._runner, each, backlog=LISTEN_BACKLOG)
                 if self._http_tls is None
                 else TlsSite(self._runner, each, self._http_tls)
             )
@@ -232,14 +241,14 @@ class Node:
     async def _drain(self) -> None:
         """Have clients turn to other nodes, and close the HTTP port."""
         is_alone = len(self.services.replica.membership.members) <= 1
-        if await self._http.drain(0.0 if is_alone else limits.DRAIN_TIMEOUT_S):
+        if await self._http.drain(0.0 if is_alone else DRAIN_TIMEOUT_S):
             for each in self._listeners:
                 try:
                     ignore_new_connections(each)
                 except OSError as error:
                     _log.warning("connections made now may be reset", reason=str(error))
-            for _ in range(limits.LAST_CONNECTIONS_ROUNDS_MAX):
-                await asyncio.sleep(limits.LAST_CONNECTIONS_S)
+            for _ in range(LAST_CONNECTIONS_ROUNDS_MAX):
+                await asyncio.sleep(LAST_CONNECTIONS_S)
                 # After a pause of the process, some may still wait to be accepted.
                 if not any(has_waiting_connection(each) for each in self._listeners):
                     break

@@ -31,10 +31,11 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from consensus.wire.tls import CredentialFiles, member_uri
-from node import limits
 from node.access.http_tls import principal_uri
 from stele.files import write_private
 from stele.pem import plain_pem
+
+AUTHORITY_VALID_DAYS = 3_650
 
 _AUTHORITY = "ca"
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -173,7 +174,7 @@ def create(
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         files = credential_files(folder, _AUTHORITY)
         if not files.certificate.exists() and not files.key.exists():
-            write(files, new_authority(cluster, Validity.days(limits.AUTHORITY_VALID_DAYS)))
+            write(files, new_authority(cluster, Validity.days(AUTHORITY_VALID_DAYS)))
         authority = read_authority(folder, cluster)
         made = [each for each in node_ids if not credential_files(folder, each).certificate.exists()]
         for node_id in made:

@@ -21,6 +21,20 @@ from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
 from stele.hardware import is_key_uri
 
+CLOCK_OFFSET_S_MAX = 5.0
+"""How far the leader's clock may be from the median of the voters' clocks."""
+
+SCRUB_ROWS_PER_S = 80
+"""The default rate, which takes less than 1% of a processor."""
+
+CATCH_UP_RATE_MIB_S = 32
+"""The rate at which a leader sends old entries and snapshots to nodes that are far behind. It must exceed the
+rate of writes, or they never catch up."""
+
+LOG_RETAINED_MIB = 256
+CLOCK_DRIFT_MAX_PPM = 10_000
+"""The largest clock drift that read leases allow for."""
+
 # A host name (internationalised ones in their ASCII form), an IPv4 address, or an IPv6 address in brackets.
 _HOST = r"(?P<host>[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:.]+\])"
 _ADDRESS = re.compile(_HOST + r":(?P<port>[0-9]{1,5})")
@@ -246,16 +260,16 @@ class Config:
     seal_interval_s: float = limits.SEAL_INTERVAL_S
     pending_commands_max: int = limits.PENDING_COMMANDS_MAX
     entries_in_flight_max: int = limits.ENTRIES_IN_FLIGHT_MAX
-    catch_up_rate_mib_s: int = limits.CATCH_UP_RATE_MIB_S
-    log_retained_mib: int = limits.LOG_RETAINED_MIB
+    catch_up_rate_mib_s: int = CATCH_UP_RATE_MIB_S
+    log_retained_mib: int = LOG_RETAINED_MIB
     allow_erasure: bool = True
     read_lease: Annotated[bool, Parameter(negative="")] = False
-    clock_drift_max_ppm: int = limits.CLOCK_DRIFT_MAX_PPM
-    clock_offset_max_s: float = limits.CLOCK_OFFSET_S_MAX
+    clock_drift_max_ppm: int = CLOCK_DRIFT_MAX_PPM
+    clock_offset_max_s: float = CLOCK_OFFSET_S_MAX
     accept_erasures_until: str = ""
     accept_blocks_from: str = ""
     disk_reserve_mib: int = limits.DISK_RESERVE_MIB
-    scrub_rows_per_s: int = limits.SCRUB_ROWS_PER_S
+    scrub_rows_per_s: int = SCRUB_ROWS_PER_S
     log_level: LogLevel = "info"
 
     def __post_init__(self) -> None:

@@ -30,6 +30,12 @@ from storage.errors import (
     StoreDamaged,
 )
 
+RETRY_EXIT_CODE = 1
+"""The node cannot run now; a later restart may help."""
+
+FATAL_EXIT_CODE = 70
+"""EX_SOFTWARE of sysexits.h: an invariant is broken or data is damaged. A restart does not help."""
+
 _log = structlog.get_logger("node")
 
 _DISK_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS})
@@ -62,7 +68,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
         if isinstance(cause, RulesViolated):
             return Ending(
                 cause,
-                limits.FATAL_EXIT_CODE,
+                FATAL_EXIT_CODE,
                 f"keep the data in {data_dir}, which may be the last copy, and find out from the other nodes "
                 'whether the leader was compromised (docs/operating.md, "Damage"). If the loss is right, put '
                 f"this database aside by `steled repair {data_dir} --force`: the node gets the leader's when "
@@ -73,7 +79,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
             options = " --force" if isinstance(cause, JournalOutvoted) else ""
             return Ending(
                 cause,
-                limits.FATAL_EXIT_CODE,
+                FATAL_EXIT_CODE,
                 f"if most nodes still run, they have the data, too: `steled repair {data_dir}{options}` puts "
                 "this database aside, and the node gets another one from them when it is started again. "
                 "Repair one node at a time. If half of the voters or more have stopped like this one, repair "
@@ -83,7 +89,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
         if isinstance(cause, LeftBehind):
             return Ending(
                 cause,
-                limits.FATAL_EXIT_CODE,
+                FATAL_EXIT_CODE,
                 "find out whether that is true, because a compromised node could claim it. If it is, "
                 f"destroy the data in {data_dir}, and add this host as a new node. Otherwise, or if the "
                 "recovery was a mistake, stop the other node, destroy its data, and start this one again",
@@ -91,7 +97,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
         if isinstance(cause, ClockBehind | BlockBackdated):
             return Ending(
                 cause,
-                limits.RETRY_EXIT_CODE,
+                RETRY_EXIT_CODE,
                 "nothing is damaged: find out which clock was wrong, correct that, and start the node again",
             )
         if isinstance(cause, StorageFailed | DiskSpaceShort) or _of_a_disk(cause):
@@ -100,7 +106,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 limits.DISK_EXIT_CODE,
                 f"see that the disk of {data_dir} works and has room, and start the node again",
             )
-    return Ending(error, limits.FATAL_EXIT_CODE)
+    return Ending(error, FATAL_EXIT_CODE)
 
 
 def _of_a_disk(error: BaseException) -> bool:

@@ -15,6 +15,10 @@ from consensus.wire.credentials import read_certificate
 from node import limits
 from node.config import Config
 
+OWN_NODE_TIMEOUT_S = 30.0
+OWN_NODE_POLL_S = 0.1
+"""How long commands such as `steled keys` wait for a leader or for recorded keys, and how often they look."""
+
 T = TypeVar("T")
 
 _PASSES_SOON = ("starting", "no-leader", "leader-not-ready")
@@ -34,14 +38,14 @@ def repeated(work: Callable[[], T], passing: type[Exception]) -> T:
 
     Raises that error if it is still there after OWN_NODE_TIMEOUT_S.
     """
-    deadline_s = time.monotonic() + limits.OWN_NODE_TIMEOUT_S
+    deadline_s = time.monotonic() + OWN_NODE_TIMEOUT_S
     while True:
         try:
             return work()
         except passing:
             if time.monotonic() > deadline_s:
                 raise
-        time.sleep(limits.OWN_NODE_POLL_S)
+        time.sleep(OWN_NODE_POLL_S)
 
 
 def ask_own_node(

@@ -14,6 +14,9 @@ from collections.abc import Callable
 
 from node import limits
 
+STDERR_QUEUE_SIZE_BYTES_MAX = 1 << 20
+"""Log lines that wait for the reader of stderr. Beyond this, the oldest are dropped."""
+
 _BATCH_SIZE_BYTES = 32 << 10
 """Half of a pipe's buffer. Writing line by line would wait for the GIL after each line."""
 
@@ -41,7 +44,7 @@ class StderrQueue(io.TextIOBase):
         with self._changed:
             self._queue.append(encoded)
             self._size_bytes += len(encoded)
-            self._trim(limits.STDERR_QUEUE_SIZE_BYTES_MAX)
+            self._trim(STDERR_QUEUE_SIZE_BYTES_MAX)
             self._changed.notify_all()
         return len(text)
 

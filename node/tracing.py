@@ -15,11 +15,13 @@ from typing import Any
 
 from aiohttp import web
 
-from node import limits
 from node.api.edge.answers import Response
 from node.api.edge.server import RequestHandler
 from node.config import ConfigInvalid
 from node.telemetry import Observe
+
+LAST_SPANS_TIMEOUT_S = 2.0
+"""How long a stopping node waits for the collector of traces."""
 
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _QUOTING_LOGGERS = ("opentelemetry.trace", "opentelemetry.baggage", "opentelemetry.util.re")
@@ -99,4 +101,4 @@ class Tracing:
         """Export the remaining spans, for at most LAST_SPANS_TIMEOUT_S."""
         exporting = threading.Thread(target=self._provider.shutdown, name="spans", daemon=True)
         exporting.start()
-        await asyncio.to_thread(exporting.join, limits.LAST_SPANS_TIMEOUT_S)
+        await asyncio.to_thread(exporting.join, LAST_SPANS_TIMEOUT_S)

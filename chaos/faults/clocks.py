@@ -11,7 +11,7 @@ from chaos.faults.fault import took_effect
 from chaos.lab.clock import Clock
 from chaos.lab.cluster import Cluster
 from chaos.lab.node import Node
-from node.limits import RETRY_EXIT_CODE
+from node.fatal import RETRY_EXIT_CODE
 
 _ANSWER_TIMEOUT_S = 5.0
 _YEAR_S = 365 * 86_400

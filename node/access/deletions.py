@@ -22,6 +22,10 @@ from storage.commands import DropLedger
 from storage.outcomes import Outcome
 from storage.store import Store
 
+DELETION_CONFIRM_TIMEOUT_S = 3.0
+DELETION_POLL_S = 0.05
+"""How long a deletion waits for members to apply the end of its ledger's rules, and how often it asks."""
+
 
 class MembersBehind(CommitError):
     """A member may not have applied the end of the ledger's rules. Nothing was written."""
@@ -66,7 +70,7 @@ class Deletions:
         status = self.status()
         behind = {each.id for each in status.members} - {status.node_id}
         try:
-            async with asyncio.timeout(limits.DELETION_CONFIRM_TIMEOUT_S) as limit:
+            async with asyncio.timeout(DELETION_CONFIRM_TIMEOUT_S) as limit:
                 applied = status.applied_index
                 await asyncio.gather(*(self._ask(each, applied, behind, limit) for each in behind))
                 # Applying does not sync. A member's next write to its log does (consensus/state_machine.py).
@@ -89,11 +93,11 @@ class Deletions:
         while not await self._has_applied(node_id, index):
             if limit.expired():  # A request that times out at the same moment swallows the cancellation.
                 raise TimeoutError
-            await asyncio.sleep(limits.DELETION_POLL_S)
+            await asyncio.sleep(DELETION_POLL_S)
         behind.remove(node_id)
 
     async def _has_applied(self, node_id: str, index: int) -> bool:
-        body = await self.get(node_id, "/v1/cluster?consistency=snapshot", limits.DELETION_CONFIRM_TIMEOUT_S)
+        body = await self.get(node_id, "/v1/cluster?consistency=snapshot", DELETION_CONFIRM_TIMEOUT_S)
         try:
             told = msgspec.json.decode(body or b"", type=_Progress)
         except msgspec.MsgspecError:

@@ -15,9 +15,11 @@ from node.access.roles import PRINCIPAL, PRINCIPAL_RULE, RESERVED
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.config import ConfigInvalid, check_identifier
 
+CERTIFICATE_VALID_DAYS_MAX = 3_650
+
 certificates_app = App(name="certificates", help="Create and renew certificates of nodes and clients.")
 
-Days = Annotated[int, Parameter(validator=Number(gte=1, lte=limits.CERTIFICATE_VALID_DAYS_MAX))]
+Days = Annotated[int, Parameter(validator=Number(gte=1, lte=CERTIFICATE_VALID_DAYS_MAX))]
 
 
 @certificates_app.command(name="create")
@@ -95,7 +97,7 @@ def renew_certificates(
     nodes: str,
     hosts: str = "",
     days: Days = limits.CERTIFICATE_VALID_DAYS,
-    within_days: Annotated[int, Parameter(validator=Number(gte=0))] = limits.CERTIFICATE_VALID_DAYS_MAX,
+    within_days: Annotated[int, Parameter(validator=Number(gte=0))] = CERTIFICATE_VALID_DAYS_MAX,
 ) -> int:
     """Replace the keys and certificates of nodes.
 

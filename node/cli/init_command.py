@@ -22,6 +22,8 @@ from stele.hardware import HardwareKey, HardwareKeyError, is_key_uri
 from stele.private_keys import encode_private_key
 from stele.text import decode
 
+KEY_FILE_SIZE_BYTES_MAX = 64 << 10
+
 _HOST_NAME = re.compile("[A-Za-z0-9_.-]{1,253}")
 _ON_HOSTS = Path("/etc/stele")
 
@@ -147,7 +149,7 @@ def _write(new: Sequence[Peer], cluster: str, out: Path, data_dir: Path, log_key
 def _key_file(log_key: Path) -> bytes:
     """The content of log-key.pem for a file or a URI. Raises ConfigInvalid and NotPrivate."""
     if not is_key_uri(log_key):
-        return read_private(log_key, limits.KEY_FILE_SIZE_BYTES_MAX)
+        return read_private(log_key, KEY_FILE_SIZE_BYTES_MAX)
     try:
         return encode_private_key(HardwareKey.open(str(log_key)))
     except HardwareKeyError as error:

@@ -7,7 +7,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.limits import CONSOLE_CHANGES_MAX, CONSOLE_PREVIEW_CHARACTERS, CONSOLE_SHOWN_SIZE_BYTES_MAX
+from node.limits import CONSOLE_PREVIEW_CHARACTERS
+
+CONSOLE_SHOWN_SIZE_BYTES_MAX = 64 << 10
+"""The largest content that a page shows. Formatting more would block the event loop."""
+
+CONSOLE_CHANGES_MAX = 100
+"""Differences between two revisions that a page lists."""
 
 
 class Shown(NamedTuple):

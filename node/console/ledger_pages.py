@@ -17,6 +17,9 @@ from node.console.contents import Changes, compare, laid_out, preview
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 
+CONSOLE_HISTORY_CHARACTERS_MAX = 4 << 10
+"""Characters of the differences that a history lists for each revision."""
+
 ROUTES = Routes("console", ROOT)
 
 _PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "table-dropped": "missing"}
@@ -163,7 +166,7 @@ def _with_changes(
 ) -> list[tuple[_Revision, Changes | None]]:
     """Each revision with its changes; None if there is nothing to compare."""
     contents = [None if each.data is UNSET else each.data for each in revisions] + [before_all]
-    characters_max = limits.CONSOLE_HISTORY_CHARACTERS_MAX
+    characters_max = CONSOLE_HISTORY_CHARACTERS_MAX
     return [
         (each, None if before is None or after is None else compare(before, after, characters_max))
         for each, after, before in zip(revisions, contents, contents[1:], strict=False)

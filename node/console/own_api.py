@@ -18,7 +18,6 @@ import msgspec
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from consensus.wire.credentials import read_certificate
-from node import limits
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY
@@ -27,6 +26,18 @@ from node.config import Config
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.route import is_downgrade
+
+CONSOLE_CONNECTIONS_SHARE = 8
+"""Bounds the console's pending requests to the API: the limit of connections, divided by this."""
+
+CONSOLE_PAGES_PER_PRINCIPAL_MAX = 12
+"""Pages of ledgers that one principal loads at once. Each may hold several answers of the API in memory."""
+
+CONSOLE_ANSWER_TIMEOUT_S = 60.0
+"""How long a page waits for this node's API; a query takes half of it at most."""
+
+CONSOLE_MEMBER_TIMEOUT_S = 2.0
+"""How long a page waits for the status of another member."""
 
 COOKIE = "stele-token"
 
@@ -59,7 +70,7 @@ class OwnApi:
         self._loading: Counter[str] = Counter()
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0),
-            timeout=aiohttp.ClientTimeout(total=limits.CONSOLE_ANSWER_TIMEOUT_S),
+            timeout=aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
 
@@ -70,8 +81,8 @@ class OwnApi:
     async def admitted(self, call: Call) -> AsyncIterator[None]:
         """Count a page towards the limit of its reader. Raises Refused, Problem."""
         principal = (await self.get(call, "access", "whoami"))["principal"]
-        if self._loading[principal] >= limits.CONSOLE_PAGES_PER_PRINCIPAL_MAX:
-            count = limits.CONSOLE_PAGES_PER_PRINCIPAL_MAX
+        if self._loading[principal] >= CONSOLE_PAGES_PER_PRINCIPAL_MAX:
+            count = CONSOLE_PAGES_PER_PRINCIPAL_MAX
             raise Problem("overloaded", f"{principal} is loading {count} pages already: wait for them")
         self._loading[principal] += 1
         try:
@@ -111,7 +122,7 @@ class OwnApi:
         if is_downgrade([self._config.own_http_url], url):
             return None
         try:
-            async with asyncio.timeout(limits.CONSOLE_MEMBER_TIMEOUT_S):
+            async with asyncio.timeout(CONSOLE_MEMBER_TIMEOUT_S):
                 return await self._send(call, url, "GET", target)
         except (Problem, TimeoutError):
             return None
@@ -129,7 +140,7 @@ class OwnApi:
         headers = {"X-Request-Id": call.request_id, **self._credentials(call, method, target, token)}
         own = url == self._config.own_http_url
         # The gate does not count pages, because it does not know their principal.
-        if self._waiting >= connections_max() // limits.CONSOLE_CONNECTIONS_SHARE:
+        if self._waiting >= connections_max() // CONSOLE_CONNECTIONS_SHARE:
             raise Problem("overloaded", "too many pages of the console are being loaded")
         self._waiting += 1
         try:

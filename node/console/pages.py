@@ -13,12 +13,14 @@ from urllib.parse import quote, urlencode
 from aiohttp import web
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from node import limits
 from node.api.edge.route import Call, Content
 from node.background import on_thread
 from node.console.own_api import OwnApi, Refused
 from node.problems import Problem
 from stele.format.visible import escape, make_visible
+
+CONSOLE_PAGE_CHARACTERS_MAX = 4 << 20
+"""Characters of a page, with the markup of those that it shows as codes."""
 
 ROOT = "/console"
 SIGN_IN = f"{ROOT}/sign-in"
@@ -107,7 +109,7 @@ def _with_visible_characters(pieces: Iterable[str], signed: bool) -> str:
 
     Raises _PageTooLarge before the memory is used: the markup of a code has about 50 characters.
     """
-    left = limits.CONSOLE_PAGE_CHARACTERS_MAX
+    left = CONSOLE_PAGE_CHARACTERS_MAX
 
     def counted(text: str) -> str:
         nonlocal left

@@ -19,6 +19,10 @@ from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, show_of_ledger
 from node.console.sign_in import read_form
 
+CONSOLE_QUERY_ROWS_MAX = 200
+CONSOLE_QUERY_COLUMNS_MAX = 30
+"""Rows and columns of a query's answer that a page shows."""
+
 ROUTES = Routes("console", ROOT)
 
 
@@ -104,7 +108,7 @@ async def _show(
 def _table(answered: bytes) -> dict[str, Any]:
     """Arrange rows in columns, one for each member. Other members are in `others`."""
     answer = msgspec.json.decode(answered, type=_Answer)
-    shown = answer.rows[: limits.CONSOLE_QUERY_ROWS_MAX]
+    shown = answer.rows[:CONSOLE_QUERY_ROWS_MAX]
     columns: dict[str, None] = {}
     rows: list[dict[str, msgspec.Raw]] = []
     for raw in shown:
@@ -115,7 +119,7 @@ def _table(answered: bytes) -> dict[str, Any]:
         columns.update(dict.fromkeys(row))
         rows.append(row)
     others = msgspec.json.decode(answered, type=dict[str, msgspec.Raw])
-    names = list(columns)[: limits.CONSOLE_QUERY_COLUMNS_MAX]
+    names = list(columns)[:CONSOLE_QUERY_COLUMNS_MAX]
     return {
         "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
         "rows": [[preview(row[name]) if name in row else None for name in names] for row in rows],

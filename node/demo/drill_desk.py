@@ -23,6 +23,14 @@ from node.demo.supervisor import Supervisor
 from storage.check.tamper import NothingToAlter, Target, alter
 from storage.errors import StorageError
 
+DRILL_NODES_MIN = 3
+DRILL_SCRUB_ROWS_PER_S = 2_000
+"""The scrub rate of an altered node in the tamper drill, so that the damage is found in seconds, not
+hours."""
+
+DRILL_LINE_SIZE_BYTES = 64 << 10
+DRILL_LOG_SIZE_BYTES = 1 << 20
+
 SOCKET = "drill.sock"
 _MARKER = "altered"
 _KEEP = "cosigner-key"
@@ -75,9 +83,7 @@ class DrillDesk:
         path = self._data / SOCKET
         path.unlink(missing_ok=True)
         try:
-            self._server = await asyncio.start_unix_server(
-                self._serve, path, limit=limits.DRILL_LINE_SIZE_BYTES
-            )
+            self._server = await asyncio.start_unix_server(self._serve, path, limit=DRILL_LINE_SIZE_BYTES)
             path.chmod(0o600)
         except OSError as error:
             self._report(f"drills are not available on this demo: {path}: {error}")
@@ -112,7 +118,7 @@ class DrillDesk:
                 case "alter":
                     return await self._alter(asked)
                 case "scrub":
-                    return await self._scrub(limits.DRILL_SCRUB_ROWS_PER_S)
+                    return await self._scrub(DRILL_SCRUB_ROWS_PER_S)
                 case "look":
                     return self._look()
                 case "heal":
@@ -149,8 +155,8 @@ class DrillDesk:
             raise DrillRefused(f"the demo has no node {node_id!r}")
         if self._altered is not None:
             raise DrillRefused(f"{self._altered} is already altered")
-        if len(nodes) < limits.DRILL_NODES_MIN:
-            raise DrillRefused(f"a drill needs {limits.DRILL_NODES_MIN} nodes, so that a majority is left")
+        if len(nodes) < DRILL_NODES_MIN:
+            raise DrillRefused(f"a drill needs {DRILL_NODES_MIN} nodes, so that a majority is left")
         down = [each for each in nodes if self._supervisor.exit_code(each) is not None]
         if down:
             raise DrillRefused(f"all nodes must run, and these are down: {', '.join(down)}")
@@ -171,7 +177,7 @@ class DrillDesk:
             raise DrillRefused("nothing is altered")
         with self._log(self._altered).open("rb") as file:
             file.seek(self._log_from_bytes)
-            lines = file.read(limits.DRILL_LOG_SIZE_BYTES).decode(errors="replace").splitlines()
+            lines = file.read(DRILL_LOG_SIZE_BYTES).decode(errors="replace").splitlines()
         said = [text for text in map(_complaint, lines) if text is not None]
         return {"ends": self._supervisor.ends[self._altered], "said": list(dict.fromkeys(said))[:8]}
 

@@ -15,6 +15,15 @@ from pathlib import Path
 from node import limits
 from stele.child_process import module_command, module_environment
 
+DEMO_RESTART_DELAY_S = 0.2
+DEMO_RESTART_DELAY_S_MAX = 30.0
+"""A node that exits because of its disk is restarted without end, after pauses that double up to this."""
+
+DEMO_HOLD_POLL_S = 0.5
+DEMO_QUICK_DEATH_S = 5.0
+DEMO_QUICK_DEATHS_MAX = 5
+DEMO_STOP_TIMEOUT_S = 20.0
+
 _PR_SET_PDEATHSIG = 1
 _KILLED_FROM_OUTSIDE = (-signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT, 0)
 
@@ -75,13 +84,13 @@ class Supervisor:
         """
         self._held.add(node_id)
         watcher = self._watchers[node_id]
-        kill_at_s = time.monotonic() + limits.DEMO_STOP_TIMEOUT_S
+        kill_at_s = time.monotonic() + DEMO_STOP_TIMEOUT_S
         while not watcher.done():
             process = self._processes[node_id]
             if process.returncode is None:
                 process.kill() if time.monotonic() > kill_at_s else process.terminate()
             # Check again: the watcher may have been starting another process.
-            await asyncio.wait({watcher}, timeout=limits.DEMO_HOLD_POLL_S)
+            await asyncio.wait({watcher}, timeout=DEMO_HOLD_POLL_S)
 
     async def release(self, node_id: str, *arguments: str) -> None:
         """Start a held node, with additional arguments for `steled serve`."""
@@ -102,7 +111,7 @@ class Supervisor:
             process.terminate()
         if alive:
             ends = [asyncio.ensure_future(process.wait()) for process in alive]
-            await asyncio.wait(ends, timeout=limits.DEMO_STOP_TIMEOUT_S)
+            await asyncio.wait(ends, timeout=DEMO_STOP_TIMEOUT_S)
             for process in alive:
                 if process.returncode is None:
                     self._report(f"a node (pid {process.pid}) did not stop in time; killing it")
@@ -136,11 +145,11 @@ class Supervisor:
             if node.node_id in self._held:
                 return
             self.ends[node.node_id].append(code)
-            quick = time.monotonic() - started_s < limits.DEMO_QUICK_DEATH_S
+            quick = time.monotonic() - started_s < DEMO_QUICK_DEATH_S
             own_fault = code not in _KILLED_FROM_OUTSIDE
             quick_deaths = quick_deaths + 1 if own_fault and quick else 0
             # A disk can be repaired or cleaned up at any time, so never give up on it.
-            if quick_deaths >= limits.DEMO_QUICK_DEATHS_MAX and code != limits.DISK_EXIT_CODE:
+            if quick_deaths >= DEMO_QUICK_DEATHS_MAX and code != limits.DISK_EXIT_CODE:
                 self._given_up.add(node.node_id)
                 self._report(
                     f"{node.node_id} failed {quick_deaths} times in a row at the start (exit code {code}): "
@@ -148,8 +157,8 @@ class Supervisor:
                 )
                 return
             self._report(f"{node.node_id} ended ({_ending(code)}); restarting it")
-            delay_s = limits.DEMO_RESTART_DELAY_S * 2 ** min(quick_deaths, 16)
-            await asyncio.sleep(min(delay_s, limits.DEMO_RESTART_DELAY_S_MAX))
+            delay_s = DEMO_RESTART_DELAY_S * 2 ** min(quick_deaths, 16)
+            await asyncio.sleep(min(delay_s, DEMO_RESTART_DELAY_S_MAX))
             if node.node_id in self._held:
                 return
             try:

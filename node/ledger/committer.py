@@ -33,6 +33,10 @@ from node import limits
 from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
+PENDING_SIZE_BYTES_MAX = 64 << 20
+ENTRY_SIZE_BYTES_MAX = 7 << 20
+"""The commands of one Raft entry; consensus accepts 8 MiB."""
+
 GROUP_COMMANDS_MAX = 1_024
 GROUP_SIZE_BYTES_MAX = 384 << 10
 """A Raft entry stays below this, unless a single command is larger. Larger entries do not speed up a bulk
@@ -176,7 +180,7 @@ class Committer:
         *,
         entries_in_flight_max: int = limits.ENTRIES_IN_FLIGHT_MAX,
         pending_commands_max: int = limits.PENDING_COMMANDS_MAX,
-        pending_size_bytes_max: int = limits.PENDING_SIZE_BYTES_MAX,
+        pending_size_bytes_max: int = PENDING_SIZE_BYTES_MAX,
         timeout_s: float = limits.COMMIT_TIMEOUT_S,
         delay_s: float = limits.COMMIT_DELAY_S,
         clock: EntryClock | None = None,
@@ -462,7 +466,7 @@ class Committer:
         for queue in self._queues:
             taken, others_size_bytes = 0, size_bytes
             while queue and (taken == 0 or len(group) < GROUP_COMMANDS_MAX):
-                size_bytes_max = GROUP_SIZE_BYTES_MAX if taken else limits.ENTRY_SIZE_BYTES_MAX
+                size_bytes_max = GROUP_SIZE_BYTES_MAX if taken else ENTRY_SIZE_BYTES_MAX
                 if taken and queue is self._streamed:
                     size_bytes_max = min(size_bytes_max, others_size_bytes + self._streamed_part_size_bytes)
                 following = len(queue[0].encoded)

@@ -11,7 +11,6 @@ import asyncio
 from typing import Protocol
 
 from consensus.errors import NotLeader
-from node import limits
 from node.ledger.committer import Submitter
 from node.ledger.reads import Reader
 from stele.format.times import format_time
@@ -20,6 +19,9 @@ from storage.errors import LedgerImporting, LedgerUnknown
 from storage.limits import TIME_AHEAD_US
 from storage.outcomes import Outcome, Refused
 from storage.store import Store
+
+AS_OF_AHEAD_S_MAX = 1.0
+"""How far `as_of` may be ahead of the leader's clock. The request waits until that time."""
 
 
 class NotPast(Exception):
@@ -116,7 +118,7 @@ class Past:
     async def _wait_for(self, at: int) -> None:
         """Wait until `at`, if it is only slightly in the future. Raises NotPast."""
         now_us = self._clock.now_us()
-        if at - now_us > limits.AS_OF_AHEAD_S_MAX * 1_000_000:
+        if at - now_us > AS_OF_AHEAD_S_MAX * 1_000_000:
             raise NotPast(at, now_us)
         while at > now_us:
             await asyncio.sleep((at - now_us) / 1_000_000)

@@ -14,6 +14,9 @@ from node.ledger.applied import AnnouncingMachine
 from node.ledger.committer import Overloaded
 from storage.store import Store
 
+MIN_SEQ_TIMEOUT_S = 5.0
+"""How long a snapshot read waits for the block that `min_seq` asks for."""
+
 
 class NotCaughtUp(Exception):
     """This node did not apply the requested block in time."""
@@ -92,7 +95,7 @@ class Reads:
         if min_seq is None or self._has(ledger, min_seq, ledger_id):
             return
         if not await self._machine.wait_until(
-            lambda: self._has(ledger, min_seq, ledger_id), limits.MIN_SEQ_TIMEOUT_S
+            lambda: self._has(ledger, min_seq, ledger_id), MIN_SEQ_TIMEOUT_S
         ):
             info = self._store.ledger(ledger)
             raise NotCaughtUp(min_seq, None if info is None else info.size - 1)

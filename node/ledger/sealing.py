@@ -12,7 +12,6 @@ from collections.abc import Callable
 import structlog
 
 from consensus.errors import ConsensusError
-from node import limits
 from node.ledger.applied import AnnouncingMachine
 from node.ledger.committer import CommitError, Submitter
 from node.stamps import Stamps
@@ -23,6 +22,9 @@ from storage.limits import SEAL_KEYS, SEAL_SLICE_KEYS
 from storage.outcomes import Outcome
 from storage.rows import Sealed
 from storage.store import Store
+
+SEAL_TIMEOUT_S = 5.0
+"""How long a request for a proof waits for a seal that covers what it proves."""
 
 _log = structlog.get_logger("node.sealing")
 
@@ -81,7 +83,7 @@ class Sealing:
             known_id, size = self._wanted.get(ledger, (ledger_id, 0))
             self._wanted[ledger] = ledger_id, max(seq + 1, size if known_id == ledger_id else 0)
             self._propose(ledger)
-        await self._machine.wait_until(lambda: self._covers(ledger, ledger_id, seq), limits.SEAL_TIMEOUT_S)
+        await self._machine.wait_until(lambda: self._covers(ledger, ledger_id, seq), SEAL_TIMEOUT_S)
         self._store.check_identity(ledger, ledger_id)
         sealed = self._store.sealed(ledger)
         if sealed is None or sealed.size <= seq:

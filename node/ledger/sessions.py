@@ -14,11 +14,26 @@ from contextlib import asynccontextmanager
 from operator import attrgetter
 
 from consensus.replica import Replica
-from node import limits
 from node.ledger.committer import Overloaded
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.transaction import Transaction
 from storage.view import View
+
+SESSIONS_MAX = 1_000
+SESSIONS_PER_PRINCIPAL_MAX = 500
+"""Open interactive transactions. Without access control, all clients are one principal."""
+
+SESSIONS_SIZE_BYTES_MAX = 64 << 20
+"""The writes and read sets of all open transactions."""
+
+SESSION_IDLE_TIMEOUT_S = 60.0
+"""An open transaction expires after this time without a request."""
+
+SESSION_KEPT_S = 5.0
+"""When there are too many, a new transaction may replace one that has been idle for this long."""
+
+SESSIONS_EXPIRED_KEPT = 1_000
+"""Recently expired sessions that are remembered, so that their clients get 410 session-expired."""
 
 _size_of = attrgetter("size_bytes")
 
@@ -38,7 +53,7 @@ class SessionExpired(Exception):
 
     def __init__(self, tx: bytes) -> None:
         super().__init__(
-            f"transaction {tx.hex()} expired: it was idle for {limits.SESSION_IDLE_TIMEOUT_S:g} s, or "
+            f"transaction {tx.hex()} expired: it was idle for {SESSION_IDLE_TIMEOUT_S:g} s, or "
             "too many transactions were open; begin again"
         )
 
@@ -81,9 +96,9 @@ class Sessions:
         """Open the transaction `tx` over `view`. Raises TooManySessions."""
         self._expire()
         own = [each for each in self._open.values() if each.principal == principal]
-        if len(own) >= limits.SESSIONS_PER_PRINCIPAL_MAX:
+        if len(own) >= SESSIONS_PER_PRINCIPAL_MAX:
             self._make_way(own, f"{len(own)} transactions of {principal!r} are open; commit some first")
-        elif len(self._open) >= limits.SESSIONS_MAX:
+        elif len(self._open) >= SESSIONS_MAX:
             self._make_way(list(self._open.values()), f"{len(self._open)} transactions are open")
         session = Session(tx, view.ledger, principal, Transaction(view))
         self._open[tx] = session
@@ -107,7 +122,7 @@ class Sessions:
                 raise
             finally:
                 self._used(session)
-        while self._size_bytes > limits.SESSIONS_SIZE_BYTES_MAX:
+        while self._size_bytes > SESSIONS_SIZE_BYTES_MAX:
             largest = max(self._open.values(), key=_size_of)
             self._end_early(largest)
             if largest is session:
@@ -152,7 +167,7 @@ class Sessions:
 
     def _sweep_later(self) -> None:
         loop = asyncio.get_running_loop()
-        self._sweep = loop.call_later(limits.SESSION_IDLE_TIMEOUT_S, self._sweep_now)
+        self._sweep = loop.call_later(SESSION_IDLE_TIMEOUT_S, self._sweep_now)
 
     def _sweep_now(self) -> None:
         self._sweep = None
@@ -162,7 +177,7 @@ class Sessions:
 
     def _expire(self) -> None:
         """End sessions that have been idle for too long."""
-        idle_since_s = asyncio.get_running_loop().time() - limits.SESSION_IDLE_TIMEOUT_S
+        idle_since_s = asyncio.get_running_loop().time() - SESSION_IDLE_TIMEOUT_S
         while self._open:
             session = next(iter(self._open.values()))
             if session.used_s > idle_since_s:
@@ -177,7 +192,7 @@ class Sessions:
 
         Programs that exit leave theirs open. Raises TooManySessions if none has been idle for a few seconds.
         """
-        idle_since_s = asyncio.get_running_loop().time() - limits.SESSION_KEPT_S
+        idle_since_s = asyncio.get_running_loop().time() - SESSION_KEPT_S
         idle = next((each for each in sessions if not each.turn.locked()), None)
         if idle is None or idle.used_s > idle_since_s:
             raise TooManySessions(why_not)
@@ -186,7 +201,7 @@ class Sessions:
     def _end_early(self, session: Session) -> None:
         """End a session, and remember that it expired, for its client."""
         self.end(session.id)
-        if len(self._expired) >= limits.SESSIONS_EXPIRED_KEPT:
+        if len(self._expired) >= SESSIONS_EXPIRED_KEPT:
             del self._expired[next(iter(self._expired))]
         self._expired[session.id] = None
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node import limits
 from node.qldb.strand import Strand, Strands
 from node.query import qldb_blocks
 from node.query.reading import Page, Wanted
@@ -18,6 +17,10 @@ from stele.qldb.ion import IonValue
 from stele.query.plan.past import USER_TABLES, Moment
 from storage.index.reading import IndexInfo
 from storage.view import Revision, View
+
+QLDB_REVISIONS_AT_ONCE_MAX = 16
+"""Revisions that a query reads in one step, with the information of their blocks, which may have some
+megabytes each."""
 
 _INDEX_STATES = {"building": "BUILDING", "failed": "FAILED"}
 
@@ -37,7 +40,7 @@ class DriverReads(StatementReads):
                 return Page([(each, to_json(table)) for each, table in self._user_tables()], None)
             self._strand = await self.strands.of(self.view.ledger)
             self._outlines = {}
-            rows = min(wanted.rows, limits.QLDB_REVISIONS_AT_ONCE_MAX)
+            rows = min(wanted.rows, QLDB_REVISIONS_AT_ONCE_MAX)
             page = await super().page(
                 msgspec.structs.replace(wanted, table=self._table(wanted.table), rows=rows)
             )

@@ -37,6 +37,15 @@ from storage.errors import LedgerUnknown
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import Committed, Outcome, Refused
 
+QLDB_REQUEST_SIZE_BYTES_MAX = 8 << 20
+"""The largest request body. Parameters are documents in base64."""
+
+QLDB_LEADER_WAIT_S = 20.0
+"""How long a new session waits for a leader. Drivers retry within milliseconds, and then give up."""
+
+QLDB_COMMIT_WAIT_S = 50.0
+"""How long a commit waits for its outcome. Amazon's SDKs time out after a minute."""
+
 ROUTES = Routes("qldb", "")
 
 _CONFLICTS = frozenset(
@@ -50,7 +59,7 @@ _Members = dict[str, Any]
     "/",
     "The command is executed.",
     permission="public",
-    body_size_bytes_max=limits.QLDB_REQUEST_SIZE_BYTES_MAX,
+    body_size_bytes_max=QLDB_REQUEST_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
 )
 async def send_command(call: Call, session_commands: SessionCommands) -> Response:
@@ -66,8 +75,8 @@ def _leader_wait_s(body: bytes) -> float:
     Drivers give up too soon on a new session, and rerun a transaction if its commit has no answer.
     """
     if b'"CommitTransaction"' in body:
-        return limits.QLDB_COMMIT_WAIT_S
-    return limits.QLDB_LEADER_WAIT_S if b'"StartSession"' in body else 0.0
+        return QLDB_COMMIT_WAIT_S
+    return QLDB_LEADER_WAIT_S if b'"StartSession"' in body else 0.0
 
 
 def _given_up(body: bytes) -> QldbError:

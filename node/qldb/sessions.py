@@ -22,6 +22,16 @@ from stele.qldb.ids import id_text
 from stele.qldb.tree import dot
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
 
+QLDB_SESSIONS_MAX = 3_000
+"""Sessions of a ledger. Drivers keep a pool of them, mostly without a transaction."""
+
+QLDB_SESSION_LIFETIME_S = 900.0
+QLDB_TRANSACTION_LIFETIME_S = 30.0
+"""As in QLDB. Drivers then open another session, and report that a transaction took too long."""
+
+QLDB_UNREAD_TOTAL_BYTES_MAX = 256 << 20
+"""Unfetched rows of all transactions."""
+
 _SECRET_SIZE_BYTES = 24
 
 
@@ -62,7 +72,7 @@ class Open:
 
     def __post_init__(self) -> None:
         self.digest = commit_digest.begin(self.text)
-        self.expires_s = asyncio.get_running_loop().time() + limits.QLDB_TRANSACTION_LIFETIME_S
+        self.expires_s = asyncio.get_running_loop().time() + QLDB_TRANSACTION_LIFETIME_S
 
     def is_expired(self) -> bool:
         return asyncio.get_running_loop().time() >= self.expires_s
@@ -154,18 +164,18 @@ class DriverSessions:
         leave theirs open, and drivers replace a session that has ended. Raises QldbError if there is none.
         """
         self._expire()
-        if self._counts[ledger] >= limits.QLDB_SESSIONS_MAX:
+        if self._counts[ledger] >= QLDB_SESSIONS_MAX:
             unused = (each for each in self._open.values() if each.ledger == ledger and each.is_unused)
             oldest = next(unused, None)
             if oldest is None:
                 raise QldbError(
                     "LimitExceededException",
-                    f"ledger {ledger} has {limits.QLDB_SESSIONS_MAX} sessions with transactions already",
+                    f"ledger {ledger} has {QLDB_SESSIONS_MAX} sessions with transactions already",
                 )
             self.end(oldest)
         # The token has the ledger's name, so that another leader can find a transaction.
         secret = ledger.encode() + b":" + secrets.token_bytes(_SECRET_SIZE_BYTES)
-        expires_s = asyncio.get_running_loop().time() + limits.QLDB_SESSION_LIFETIME_S
+        expires_s = asyncio.get_running_loop().time() + QLDB_SESSION_LIFETIME_S
         session = Session(base64.b64encode(secret).decode(), ledger, principal, expires_s)
         self._open[session.token] = session
         self._counts[ledger] += 1
@@ -189,7 +199,7 @@ class DriverSessions:
         for session, begun in self._begun:
             all_bytes += begun.unread_size_bytes
             own_bytes += begun.unread_size_bytes * (session.principal == principal)
-        if own_bytes > limits.QLDB_UNREAD_TOTAL_BYTES_MAX - all_bytes:
+        if own_bytes > QLDB_UNREAD_TOTAL_BYTES_MAX - all_bytes:
             raise QldbError("CapacityExceededException", "too many rows wait to be fetched; try again")
 
     def end(self, session: Session) -> None:

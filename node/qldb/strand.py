@@ -21,7 +21,6 @@ from time import perf_counter
 
 import msgspec
 
-from node import limits
 from node.qldb.errors import QldbError
 from node.query.qldb_blocks import Address, Block
 from stele.format.block import parse_header
@@ -36,6 +35,9 @@ from storage.ledger_state import CATALOGUE_TABLE, table_id
 from storage.outcomes import Committed
 from storage.store import Store
 from storage.view import View
+
+QLDB_STRANDS_KEPT = 64
+"""Ledgers whose QLDB journal tree is cached."""
 
 SLICE_S = 0.002
 """Yield to other tasks after this long."""
@@ -231,7 +233,7 @@ class Strands:
         strand = self._kept.get(info.id)
         if strand is None:
             strand = self._kept[info.id] = Strand(self.store.journal(ledger))
-            if len(self._kept) > limits.QLDB_STRANDS_KEPT:
+            if len(self._kept) > QLDB_STRANDS_KEPT:
                 self._kept.popitem(last=False)
         self._kept.move_to_end(info.id)
         await strand.catch_up(info.size)

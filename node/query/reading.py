@@ -25,6 +25,12 @@ from stele.query.values.ranges import Bound, Range
 from storage.index import encoding
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
+QUERY_FIRST_PAGE_ROWS = 16
+"""Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
+
+QUERY_PAGES_AT_ONCE = 64
+"""First pages that a query requests together, for the values of `x IN (…)`."""
+
 
 class Wanted(msgspec.Struct, frozen=True):
     """A request for documents of a table.
@@ -181,15 +187,13 @@ class _Reader:
         """
         begin, at_once = 0, 1
         while begin < len(wanted):
-            parts = [
-                replace(each, rows=limits.QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]
-            ]
+            parts = [replace(each, rows=QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]]
             pages = self._read_pages(parts)
             for part, page in zip(parts, pages, strict=False):
                 yield from self._decoded(page)
                 yield from self._rest(part, page)
             begin += len(pages)
-            at_once = min(4 * at_once, limits.QUERY_PAGES_AT_ONCE)
+            at_once = min(4 * at_once, QUERY_PAGES_AT_ONCE)
 
     def _rest(self, wanted: Wanted, page: Page) -> Iterator[tuple[str, Value]]:
         while page.after is not None or page.place is not None:

@@ -10,8 +10,13 @@ from dataclasses import dataclass
 from msgspec.json import encode
 from msgspec.structs import replace
 
-from node import limits
 from stele.query.plan.advice import Observed
+
+QUERY_WAY_SIZE_BYTES_MAX = 512
+"""Longer conditions are not kept in the statistics: names in statements can have any length."""
+
+QUERY_WAYS_KEPT = 1_000
+"""Access patterns that a node remembers for advice on indexes."""
 
 _Way = tuple[bytes, str, str, str | None, tuple[str, ...]]
 
@@ -40,7 +45,7 @@ class QueryStatistics:
     def add(self, ledger_id: bytes, observed: Sequence[Observed]) -> None:
         now_us = _now_us()
         for each in observed:
-            if len(encode((each.conditions, each.missing))) > limits.QUERY_WAY_SIZE_BYTES_MAX:
+            if len(encode((each.conditions, each.missing))) > QUERY_WAY_SIZE_BYTES_MAX:
                 each = replace(each, conditions="", missing=())  # It still counts as a use of its index.
             way = ledger_id, each.table, each.conditions, each.index, each.missing
             before = self._seen.pop(way, None)
@@ -51,7 +56,7 @@ class QueryStatistics:
                     documents=before.observed.documents + each.documents,
                 )
             self._seen[way] = _Seen(each, now_us)
-        while len(self._seen) > limits.QUERY_WAYS_KEPT:
+        while len(self._seen) > QUERY_WAYS_KEPT:
             _, forgotten = self._seen.popitem(last=False)
             self._since_us = forgotten.last_us
 

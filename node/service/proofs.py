@@ -42,6 +42,9 @@ from storage.rows import Sealed
 from storage.store import Store
 from storage.view import Revision, View
 
+PROVED_LEAVES_AT_ONCE_MAX = 4_096
+"""Revisions hashed in one step of the event loop to prove a history: all those of each block it is in."""
+
 PROVED_TABLES_MAX = 64
 PROVED_LEDGERS_MAX = 64
 """Tables and ledgers whose shared parts of proofs are cached."""
@@ -122,7 +125,7 @@ class PlacedLeaves:
         left = [each for each in revisions if (ledger_id, each.seq, each.leaf_index) not in self._placed]
         placed = hashed = 0
         for seq, group in groupby(left, attrgetter("seq")):
-            if hashed >= limits.PROVED_LEAVES_AT_ONCE_MAX:
+            if hashed >= PROVED_LEAVES_AT_ONCE_MAX:
                 break
             block, indexes = journal.block(seq), [each.leaf_index for each in group]
             header, leaves = _as(Header, block.header), block.leaves

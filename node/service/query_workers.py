@@ -30,6 +30,18 @@ from node.query.worker import (
 )
 from stele.child_process import module_command, module_environment
 
+QUERIES_LONG_MAX = 2
+QUERY_LONG_S = 2.0
+"""After QUERY_LONG_S, a query gives its turn to a waiting one and continues in addition, up to this
+number."""
+
+QUERY_READER_WAIT_S = 1.0
+"""How long a query may wait for its client to read rows, in total. Beyond that, it is ended if others
+wait."""
+
+QUERY_SCANNED_MAX = 100_000
+"""Documents that a statement may scan where an index could find them: about a second."""
+
 ReadPage = Callable[[Wanted], Awaitable[Page]]
 TakeRows = Callable[[bytes], Awaitable[None]]
 """Receives rows, one JSON value a line. The query waits for it."""
@@ -83,7 +95,7 @@ class QueryWorkers:
         makes. Raises Problem (overloaded, query-invalid, query-too-large), and what `read_page` and `take`
         raise.
         """
-        ask = replace(ask, scanned_max=limits.QUERY_SCANNED_MAX)
+        ask = replace(ask, scanned_max=QUERY_SCANNED_MAX)
         await self._begin()
         running = _Running()
         try:
@@ -117,7 +129,7 @@ class QueryWorkers:
                     makes_room = self._turns.locked() and self._make_room(now_s())
                     with suppress(TimeoutError):
                         # A query that gives way may take a while to end; end no other one for the same turn.
-                        async with asyncio.timeout(None if makes_room else limits.QUERY_READER_WAIT_S):
+                        async with asyncio.timeout(None if makes_room else QUERY_READER_WAIT_S):
                             await self._turns.acquire()
                             return
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
@@ -126,7 +138,7 @@ class QueryWorkers:
         """Make a query give way. Return whether that frees a turn."""
         running = [each for each in self._running if not each.deadline.expired() and not each.gave_way]
         slowest = max(running, key=lambda each: each.waited_until(now_s), default=None)
-        if slowest is not None and slowest.waited_until(now_s) >= limits.QUERY_READER_WAIT_S:
+        if slowest is not None and slowest.waited_until(now_s) >= QUERY_READER_WAIT_S:
             slowest.gave_way = (
                 "other queries wait, and this client reads its rows slowly: read faster, or page the "
                 "query with ORDER BY, LIMIT and OFFSET"
@@ -135,10 +147,10 @@ class QueryWorkers:
             return not slowest.is_long
         by_age = sorted(running, key=lambda each: each.began_s)
         oldest = next((each for each in by_age if not each.is_long), None)
-        if oldest is None or oldest.process is None or oldest.began_s > now_s - limits.QUERY_LONG_S:
+        if oldest is None or oldest.process is None or oldest.began_s > now_s - QUERY_LONG_S:
             return False
         long = [each for each in by_age if each.is_long]
-        if len(long) >= limits.QUERIES_LONG_MAX:
+        if len(long) >= QUERIES_LONG_MAX:
             long[0].gave_way = "too many long queries are running: narrow this one, or retry it later"
             long[0].deadline.reschedule(now_s)
         oldest.is_long = True

@@ -55,6 +55,9 @@ from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
 from storage.view import View
 
+STATEMENT_RUNS_UNLOCKED = 2
+"""Conflicting runs of a writing statement, after which it locks its tables."""
+
 _is_key_of_earlier_client = re.compile(
     r"expires-[0-9]{4}-[0-9]{2}-[0-9]{2}-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 ).fullmatch
@@ -100,9 +103,7 @@ class Runs:
         began_s = clock()
         self.count += 1
         yield
-        is_worth = (
-            self.count >= limits.STATEMENT_RUNS_UNLOCKED and clock() - began_s < limits.TABLE_LOCK_S_MAX
-        )
+        is_worth = self.count >= STATEMENT_RUNS_UNLOCKED and clock() - began_s < limits.TABLE_LOCK_S_MAX
         self.tables_to_lock = transaction.tables_read if is_worth else ()
 
     @property

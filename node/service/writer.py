@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from node import limits
 from node.access.roles import Principal, require
 from node.ledger.committer import Committer, CommitUnknown
 from node.ledger.reads import Reads
@@ -34,6 +33,9 @@ from storage.errors import LedgerImporting, LedgerUnknown
 from storage.outcomes import Committed, Outcome, Refused
 from storage.store import Store
 from storage.view import View
+
+FORWARDED_IDS_MAX = 65_536
+"""Transaction ids chosen by other nodes that a leader remembers: more than can wait for a commit."""
 
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
 Origin = tuple[bytes, int, str, bytes, bytes]
@@ -101,7 +103,7 @@ class Writer:
         """
         if tx in self._forwarded:
             return False
-        if len(self._forwarded) >= limits.FORWARDED_IDS_MAX:
+        if len(self._forwarded) >= FORWARDED_IDS_MAX:
             del self._forwarded[next(iter(self._forwarded))]
         self._forwarded[tx] = None
         return True

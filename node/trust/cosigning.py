@@ -43,6 +43,11 @@ from storage.journal.checkpoints import Cosignature
 from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
 
+NOTICES_WAITING_MAX = 256
+"""Notices of one peer that wait for a round. Beyond this, the oldest is dropped."""
+
+COSIGNATURES_PER_ANSWER_MAX = 64
+
 _log = structlog.get_logger("node.cosigning")
 
 NOTICES_PER_ROUND_MAX = 32
@@ -123,7 +128,7 @@ class Cosigning:
             self.notices_dropped += 1
             return
         inbox = self._inbox.setdefault(peer_id, deque())
-        if len(inbox) >= limits.NOTICES_WAITING_MAX:
+        if len(inbox) >= NOTICES_WAITING_MAX:
             inbox.popleft()
             self.notices_dropped += 1
         inbox.append(notice)
@@ -421,7 +426,7 @@ class Cosigning:
         if not found:
             return
         root = self._store.journal(info.name).root(wanted.size)
-        for each in found[-limits.COSIGNATURES_PER_ANSWER_MAX :]:
+        for each in found[-COSIGNATURES_PER_ANSWER_MAX:]:
             self._notify(peer_id, encode_notice(Cosigned(info.id, wanted.size, root, each.line)))
 
 

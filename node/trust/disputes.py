@@ -12,11 +12,14 @@ from collections.abc import Callable
 
 import structlog
 
-from node import limits
 from node.trust.contradictions import Contradictions
 from storage.apply.transition import Dispute
 from storage.errors import JournalOutvoted
 from storage.store import LedgerInfo, Store
+
+DISPUTE_TIMEOUT_S = 10.0
+"""A node whose journal differs from the leader's stops if no majority has confirmed either within this
+time."""
 
 _log = structlog.get_logger("node.cosigning")
 
@@ -38,7 +41,7 @@ class Disputes:
     def noticed(self, dispute: Dispute) -> None:
         """Record a dispute that an applied entry has shown. Never raises."""
         if dispute.ledger_id not in self._open:
-            self._open[dispute.ledger_id] = dispute, self._monotonic_s() + limits.DISPUTE_TIMEOUT_S
+            self._open[dispute.ledger_id] = dispute, self._monotonic_s() + DISPUTE_TIMEOUT_S
             _log.critical("this node's journal differs from the leader's", **_details(dispute))
 
     def settle(self, ledgers: dict[bytes, LedgerInfo]) -> None:

@@ -30,6 +30,12 @@ from node.trust.quorum import CosignerQuorum
 from storage.rows import Sealed
 from storage.store import Store
 
+COSIGNING_PAUSE_S = 0.02
+"""The shortest pause between two rounds of cosigning, each of which syncs the disk at most a few times."""
+
+COSIGNING_IDLE_S = 0.25
+"""The longest pause between two rounds of cosigning."""
+
 
 class Signing:
     """A node's signing keys and checkpoints, and its background tasks for cosigning.
@@ -238,9 +244,9 @@ class Signing:
             await self.cosigning.round()
             if not self.cosigning.idle:
                 self._work.set()
-            await asyncio.sleep(limits.COSIGNING_PAUSE_S)
+            await asyncio.sleep(COSIGNING_PAUSE_S)
             try:
-                async with asyncio.timeout(limits.COSIGNING_IDLE_S):
+                async with asyncio.timeout(COSIGNING_IDLE_S):
                     await self._work.wait()
             except TimeoutError:
                 continue

@@ -51,6 +51,10 @@ from storage.errors import LedgerReplaced, LedgerUnknown
 from storage.outcomes import Refused
 from storage.store import LedgerInfo, Store
 
+TIMESTAMP_TIMEOUT_S = 20.0
+TIMESTAMP_OFFSET_S_MAX = 600.0
+"""How far the time of a new timestamp, with its accuracy, may be from the leader's clock."""
+
 SIGNED_TABLE = "signed"
 TEXTS_TABLE = "timestamps"
 """Earlier versions write and read only this table, and take its tokens for those of a checkpoint's text."""
@@ -129,7 +133,7 @@ def _signers(note: str) -> set[tuple[str, bytes]]:
 
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
-        return f"no complete answer within {limits.TIMESTAMP_TIMEOUT_S:g} s; check the authority"
+        return f"no complete answer within {TIMESTAMP_TIMEOUT_S:g} s; check the authority"
     return reason_of(error)
 
 
@@ -138,10 +142,10 @@ def _check_time(existed_at: datetime) -> None:
 
     A recorded timestamp is never replaced, so receipts would keep the wrong time.
     """
-    if abs((existed_at - datetime.now(UTC)).total_seconds()) > limits.TIMESTAMP_OFFSET_S_MAX:
+    if abs((existed_at - datetime.now(UTC)).total_seconds()) > TIMESTAMP_OFFSET_S_MAX:
         raise InvalidTimestamp(
             f"the timestamp's time, {existed_at.isoformat()} with its accuracy, is more than "
-            f"{limits.TIMESTAMP_OFFSET_S_MAX:g} s from this node's clock; correct the clock, or use another "
+            f"{TIMESTAMP_OFFSET_S_MAX:g} s from this node's clock; correct the clock, or use another "
             "authority"
         )
 
@@ -187,7 +191,7 @@ class Timestamping:
     async def run(self) -> None:
         if not self._url:
             return
-        timeout = aiohttp.ClientTimeout(total=limits.TIMESTAMP_TIMEOUT_S)
+        timeout = aiohttp.ClientTimeout(total=TIMESTAMP_TIMEOUT_S)
         async with aiohttp.ClientSession(timeout=timeout) as session:
             while True:
                 trouble = await self._round(session) if self._replica.is_leader else ""

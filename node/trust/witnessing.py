@@ -30,6 +30,10 @@ from storage.errors import BlockUnknown, LedgerReplaced, LedgerUnknown
 from storage.journal.checkpoints import Cosignature
 from storage.store import LedgerInfo, Store
 
+WITNESS_AHEAD_PAUSE_S = 1.0
+"""The pause before asking a witness again that has a newer checkpoint from another node. Nodes have the same
+checkpoints within about this time."""
+
 _log = structlog.get_logger("node.witnessing")
 
 WITNESSED_SIZES_MAX = 10_000
@@ -159,7 +163,7 @@ class Witnessing:
         try:
             await self._ask(session, witness, info)
         except WitnessAhead:
-            await asyncio.sleep(limits.WITNESS_AHEAD_PAUSE_S)
+            await asyncio.sleep(WITNESS_AHEAD_PAUSE_S)
             await self._ask(session, witness, info)
 
     async def _ask(self, session: aiohttp.ClientSession, witness: Witness, info: LedgerInfo) -> None:

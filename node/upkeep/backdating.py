@@ -13,6 +13,12 @@ from collections.abc import Callable
 from node import limits
 from storage.store import Store
 
+BACKDATED_S_MAX = 7 * 86_400
+"""How much older than an earlier entry a block may be. Beyond it, a replica whose clock disagrees stops."""
+
+PASSED_TIME_STEP_S = 3_600
+"""A replica stores the time of its latest entry whenever that has advanced by this much."""
+
 _US_PER_S = 1_000_000
 
 
@@ -40,12 +46,12 @@ class Backdating:
         Times are microseconds since the epoch. Raises StorageFailed.
         """
         now_us = self._wall_ns() // 1000
-        is_later = entry_at_us > self._passed_us + limits.PASSED_TIME_STEP_S * _US_PER_S
+        is_later = entry_at_us > self._passed_us + PASSED_TIME_STEP_S * _US_PER_S
         has_passed = entry_at_us <= now_us + limits.TIME_TRUSTED_AHEAD_S * _US_PER_S
         if is_later and has_passed:
             self._passed_us = self._store.passed_time_us = entry_at_us
-        elif self._passed_us > now_us + limits.BACKDATED_S_MAX * _US_PER_S and entry_at_us:
+        elif self._passed_us > now_us + BACKDATED_S_MAX * _US_PER_S and entry_at_us:
             # This clock was ahead, too. Once that time has come, it must not count against late entries.
             self._passed_us = self._store.passed_time_us = now_us
-        earliest_us = min(self._passed_us, now_us) - limits.BACKDATED_S_MAX * _US_PER_S
+        earliest_us = min(self._passed_us, now_us) - BACKDATED_S_MAX * _US_PER_S
         return earliest_us if self._accepted_from_us is None else min(earliest_us, self._accepted_from_us)

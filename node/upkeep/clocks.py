@@ -17,9 +17,11 @@ from typing import NamedTuple, Protocol
 import structlog
 
 from consensus.config import ReplicaStatus
-from node import limits
 from node.ledger.committer import CommitError
 from node.notices import TimeAsked, TimeTold, decode_notice, encode_notice, is_about_time
+
+CLOCK_SAMPLES_KEPT = 4
+"""Time samples kept for each node. The one with the shortest round trip counts."""
 
 _log = structlog.get_logger("node.clocks")
 
@@ -208,7 +210,7 @@ class Clocks:
         if not 0 <= round_trip_ns <= CLOCK_ROUND_TRIP_S_MAX * _NS_PER_S:
             return
         sample = _Sample(round_trip_ns, told.time_ns - told.asked_ns - round_trip_ns // 2)
-        samples = self._samples.setdefault(peer_id, deque(maxlen=limits.CLOCK_SAMPLES_KEPT))
+        samples = self._samples.setdefault(peer_id, deque(maxlen=CLOCK_SAMPLES_KEPT))
         if samples:
             best = min(samples)
             doubt_ns = (sample.round_trip_ns + best.round_trip_ns) // 2 + CLOCK_DRIFT_NS

@@ -18,12 +18,14 @@ import structlog
 
 from consensus.config import ReplicaStatus
 from consensus.errors import ConsensusError
-from node import limits
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from storage.clearing import Pending, PendingDeletion, PendingErasure
 from storage.errors import FilesRemain
 from storage.store import Store
+
+ERASURE_POLL_S = 0.25
+"""How often a node checks for erased data to clear from its log and files."""
 
 _log = structlog.get_logger("node.erasing")
 
@@ -73,7 +75,7 @@ class Erasing:
     async def run(self) -> None:
         while True:
             pause_s = await self._advance(self._store.clearing.pending())
-            await asyncio.sleep(max(limits.ERASURE_POLL_S, pause_s))
+            await asyncio.sleep(max(ERASURE_POLL_S, pause_s))
 
     async def _advance(self, pending: Sequence[Pending]) -> float:
         """Advance all pending work, without waiting for other nodes.

@@ -21,6 +21,12 @@ from storage.outcomes import Refused
 from storage.retention import DAY_US
 from storage.store import ExpiringTable, ExpirySearch, Store
 
+REQUEST_EXPIRY_POLL_S = 1.0
+"""How often the leader looks for expired requests for approvals."""
+
+EXPIRY_INTERVAL_S = 600.0
+"""How often the leader looks for contents whose retention has ended."""
+
 _log = structlog.get_logger("node.expiring")
 
 SEARCHING_SHARE_MAX = 0.2
@@ -72,14 +78,14 @@ class Expiring:
                             table=table.id,
                             reason=str(error),
                         )
-            await asyncio.sleep(limits.EXPIRY_INTERVAL_S)
+            await asyncio.sleep(EXPIRY_INTERVAL_S)
 
     async def run_requests(self) -> None:
         """End requests for approvals soon after they expire, as another background task."""
         while True:
             if self._replica.is_leader:
                 await self._end_requests()
-            await asyncio.sleep(limits.REQUEST_EXPIRY_POLL_S)
+            await asyncio.sleep(REQUEST_EXPIRY_POLL_S)
 
     async def _end_requests(self) -> None:
         try:

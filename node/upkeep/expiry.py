@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Protocol
 
-from node import limits
+CERTIFICATE_EXPIRES_SOON_S = 14 * 86_400
+"""A node raises an alarm when its certificate expires within this time."""
 
 
 class Certificate(Protocol):
@@ -43,5 +44,5 @@ class CertificateExpiry:
             f"the certificate for {use} ends on {datetime.fromtimestamp(end_s, UTC):%Y-%m-%d}: renew it, "
             "or its authority if that ends first"
             for use, end_s in self.ends_s().items()
-            if end_s - self._clock_s() < limits.CERTIFICATE_EXPIRES_SOON_S
+            if end_s - self._clock_s() < CERTIFICATE_EXPIRES_SOON_S
         ]

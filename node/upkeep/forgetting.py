@@ -8,7 +8,6 @@ import structlog
 
 from consensus.errors import NotLeader
 from consensus.replica import Replica
-from node import limits
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from storage.commands import ForgetRequests
@@ -18,11 +17,20 @@ from storage.outcomes import Refused
 from storage.retention import DAY_US
 from storage.store import LedgerInfo, Store
 
+REQUESTS_KEPT_DAYS = 32
+"""Age of blocks whose idempotency keys are forgotten if they have expired. Those of the SDK last 30 days."""
+
+FORGET_INTERVAL_S = 600.0
+"""How often the leader looks for requests to forget."""
+
+FORGET_PAUSE_S = 0.05
+"""The pause between two commands that forget requests, so that they take a tenth of a node's time at most."""
+
 _log = structlog.get_logger("node.forgetting")
 
 
 class Forgetting:
-    """Forgets requests older than `limits.REQUESTS_KEPT_DAYS`, as a background task of the leader."""
+    """Forgets requests older than `REQUESTS_KEPT_DAYS`, as a background task of the leader."""
 
     def __init__(self, store: Store, replica: Replica, committer: Committer, stamps: Stamps) -> None:
         self._store = store
@@ -46,12 +54,12 @@ class Forgetting:
                             ledger=ledger.name,
                             reason=str(error),
                         )
-            await asyncio.sleep(limits.FORGET_INTERVAL_S)
+            await asyncio.sleep(FORGET_INTERVAL_S)
 
     async def _forget(self, ledger: LedgerInfo) -> None:
         """Examine all old blocks of one ledger, and forget the requests in those that have expired keys."""
         now_us = self._stamps.now_us()
-        newest = self._store.seq_at(ledger.name, now_us - limits.REQUESTS_KEPT_DAYS * DAY_US)
+        newest = self._store.seq_at(ledger.name, now_us - REQUESTS_KEPT_DAYS * DAY_US)
         end = 0 if newest is None else newest + 1
         start = max(self._examined[ledger.id], self._store.forgotten_size(ledger.name))
         while start < end:
@@ -61,4 +69,4 @@ class Forgetting:
                 if isinstance(await self._committer.submit(command), Refused):
                     return  # The ledger was deleted, or is being imported.
             self._examined[ledger.id] = start = some.stop
-            await asyncio.sleep(limits.FORGET_PAUSE_S)
+            await asyncio.sleep(FORGET_PAUSE_S)

@@ -10,8 +10,10 @@ import msgspec
 import structlog
 
 from consensus.membership import Membership
-from node import limits
 from node.config import Peer
+
+MEMBERSHIP_SETTLE_TIMEOUT_S = 3.0
+"""How long a membership change waits for the previous one."""
 
 _log = structlog.get_logger("node")
 
@@ -111,7 +113,7 @@ class MembershipWatch:
         ChangeInProgress.
         """
         try:
-            async with asyncio.timeout(limits.MEMBERSHIP_SETTLE_TIMEOUT_S):
+            async with asyncio.timeout(MEMBERSHIP_SETTLE_TIMEOUT_S):
                 while not self._replica.membership_committed:
                     self._told.clear()
                     await self._told.wait()

@@ -6,8 +6,16 @@ import os
 import resource
 from pathlib import Path
 
-from node import limits
 from node.config import ConfigInvalid
+
+CONNECTIONS_MAX = 2_048
+"""Open client connections. Beyond this, a new connection replaces an idle or a slow one, or is refused."""
+
+CONNECTIONS_MIN = 128
+OPEN_FILES_WANTED = 65_536
+OPEN_FILES_RESERVED = 512
+"""File descriptors that client connections cannot use: for the database (storage.limits.OPEN_FILES_MAX), a
+snapshot, and connections to peers."""
 
 _OPEN = Path("/proc/self/fd")
 
@@ -18,9 +26,9 @@ def prepare_open_files() -> int:
     Raises ConfigInvalid when the hard limit is too low for a node.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = limits.OPEN_FILES_WANTED
+    wanted = OPEN_FILES_WANTED
     limit = wanted if hard == resource.RLIM_INFINITY else min(hard, wanted)
-    least = limits.OPEN_FILES_RESERVED + limits.CONNECTIONS_MIN
+    least = OPEN_FILES_RESERVED + CONNECTIONS_MIN
     if limit < least:
         raise ConfigInvalid(
             f"open files: this process may open {limit}, and a node needs {least} or more; raise the hard "
@@ -37,8 +45,8 @@ def connections_max() -> int:
     """
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if limit == resource.RLIM_INFINITY:
-        return limits.CONNECTIONS_MAX
-    return max(1, min(limits.CONNECTIONS_MAX, (limit - limits.OPEN_FILES_RESERVED) // 2))
+        return CONNECTIONS_MAX
+    return max(1, min(CONNECTIONS_MAX, (limit - OPEN_FILES_RESERVED) // 2))
 
 
 def free_open_files() -> int:

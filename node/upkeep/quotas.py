@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node import limits
 from node.ledger.committer import CommitError, Overloaded
 from storage.capacity import quota_refusal
 from storage.command_versions import LATEST_VERSION
@@ -26,6 +25,9 @@ from storage.commands import (
 from storage.ledger_state import LedgerState
 from storage.legacy import legacy_at
 from storage.store import Store
+
+QUOTA_MARGIN_SIZE_BYTES_MIN = 64 << 20
+"""Changes of tables and DELETE statements may exceed a ledger's quota by the quota, or by this if larger."""
 
 # Erasures, holds and drops are always admitted: writes, releases and creations bound their number.
 _CHANGING_TABLES = CreateTable | UndropTable | CreateIndex | SetRetention | SetApprovals | ReleaseHold
@@ -83,7 +85,7 @@ def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> st
             return None  # Each document can be deleted only once.
         way_out = f"delete by key instead of with a statement, {way_out}"
     # A full ledger still needs these commands to make room, for example to release a hold before an erasure.
-    margin_size_bytes = max(quota_size_bytes, limits.QUOTA_MARGIN_SIZE_BYTES_MIN)
+    margin_size_bytes = max(quota_size_bytes, QUOTA_MARGIN_SIZE_BYTES_MIN)
     if size_bytes <= quota_size_bytes + margin_size_bytes:
         return None
     return f"{held}, over {margin_size_bytes} more than its quota of {quota_size_bytes}: {way_out}"

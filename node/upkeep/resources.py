@@ -6,9 +6,12 @@ import asyncio
 
 import structlog
 
-from node import limits
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.open_files import free_open_files
+
+OPEN_FILES_FREE_MIN = 64
+"""With fewer free descriptors, the node raises an alarm and a leader steps down before it fails to open a
+file."""
 
 _log = structlog.get_logger("node.resources")
 
@@ -43,6 +46,6 @@ def few_open_files() -> str | None:
         free = free_open_files()
     except OSError as error:
         return f"no more files can be opened: {error.strerror}"
-    if free >= limits.OPEN_FILES_FREE_MIN:
+    if free >= OPEN_FILES_FREE_MIN:
         return None
     return f"this process may open only {free} more files; raise its limit (LimitNOFILE= of the systemd unit)"

@@ -11,11 +11,13 @@ from collections.abc import Iterator
 
 import structlog
 
-from node import limits
 from node.trust.checkpoints import Checkpoints
 from storage.check.scrub import check_block, check_bucket_at, check_checkpoint
 from storage.errors import StorageError
 from storage.store import Store
+
+SCRUB_ROUND_PAUSE_S = 60.0
+"""The pause between two rounds of the scrub."""
 
 _log = structlog.get_logger("node.scrubbing")
 
@@ -56,7 +58,7 @@ class Scrubbing:
                         await asyncio.sleep(rows / self._rows_per_s)
                         rows = 0
                 self.rounds += 1
-                await asyncio.sleep(limits.SCRUB_ROUND_PAUSE_S)
+                await asyncio.sleep(SCRUB_ROUND_PAUSE_S)
         except StorageError as error:
             _log.critical("the scrub found damage", reason=str(error))
             raise

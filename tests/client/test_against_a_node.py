@@ -14,7 +14,7 @@ from functools import partial
 import msgspec
 import pytest
 
-from node.limits import SESSIONS_PER_PRINCIPAL_MAX
+from node.ledger.sessions import SESSIONS_PER_PRINCIPAL_MAX
 from stele.client import (
     BlockingClient,
     BulkLine,

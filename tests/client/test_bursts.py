@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from node import limits
+from node.upkeep import open_files
 from stele.client import Client, OutcomeUnknown, Unavailable
 from stele.client.limits import WINDOW_REQUESTS_MAX
 from tests.client.served import serving
@@ -29,7 +29,7 @@ def node(tmp_path: Path) -> Iterator[ServedNode]:
 async def test_a_burst_beyond_the_limit_of_connections_is_written_once(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 64)
+    monkeypatch.setattr(open_files, "CONNECTIONS_MAX", 64)
     async with Client([node.url], timeout_s=90) as client:
         shop = client.ledger("shop")
         written = await asyncio.gather(*(shop.put("cars", f"k{n}", {}) for n in range(3000)))

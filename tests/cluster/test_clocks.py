@@ -15,7 +15,7 @@ from http.client import HTTPConnection
 import pytest
 
 from chaos.lab.access import TOKEN
-from node.limits import RETRY_EXIT_CODE
+from node.fatal import RETRY_EXIT_CODE
 from stele.client import BlockingClient, Invalid, NotFound, Unavailable
 from tests.cluster.timed import Timed
 from tests.waiting import eventually

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node import limits
+from node import fatal
 from storage import directory
 from storage.check import fsck
 from tests.cluster.members import Members
@@ -97,7 +97,7 @@ def rot_and_repair(members: Members, victim: str, rot: Callable[[Path], str], na
     said_before = len(members.log(victim))
     members.start(victim)
     eventually(lambda: members.ended(victim) is not None, f"{rot.__name__} is found")
-    assert members.ended(victim) == limits.FATAL_EXIT_CODE
+    assert members.ended(victim) == fatal.FATAL_EXIT_CODE
     said = members.log(victim)[said_before:]
     assert file in said, said[-2000:]
     assert f"steled repair {members.root / victim}" in said, said[-2000:]

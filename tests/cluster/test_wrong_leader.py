@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node import limits
+from node import fatal
 from tests.cluster.members import LEDGER, Members
 from tests.cluster.test_repair import is_voter, repair
 from tests.waiting import eventually
@@ -55,7 +55,7 @@ def test_a_wrong_leader_stops_itself_and_the_majority_goes_on(members: Members) 
     lead(members, WRONG)
     assert put(members, WRONG, "car", "it goes astray here") == 201
     eventually(lambda: members.ended(WRONG) is not None, "the wrong leader has stopped")
-    assert members.ended(WRONG) == limits.FATAL_EXIT_CODE
+    assert members.ended(WRONG) == fatal.FATAL_EXIT_CODE
     assert "JournalOutvoted" in members.log(WRONG)
     assert f"steled repair {members.root / WRONG} --force" in members.log(WRONG)
 

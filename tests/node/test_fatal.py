@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import EntryNotApplied, LeftBehind, LogCorrupt
-from node import limits
+from node import fatal, limits
 from node.fatal import ending_of
 from node.upkeep.expiring import check_time
 from storage.errors import (
@@ -59,7 +59,7 @@ def test_a_disk_that_failed_may_be_tried_again_by_another_process(error: Excepti
 )
 def test_damage_is_to_be_repaired_first(error: Exception) -> None:
     ending = ending_of(error, DATA)
-    assert ending.exit_code == limits.FATAL_EXIT_CODE
+    assert ending.exit_code == fatal.FATAL_EXIT_CODE
     assert f"steled repair {DATA}" in str(ending.cure)
     assert "one node at a time" in str(ending.cure), "without a majority's data, the cluster has no leader"
     assert "steled recover" in str(ending.cure)
@@ -67,14 +67,14 @@ def test_damage_is_to_be_repaired_first(error: Exception) -> None:
 
 def test_data_that_only_this_node_has_is_kept() -> None:
     ending = ending_of(caused_by(RulesViolated("journal", "the leader's snapshot lacks block 7")), DATA)
-    assert ending.exit_code == limits.FATAL_EXIT_CODE
+    assert ending.exit_code == fatal.FATAL_EXIT_CODE
     assert str(ending.cure).startswith(f"keep the data in {DATA}")
     assert "have the data, too" not in str(ending.cure)
 
 
 def test_a_node_that_a_recovery_gave_up_does_not_return() -> None:
     ending = ending_of(LeftBehind("n0 is in a cluster that steled recover made, without n1"), DATA)
-    assert ending.exit_code == limits.FATAL_EXIT_CODE, "a supervisor must not restart it"
+    assert ending.exit_code == fatal.FATAL_EXIT_CODE, "a supervisor must not restart it"
     assert str(ending.cure).startswith("find out whether that is true")
     assert f"If it is, destroy the data in {DATA}" in str(ending.cure)
 
@@ -86,13 +86,13 @@ def test_a_clock_that_is_behind_is_no_damage() -> None:
         check_time(ahead_us, accepted_until_us=ahead_us - 1)
     check_time(ahead_us, accepted_until_us=ahead_us)
     ending = ending_of(caused_by(raised.value), DATA)
-    assert ending.exit_code == limits.RETRY_EXIT_CODE
+    assert ending.exit_code == fatal.RETRY_EXIT_CODE
     assert "repair" not in str(ending.cure)
 
 
 def test_a_defect_has_no_cure() -> None:
     ending = ending_of(caused_by(ZeroDivisionError("a defect")), DATA)
-    assert (ending.exit_code, ending.cure) == (limits.FATAL_EXIT_CODE, None)
+    assert (ending.exit_code, ending.cure) == (fatal.FATAL_EXIT_CODE, None)
 
 
 def test_the_log_says_of_which_kind_and_file() -> None:

@@ -17,7 +17,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from node import limits
+from node.fatal import FATAL_EXIT_CODE
 from node.trust.keys.signing_keys import create_log_key
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -46,7 +46,7 @@ from node.cli.main import main
 main()
 """
 ENDINGS = [
-    ("fatal.exit_at_once(RuntimeError('last words'), pathlib.Path())", limits.FATAL_EXIT_CODE),
+    ("fatal.exit_at_once(RuntimeError('last words'), pathlib.Path())", FATAL_EXIT_CODE),
     ("from node.cli.exits import fail; sys.exit(fail('last words', 2))", 2),
     ("raise RuntimeError('last words')", 1),
 ]

@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from node import certificates, limits
+from node import certificates, fatal, limits
+from node.api.edge import server
 from node.certificates import credential_files
 from node.service.views import Views
 from node.trust.keys.signing_keys import create_log_key
@@ -96,7 +97,7 @@ def test_clients_that_reconnect_until_the_end_lose_no_request(tmp_path: Path, en
 
 
 def test_kept_connections_get_a_last_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "DRAIN_QUIET_S", 60.0)
+    monkeypatch.setattr(server, "DRAIN_QUIET_S", 60.0)
     monkeypatch.setattr(limits, "SHUTDOWN_REQUESTS_TIMEOUT_S", 60.0)
     node = ServedNode(tmp_path).start()
     used, unused = (http.client.HTTPConnection("127.0.0.1", node.port, timeout=60) for _ in range(2))
@@ -245,7 +246,7 @@ def test_a_fatal_error_exits_70_at_once_and_says_why() -> None:
         check=False,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
     )
-    assert ended.returncode == limits.FATAL_EXIT_CODE
+    assert ended.returncode == fatal.FATAL_EXIT_CODE
     assert ended.stdout == ""
     assert "a defect" in ended.stderr
     assert '"node": "n0"' in ended.stderr

@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node import limits
+from node import tracing
 from node.trust.keys.signing_keys import create_log_key
 from tests.node.test_stderr import TIMEOUT_S, serving
 from tests.ports import free_port
@@ -51,7 +51,7 @@ def test_a_stop_sends_the_last_spans_and_does_not_wait_for_a_stalled_collector(
         node.terminate()
         with collector.accept()[0] as connection:
             assert connection.recv(100).startswith(b"POST /v1/traces")
-            assert node.wait(limits.LAST_SPANS_TIMEOUT_S + 10) == 0
+            assert node.wait(tracing.LAST_SPANS_TIMEOUT_S + 10) == 0
 
 
 def test_an_unknown_propagator_is_a_wrong_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

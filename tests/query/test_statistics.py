@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from node import limits
+from node.query import statistics as query_statistics
 from node.query.statistics import QueryStatistics
 from stele.query.plan.advice import Observed
 
 
 def test_the_way_that_was_used_the_longest_time_ago_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "QUERY_WAYS_KEPT", 2)
+    monkeypatch.setattr(query_statistics, "QUERY_WAYS_KEPT", 2)
     statistics = QueryStatistics()
     began_us = statistics.since_us
     for name in ("a", "b", "a", "c"):

@@ -11,7 +11,6 @@ from typing import Any, Generic, TypeAlias, TypeVar, cast
 import msgspec
 from aiohttp import HttpVersion11, web
 
-from node import limits
 from node.api.edge.connection import PART_SIZE_BYTES, Connection
 from node.api.edge.problems import SERVER
 from node.api.edge.route import JSON, NDJSON, Call
@@ -19,6 +18,9 @@ from node.problems import Problem
 from stele.format.times import format_time
 from stele.wire.members import as_sent
 from storage.view import Revision
+
+HELD_ANSWER_SIZE_BYTES_MAX = 16 << 20
+"""The largest part of an answer that is held back until the end of its request's body."""
 
 encode = msgspec.json.Encoder().encode
 
@@ -163,14 +165,14 @@ class StreamedAnswer(web.StreamResponse):
     def _hold(self, data: bytes) -> bool:
         """Hold back a part of the answer; False when it does not fit."""
         size_bytes = self._held_size_bytes + len(data)
-        if size_bytes > limits.HELD_ANSWER_SIZE_BYTES_MAX:
+        if size_bytes > HELD_ANSWER_SIZE_BYTES_MAX:
             if self._call.request.version >= HttpVersion11:
                 return False
             raise Problem(
                 "body-too-large",
                 "over HTTP/1.0 the answer is held back until the body ends, and has grown too large; lines "
                 "may have been committed. Send fewer lines at once, or use HTTP/1.1",
-                limit=limits.HELD_ANSWER_SIZE_BYTES_MAX,
+                limit=HELD_ANSWER_SIZE_BYTES_MAX,
                 headers={"Connection": "close"},
             )
         if self._held is not None:

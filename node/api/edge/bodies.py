@@ -21,6 +21,15 @@ from node.api.edge.route import Call
 from node.problems import Problem
 from stele.format.errors import CanonicalError
 
+BODY_TIMEOUT_S = 30.0
+"""The longest pause within a request body. Nothing of an incomplete body is written."""
+
+BODY_DEADLINE_S = 300.0
+"""The longest time for a whole request body."""
+
+BODY_STOPPED_S = 1.0
+"""When that memory is full, a body that has paused for this long may be dropped."""
+
 _SLUGS = {
     "json-syntax": "invalid-json",
     "duplicate-member": "duplicate-member",
@@ -126,13 +135,13 @@ class Bodies:
             raise _too_large(size_bytes_max)
         await accept_body(call)
         try:
-            async with asyncio.timeout(limits.BODY_DEADLINE_S):
+            async with asyncio.timeout(BODY_DEADLINE_S):
                 body = await self._read_within(call, size_bytes_max)
         except TimeoutError as error:
             raise Problem(
                 "incomplete-body",
-                f"the body stopped for {limits.BODY_TIMEOUT_S:.0f} s, or took longer than "
-                f"{limits.BODY_DEADLINE_S:.0f} s; nothing was written",
+                f"the body stopped for {BODY_TIMEOUT_S:.0f} s, or took longer than "
+                f"{BODY_DEADLINE_S:.0f} s; nothing was written",
             ) from error
         except BROKEN_BODY as error:
             raise broken_off(error) from error
@@ -154,7 +163,7 @@ class Bodies:
         chunks: list[bytes] = []
         while True:
             try:
-                async with asyncio.timeout(limits.BODY_TIMEOUT_S) as patience:
+                async with asyncio.timeout(BODY_TIMEOUT_S) as patience:
                     self._arriving[call] = patience
                     chunk = await call.request.content.readany()
             finally:
@@ -179,8 +188,8 @@ class Bodies:
         """Drop the body that has been stalled for longest. Raises Problem (overloaded)."""
         now_s = asyncio.get_running_loop().time()
         for call, patience in self._arriving.items():
-            stopped_s = now_s - (patience.when() or now_s) + limits.BODY_TIMEOUT_S
-            if stopped_s < limits.BODY_STOPPED_S:
+            stopped_s = now_s - (patience.when() or now_s) + BODY_TIMEOUT_S
+            if stopped_s < BODY_STOPPED_S:
                 break
             del self._arriving[call]
             self.release(call)

@@ -20,6 +20,12 @@ from node.background import on_thread
 from node.problems import Problem
 from stele.child_process import module_command, module_environment
 
+CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
+"""Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""
+
+CANONICAL_TURN_TIMEOUT_S = 10.0
+"""How long a large body waits for its turn."""
+
 
 class Canonicalizer:
     """Canonicalizes small bodies at once, and large ones in processes.
@@ -47,7 +53,7 @@ class Canonicalizer:
                 self._read_size_bytes = 0
                 await asyncio.sleep(0)
             return canonical_parts(text, size_bytes_max, is_transaction=is_transaction)
-        process = self._medium if len(text) <= limits.CANONICAL_MEDIUM_SIZE_BYTES_MAX else self._large
+        process = self._medium if len(text) <= CANONICAL_MEDIUM_SIZE_BYTES_MAX else self._large
         parts = await process.parts(text, size_bytes_max, is_transaction=is_transaction)
         check_client(call)
         return parts
@@ -64,7 +70,7 @@ class _Process:
 
     async def parts(self, text: bytes, size_bytes_max: int, *, is_transaction: bool) -> list[bytes]:
         try:
-            async with asyncio.timeout(limits.CANONICAL_TURN_TIMEOUT_S):
+            async with asyncio.timeout(CANONICAL_TURN_TIMEOUT_S):
                 await self._turn.acquire()
         except TimeoutError:
             raise Problem("overloaded", "too many large requests at once; nothing was written") from None

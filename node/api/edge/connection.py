@@ -22,6 +22,9 @@ from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.problems import Problem
 
+UNREAD_TIMEOUT_S = 30.0
+"""A client that reads nothing of its buffered answers for this long is disconnected."""
+
 _log = structlog.get_logger("node.http")
 
 PART_SIZE_BYTES = 256 << 10
@@ -85,7 +88,7 @@ class Connection(BoundedHeads):
         self._unread_timer: asyncio.TimerHandle | None = None
         self._unread_size_bytes = 0
         self._unwritten_size_bytes = 0
-        self.unread_timeout_s = limits.UNREAD_TIMEOUT_S
+        self.unread_timeout_s = UNREAD_TIMEOUT_S
         self._was_paused = False
         self._is_aborted = False
         self._lost = False

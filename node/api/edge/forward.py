@@ -48,6 +48,9 @@ from node.problems import TYPE_PREFIX, Problem
 from stele.client.connections import impatient_socket
 from stele.client.limits import HANDSHAKE_TIMEOUT_S
 
+FORWARD_LEADER_POLL_S = 0.5
+"""How often a forwarded request checks whether its leader still leads."""
+
 WHOAMI_PATH = "/v1/access/whoami"
 
 # Hop-by-hop headers (RFC 9110, section 7.6.1) and what aiohttp sets itself.
@@ -170,9 +173,9 @@ class Forwarder:
             if replaced and replaced_before:
                 patience.reschedule(loop.time())
             else:
-                timer = loop.call_later(limits.FORWARD_LEADER_POLL_S, look, replaced)  # noqa: F821
+                timer = loop.call_later(FORWARD_LEADER_POLL_S, look, replaced)  # noqa: F821
 
-        timer = loop.call_later(limits.FORWARD_LEADER_POLL_S, look, False)
+        timer = loop.call_later(FORWARD_LEADER_POLL_S, look, False)
         try:
             async with patience:
                 try:

@@ -15,7 +15,6 @@ import structlog
 
 from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
-from node import limits
 from node.access.http_tls import certified_principal
 from node.access.node_requests import HARDWARE_MAC, SCHEME, NodeRequests
 from node.access.rate_limit import RateLimit
@@ -39,6 +38,9 @@ from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.upkeep.open_files import connections_max
+
+DENIALS_WAITING_MAX = 64
+"""Requests with credentials unknown to this node that may wait for the leader's check at the same time."""
 
 _log = structlog.get_logger("node.access")
 
@@ -219,7 +221,7 @@ class Gate:
                 raise
         else:
             return
-        if self._asking >= limits.DENIALS_WAITING_MAX:
+        if self._asking >= DENIALS_WAITING_MAX:
             raise Problem("overloaded", "too many requests come with credentials that this node cannot check")
         self._asking += 1
         try:

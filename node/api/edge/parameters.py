@@ -16,6 +16,10 @@ from node import limits
 from node.problems import Problem
 from storage.errors import TableUnknown
 
+QUERY_PARAMETERS_MAX = 16
+COSIGNERS_LENGTH_MAX = 4096
+"""Characters of the parameter `cosigners`: the 256 keys that a policy may have, with their groups."""
+
 NUMBER_MAX = (1 << 53) - 1
 """The largest integer that every JSON reader keeps exactly (RFC 8259, section 6)."""
 
@@ -42,7 +46,7 @@ Cosignatures = Annotated[
 Cosigners = Annotated[
     str,
     Meta(
-        max_length=limits.COSIGNERS_LENGTH_MAX,
+        max_length=COSIGNERS_LENGTH_MAX,
         description="Wait for the cosignatures of certain keys, of replicas or of outside witnesses that the "
         "nodes ask: the id of a key, or `2(ID,ID,ID)` for any two of three, which may be nested.",
     ),
@@ -50,7 +54,7 @@ Cosigners = Annotated[
 Witnesses = Annotated[
     str,
     Meta(
-        max_length=limits.COSIGNERS_LENGTH_MAX,
+        max_length=COSIGNERS_LENGTH_MAX,
         description="Deprecated: use `cosigners`. Names of outside witnesses to wait for: `a,b`.",
         extra_json_schema={"deprecated": True},
     ),
@@ -171,7 +175,7 @@ def parse_query(kind: type[QueryType], text: str) -> QueryType:
                 keep_blank_values=True,
                 strict_parsing=True,
                 errors="strict",
-                max_num_fields=limits.QUERY_PARAMETERS_MAX,
+                max_num_fields=QUERY_PARAMETERS_MAX,
             )
     except ValueError as error:
         raise Problem("invalid-parameter", f"the query string cannot be read: {error}") from error

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from node.limits import RETRY_AFTER_S
 from node.problems import Problem
 from stele.format.deprecation import moved
+
+RETRY_AFTER_S = 1
 
 CONTENT_TYPE = "application/problem+json"
 SERVER = "stele"

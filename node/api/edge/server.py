@@ -46,9 +46,26 @@ from stele.format.names import OWN_LEDGERS
 from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed
 from storage.store import Store
 
+SLOW_CLIENT_S = 1.0
+"""A connection is slow if it still waits for its client this long after its request began."""
+
+READ_BUFFER_SIZE_BYTES = 64 << 10
+"""Bytes that aiohttp buffers of a connection ahead of the handler. It pauses the socket at twice this."""
+
+REQUEST_ID_LENGTH_MAX = 64
+LINGERING_TIMEOUT_S = 3.0
+"""How long the rest of a refused body is read and discarded, so that its sender receives the answer."""
+
+CONNECTIONS_PER_COLLECTION = 64
+"""Connections lost during a request or after much input, after which garbage is collected. Each may have left
+a few MiB."""
+
+DRAIN_QUIET_S = 1.0
+"""A stopping node closes its listener after this time without a request, and a connection likewise."""
+
 _log = structlog.get_logger("node.http")
 
-_REQUEST_ID = re.compile(f"[!-~]{{1,{limits.REQUEST_ID_LENGTH_MAX}}}")
+_REQUEST_ID = re.compile(f"[!-~]{{1,{REQUEST_ID_LENGTH_MAX}}}")
 _NO_ROUTE = "(none)"
 
 _NAMED_AND_MISSING = frozenset(("ledger-unknown", "table-unknown", "block-unknown", "checkpoint-unknown"))
@@ -315,8 +332,8 @@ class HttpServer(web.Server):
             keepalive_timeout=limits.KEEPALIVE_TIMEOUT_S,
             max_line_size=limits.REQUEST_LINE_SIZE_BYTES_MAX,
             max_field_size=limits.HEADER_SIZE_BYTES_MAX,
-            lingering_time=limits.LINGERING_TIMEOUT_S,
-            read_bufsize=limits.READ_BUFFER_SIZE_BYTES,
+            lingering_time=LINGERING_TIMEOUT_S,
+            read_bufsize=READ_BUFFER_SIZE_BYTES,
             # aiohttp accepts a truncated compressed body as complete, so compressed bodies are refused
             # (bodies.py).
             auto_decompress=False,
@@ -334,7 +351,7 @@ class HttpServer(web.Server):
         # Each connection may hold a read buffer before any handler runs, so their number is bounded.
         idle = [each for each in self._open if each.is_idle]
         now_s = self._loop.time()
-        slow = [each for each in self._open if each.waited_for_client_s(now_s) > limits.SLOW_CLIENT_S]
+        slow = [each for each in self._open if each.waited_for_client_s(now_s) > SLOW_CLIENT_S]
         # If slow clients held most connections, all others would evict each other.
         if slow and (not idle or len(slow) > len(self._connections) // 2):
             hosts = Counter(each.client_host for each in slow)
@@ -352,7 +369,7 @@ class HttpServer(web.Server):
         # A broken request or a refused body leaves the connection's buffers in reference cycles. Python
         # collects cycles by the number of objects, not by their size.
         self._closed_connections += 1
-        if self._closed_connections % limits.CONNECTIONS_PER_COLLECTION == 0:
+        if self._closed_connections % CONNECTIONS_PER_COLLECTION == 0:
             self._loop.call_soon(gc.collect)
 
     def __call__(self) -> web.RequestHandler:
@@ -383,7 +400,7 @@ class HttpServer(web.Server):
         self.is_draining = True
         clock = self._loop.time
         deadline_s = clock() + timeout_s
-        while (quiet_s := self._last_request_s + limits.DRAIN_QUIET_S) > clock():
+        while (quiet_s := self._last_request_s + DRAIN_QUIET_S) > clock():
             if clock() >= deadline_s:
                 return True
             await asyncio.sleep(min(quiet_s, deadline_s) - clock())
@@ -400,11 +417,7 @@ class HttpServer(web.Server):
         await asyncio.sleep(_POLL_S)  # Until the last accepted connections are listed.
         while self._connections and clock() < deadline_s:
             for each in self._open:
-                if (
-                    each.is_idle
-                    and each.idle_since_s + limits.DRAIN_QUIET_S <= clock()
-                    and not each.has_input
-                ):
+                if each.is_idle and each.idle_since_s + DRAIN_QUIET_S <= clock() and not each.has_input:
                     each.force_close()
             await asyncio.sleep(_POLL_S)
 

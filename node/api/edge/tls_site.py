@@ -13,6 +13,12 @@ from aiohttp import web
 from node import limits
 from node.access.http_tls import HttpTls
 
+HANDSHAKES_MAX = 256
+"""TLS handshakes of clients in progress. Beyond this, the oldest is cancelled."""
+
+HANDSHAKE_TIMEOUT_S = 60.0
+"""As in nginx and asyncio. Handshakes that never end are bounded by HANDSHAKES_MAX."""
+
 _log = structlog.get_logger("node.http")
 
 _ACCEPT_PAUSE_S = 0.1
@@ -64,7 +70,7 @@ class TlsSite(web.BaseSite):
                 _log.warning("cannot accept a connection", reason=str(error))
                 await asyncio.sleep(_ACCEPT_PAUSE_S)
                 continue
-            if len(self._handshakes) >= limits.HANDSHAKES_MAX:
+            if len(self._handshakes) >= HANDSHAKES_MAX:
                 oldest = next(iter(self._handshakes))
                 del self._handshakes[oldest]
                 oldest.cancel()
@@ -78,7 +84,7 @@ class TlsSite(web.BaseSite):
                 cast(web.Server, self._runner.server),
                 accepted,
                 ssl=self._tls.server_context(),
-                ssl_handshake_timeout=limits.HANDSHAKE_TIMEOUT_S,
+                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,
             )
         except OSError as error:  # Includes ssl.SSLError and timeouts.
             _log.debug("a TLS handshake failed", reason=str(error))

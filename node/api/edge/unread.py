@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from node import limits
+UNREAD_ANSWERS_BYTES_MAX = 128 << 20
+"""Answers buffered for slow clients, over all connections. Beyond this, the connection without progress for
+the longest time is reset."""
 
 
 class Sender(Protocol):
@@ -33,7 +35,7 @@ class UnreadAnswers:
         self.release(sender)
         self._held[sender] = size_bytes
         self.size_bytes += size_bytes
-        while self.size_bytes > limits.UNREAD_ANSWERS_BYTES_MAX and len(self._held) > 1:
+        while self.size_bytes > UNREAD_ANSWERS_BYTES_MAX and len(self._held) > 1:
             self.abort(next(iter(self._held)))
 
     def release(self, sender: Sender) -> None:

@@ -43,6 +43,10 @@ from storage.commands import (
 )
 from storage.outcomes import Committed, Refused
 
+APPROVAL_EXPIRES_IN_S = 7 * 86_400
+APPROVAL_EXPIRES_IN_S_MAX = 90 * 86_400
+"""How long a request waits for approvals, by default and at most."""
+
 ROUTES = Routes("approvals", "/v1/ledgers/{ledger}/approvals")
 
 _PERMISSIONS: Mapping[type[Wanted], Permission] = {
@@ -52,12 +56,12 @@ _PERMISSIONS: Mapping[type[Wanted], Permission] = {
     ChangeApprovals: "define",
 }
 _Reason = Annotated[str, Meta(min_length=1, max_length=limits.ERASURE_REASON_LENGTH_MAX)]
-_ExpiresIn = Annotated[int, Meta(ge=1, le=limits.APPROVAL_EXPIRES_IN_S_MAX)]
+_ExpiresIn = Annotated[int, Meta(ge=1, le=APPROVAL_EXPIRES_IN_S_MAX)]
 
 
 class _Wanted(schemas.Strict, kw_only=True, frozen=True):
     table: schemas.Name
-    expires_in_s: _ExpiresIn = limits.APPROVAL_EXPIRES_IN_S
+    expires_in_s: _ExpiresIn = APPROVAL_EXPIRES_IN_S
 
 
 class PutWanted(_Wanted, kw_only=True, frozen=True, tag_field="op", tag="put"):

@@ -30,6 +30,15 @@ from storage.errors import DiskSpaceShort
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
 
+BACKUP_REQUEST_SIZE_BYTES_MAX = 4 << 20
+"""The largest list of files in an earlier backup, which a client sends: some 40,000 files."""
+
+BACKUP_UNREAD_TIMEOUT_S = 600.0
+"""The same for a backup, whose client also waits for an object store."""
+
+BACKUP_CATCH_UP_TIMEOUT_S = 10.0
+"""How long a backup waits until its node has applied what the leader had at the start."""
+
 ROUTES = Routes("operations", "/v1/backup")
 
 _PIECE_SIZE_BYTES = 1 << 20
@@ -74,7 +83,7 @@ class Completeness:
                 "majority, run steled recover",
             )
         clock = asyncio.get_running_loop().time
-        deadline_s = clock() + limits.BACKUP_CATCH_UP_TIMEOUT_S
+        deadline_s = clock() + BACKUP_CATCH_UP_TIMEOUT_S
         while (applied_index := self._applied_index()) < max(1, leader.applied_index):
             if clock() >= deadline_s:
                 raise Problem(
@@ -99,7 +108,7 @@ class Completeness:
     permission="copy",
     leader="never",
     body=BackupRequest,
-    body_size_bytes_max=limits.BACKUP_REQUEST_SIZE_BYTES_MAX,
+    body_size_bytes_max=BACKUP_REQUEST_SIZE_BYTES_MAX,
     content=Content("application/octet-stream"),
     problems=("not-caught-up", "log-key-missing", "backup-running", "disk-space-short"),
     streams=True,
@@ -127,7 +136,7 @@ async def make_backup(
             copy = await on_thread(partial(StoreCopy, store.engine, config.data_dir))
         except DiskSpaceShort as error:
             raise Problem("disk-space-short", str(error)) from error
-        cast(Connection, call.request.protocol).unread_timeout_s = limits.BACKUP_UNREAD_TIMEOUT_S
+        cast(Connection, call.request.protocol).unread_timeout_s = BACKUP_UNREAD_TIMEOUT_S
         try:
             response = await _send(call, config, copy, asked, gate)
             running.metrics.backup_sent.set_to_current_time()

@@ -45,6 +45,13 @@ from storage.commands import Load, Operation, SignedLoad, StreamPart
 from storage.errors import LedgerUnknown, TableDropped
 from storage.outcomes import Committed, Outcome, Refused
 
+BULK_LOADS_MAX = 128
+"""Bulk loads at once. Each keeps up to 4 MiB: the start of a line, and two chunks that are not submitted."""
+
+BULK_TOGETHER_SIZE_BYTES_MAX = 192 << 10
+"""Received lines are parsed in one step up to this size: the buffer of a connection, and the start of a line.
+Beyond it there are large documents, which another process canonicalizes one by one."""
+
 BULK_PAUSE_S = 0.010
 """A partial chunk is committed when no input arrives for this long."""
 
@@ -86,10 +93,10 @@ class Loads:
     @contextmanager
     def admitted(self, principal: str) -> Iterator[None]:
         """Count a load. Raises Problem (overloaded)."""
-        if self._running.total >= limits.BULK_LOADS_MAX:
+        if self._running.total >= BULK_LOADS_MAX:
             detail = "too many bulk loads at once; nothing was written"
-            raise Problem("overloaded", detail, limit=limits.BULK_LOADS_MAX)
-        if self._running.has_its_share(principal, limits.BULK_LOADS_MAX) and not self.gate.is_open:
+            raise Problem("overloaded", detail, limit=BULK_LOADS_MAX)
+        if self._running.has_its_share(principal, BULK_LOADS_MAX) and not self.gate.is_open:
             detail = f"{principal!r} has its share of the bulk loads; nothing was written"
             raise Problem("overloaded", detail, limit=self._running.held_by(principal))
         self._running.take(principal)
@@ -207,7 +214,7 @@ class _Load:
                 # Streams take turns, and other requests run in between. Otherwise, a hundred streams with
                 # buffered lines would block the event loop until all are parsed.
                 operations = None
-                if len(lines) <= limits.BULK_TOGETHER_SIZE_BYTES_MAX:
+                if len(lines) <= BULK_TOGETHER_SIZE_BYTES_MAX:
                     async with self._loads.reading:
                         operations = self._reader.read_together(lines)
                 await (self._take_each(lines) if operations is None else self._take(operations))

@@ -31,6 +31,11 @@ from stele.format.names import check_document_key, check_document_keys
 from storage.commands import Operation, SignedOperation
 from storage.outcomes import Committed, Refused
 
+BULK_CHUNK_LINES_MAX = 500
+BULK_CHUNK_SIGNATURES_MAX = 100
+"""Maximum signed lines of a chunk. All chunks in flight may be in one Raft entry, which has at most
+SIGNATURES_PER_ENTRY_MAX (storage.limits)."""
+
 _MEMBERS = frozenset(("op", "table", "key", "data", "signed"))
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_string = msgspec.json.Decoder(str).decode
@@ -299,7 +304,7 @@ class Chunk:
         `line` is the number of the first one. Returns how many were added: at least one, unless the chunk was
         full.
         """
-        room = limits.BULK_CHUNK_LINES_MAX - self.lines
+        room = BULK_CHUNK_LINES_MAX - self.lines
         taken = operations[:room]
         self.full = len(taken) == room
         size_bytes = self._size_bytes + sum(map(len, chain(map(_payload_of, taken), map(_key_of, taken))))
@@ -327,7 +332,7 @@ class Chunk:
         self.take(number, [line.operation])
         self.signed.append(line.signed)
         self._signatures += len(line.signed.signed.signatures)
-        self.full = self.full or self._signatures >= limits.BULK_CHUNK_SIGNATURES_MAX
+        self.full = self.full or self._signatures >= BULK_CHUNK_SIGNATURES_MAX
 
     def _until_full(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """The operations up to the one that fills the chunk."""
@@ -340,7 +345,7 @@ class Chunk:
 
     def refuse(self, line: int, problem: Problem) -> None:
         self._refused.append((line, problem))
-        self.full = self.full or self.lines >= limits.BULK_CHUNK_LINES_MAX
+        self.full = self.full or self.lines >= BULK_CHUNK_LINES_MAX
 
     def acknowledge(self, outcome: Committed) -> tuple[bytes, int, int]:
         """Acknowledge a committed chunk: (NDJSON, lines accepted, lines refused)."""

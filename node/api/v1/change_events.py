@@ -17,6 +17,17 @@ from storage.rows import RevisionRow, StoredBlock
 from storage.store import Store
 from storage.view import TableInfo
 
+STREAM_PROGRESS_BLOCKS = 1_000
+"""After this many blocks without a change in its tables, a stream sends a position to resume from."""
+
+STREAM_SHARED_BLOCKS = 256
+STREAM_SHARED_SIZE_BYTES_MAX = 16 << 20
+"""Events of the newest blocks are cached for other streams: this many of each ledger, and this many bytes in
+all."""
+
+STREAM_RETRY_MS = 1_000
+"""How long a browser waits before it reconnects a change stream (`retry:`)."""
+
 TAG_LENGTH = 16
 """Digits of the block's hash in an event's id, which distinguish one journal from another."""
 
@@ -50,14 +61,14 @@ class SharedEvents:
 
     def of(self, journal: Journal, seq: int, tables: frozenset[str] | None) -> Shown:
         """Convert block `seq` for followers of the tables with these ids, or of all."""
-        if seq < journal.size - limits.STREAM_SHARED_BLOCKS:
+        if seq < journal.size - STREAM_SHARED_BLOCKS:
             return _shown(journal, seq, tables)
         place = journal.ledger_id, journal.erased_seq, seq, tables
         shown = self._made.get(place)
         if shown is None:
             shown = self._made[place] = _shown(journal, seq, tables)
             self._size_bytes += _size_bytes(shown)
-            while self._size_bytes > limits.STREAM_SHARED_SIZE_BYTES_MAX:
+            while self._size_bytes > STREAM_SHARED_SIZE_BYTES_MAX:
                 self._size_bytes -= _size_bytes(self._made.pop(next(iter(self._made))))
         return shown
 
@@ -155,7 +166,7 @@ class Feed:
             if shown.event:
                 events.append(shown.event)
                 self._shown_seq = seq
-            elif self._has_ended or seq - self._shown_seq >= limits.STREAM_PROGRESS_BLOCKS:
+            elif self._has_ended or seq - self._shown_seq >= STREAM_PROGRESS_BLOCKS:
                 events.append(self.place())
             size_bytes += len(shown.event)
             revisions += shown.revisions
@@ -168,7 +179,7 @@ class Feed:
     def beginning(self) -> bytes:
         """The first event: where to resume if the connection breaks before the next one."""
         place = _event_id(self.journal, self._next_seq - 1) if self._next_seq else b""
-        return b"retry: %d\n%b\n" % (limits.STREAM_RETRY_MS, place)
+        return b"retry: %d\n%b\n" % (STREAM_RETRY_MS, place)
 
     def place(self) -> bytes:
         """A heartbeat, with a new position to resume from, if there is one."""

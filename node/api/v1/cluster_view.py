@@ -9,9 +9,12 @@ from typing import Literal
 from consensus.config import MemberStatus, ReplicaStatus, Role
 from consensus.membership import Member, Membership
 from consensus.zones import zone_loss, zone_majorities
-from node import limits
 from node.config import address
 from stele.wire import cluster as wire
+
+MEMBER_SILENCE_S_MAX = 3.0
+"""A member that the leader has not heard from for this long is unhealthy. Heartbeats are sent ten times a
+second."""
 
 _ASK_THE_LEADER = "only the leader knows how far the others are; ask with ?consistency=strong"
 
@@ -82,7 +85,7 @@ def is_healthy(status: ReplicaStatus, member: MemberStatus) -> bool:
 
 
 def _heard(member: MemberStatus) -> bool:
-    return member.last_heard_s is not None and member.last_heard_s <= limits.MEMBER_SILENCE_S_MAX
+    return member.last_heard_s is not None and member.last_heard_s <= MEMBER_SILENCE_S_MAX
 
 
 def healthy_voters(status: ReplicaStatus) -> set[str]:

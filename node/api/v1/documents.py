@@ -57,6 +57,9 @@ from storage.errors import TableDropped, TableUnknown
 from storage.journal.blocks import Journal
 from storage.view import Revision, View
 
+EMPTY_PAGES_MAX = 25
+"""Pages without live documents that a listing skips in one request, where many were deleted."""
+
 Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
 
 
@@ -267,7 +270,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
         async with views.reads.turn():
             page = view.scan(table, query.prefix, after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
         pages += 1
-        if page.revisions or page.after is None or pages >= limits.EMPTY_PAGES_MAX:
+        if page.revisions or page.after is None or pages >= EMPTY_PAGES_MAX:
             break
         after = page.after
     parts = [

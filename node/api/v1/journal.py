@@ -41,6 +41,8 @@ from storage.journal.blocks import Journal, decode_leaf
 from storage.rows import RevisionRow, Sealed, StoredBlock
 from storage.store import LedgerInfo, Store
 
+BLOCKS_LIMIT_MAX = 1_000
+
 EXPORT_CHUNK_SIZE_BYTES = 256 << 10
 EXPORT_CHUNK_BLOCKS_MAX = 256
 """An export yields to the event loop after this many blocks."""
@@ -55,7 +57,7 @@ class BlockQuery(LedgerQuery, kw_only=True, frozen=True):
 
 class BlocksQuery(LedgerQuery, kw_only=True, frozen=True, rename={"start": "from"}):
     start: Annotated[int, Meta(ge=0, le=NUMBER_MAX, description="First block of the page.")] = 0
-    limit: Annotated[int, Meta(ge=1, le=limits.BLOCKS_LIMIT_MAX)] = limits.PAGE_LIMIT_DEFAULT
+    limit: Annotated[int, Meta(ge=1, le=BLOCKS_LIMIT_MAX)] = limits.PAGE_LIMIT_DEFAULT
 
 
 class CheckpointQuery(LedgerQuery, kw_only=True, frozen=True):

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 import msgspec
 
 from consensus.replica import Replica
-from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.forward import Forwarder
@@ -21,6 +20,8 @@ from node.trust.signing import Signing
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
 from stele.wire.cluster import ReplicaKeys
+
+KEY_STATEMENT_SIZE_BYTES_MAX = 16 << 10
 
 PATH = "/v1/cluster/keys"
 ROUTES = Routes("cluster", PATH)
@@ -89,7 +90,7 @@ async def get_held_keys(call: Call, signing: Signing) -> WholeAnswer[HeldKeys]:
     "The current keys.",
     permission="public",
     body=Content(TEXT),
-    body_size_bytes_max=limits.KEY_STATEMENT_SIZE_BYTES_MAX,
+    body_size_bytes_max=KEY_STATEMENT_SIZE_BYTES_MAX,
     problems=("key-statement-refused", "invalid-utf8", "incomplete-body", "body-too-large"),
 )
 async def post_key_statement(

@@ -17,7 +17,6 @@ from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from consensus.replica import Replica
-from node import limits
 from node.access.roles import require
 from node.access.shares import Shares
 from node.api.edge.answers import begin_stream
@@ -38,6 +37,15 @@ from node.telemetry import Metrics
 from node.upkeep.recovery import recovery_times
 from stele.format.times import format_time
 from storage.errors import BlockUnknown
+
+CHANGE_STREAMS_MAX = 256
+"""Change streams that a node serves at once."""
+
+STREAM_GATHER_S = 0.1
+"""The shortest time between two updates of change streams, which leaves the node time for writes."""
+
+STREAM_HEARTBEAT_S = 5.0
+"""Interval of heartbeats in a change stream without changes."""
 
 LAST_EVENT_ID = Header(
     "Last-Event-ID",
@@ -96,7 +104,7 @@ class ChangeStreams:
     is_ended = False
 
     def __post_init__(self) -> None:
-        self.news = News(self.machine, limits.STREAM_GATHER_S)
+        self.news = News(self.machine, STREAM_GATHER_S)
         self._open = Shares()
 
     def end(self) -> None:
@@ -110,10 +118,10 @@ class ChangeStreams:
 
         With access control, a principal gets at most half of the streams that the others leave free.
         """
-        if self._open.total >= limits.CHANGE_STREAMS_MAX:
+        if self._open.total >= CHANGE_STREAMS_MAX:
             detail = "this node serves the maximum number of change streams; use another node"
-            raise Problem("stream-limit", detail, limit=limits.CHANGE_STREAMS_MAX)
-        if self._open.has_its_share(principal, limits.CHANGE_STREAMS_MAX) and not self.gate.is_open:
+            raise Problem("stream-limit", detail, limit=CHANGE_STREAMS_MAX)
+        if self._open.has_its_share(principal, CHANGE_STREAMS_MAX) and not self.gate.is_open:
             detail = f"{principal!r} has its share of this node's change streams; use another node"
             raise Problem("stream-limit", detail, limit=self._open.held_by(principal))
         self._open.take(principal)
@@ -208,7 +216,7 @@ class ChangeStreams:
         should use another node, LedgerUnknown, and what `feed` raises.
         """
         clock = asyncio.get_running_loop().time
-        due_s = clock() + limits.STREAM_HEARTBEAT_S
+        due_s = clock() + STREAM_HEARTBEAT_S
         while not connection.left:
             await self._check(call, feed.names)
             read_at, piece = self.news.count, b""
@@ -222,7 +230,7 @@ class ChangeStreams:
                 piece = feed.place()
             if piece:
                 yield piece
-                due_s = clock() + limits.STREAM_HEARTBEAT_S
+                due_s = clock() + STREAM_HEARTBEAT_S
             if not is_behind:
                 await self.news.since(read_at, due_s - clock())
         raise ConnectionResetError("the client is gone")

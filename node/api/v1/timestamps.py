@@ -16,6 +16,9 @@ from node.api.v1 import schemas
 from node.service.views import Views
 from node.trust.timestamping import Timestamps
 
+TIMESTAMPED_PER_PAGE_MAX = 100
+"""Checkpoints in a page of timestamps. A token with its note takes tens of kilobytes."""
+
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}/timestamps")
 
 
@@ -66,7 +69,7 @@ async def list_timestamps(
     the largest size in this one; an empty page is the last.
     """
     journal = await views.journal(call.reading(query))
-    limit = min(query.limit, limits.TIMESTAMPED_PER_PAGE_MAX)
+    limit = min(query.limit, TIMESTAMPED_PER_PAGE_MAX)
     # Older clients know only the first list, and would take a token of the second for a forged one.
     page = TimestampsAnswer([], [])
     for each in timestamps.from_size(journal.ledger_id, query.from_size, limit):

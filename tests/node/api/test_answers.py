@@ -6,7 +6,7 @@ from email.utils import parsedate_to_datetime
 
 import pytest
 
-from node import limits
+from node.api.edge import answers
 from node.api.edge.answers import answer
 from tests.node.served import ServedNode
 
@@ -86,7 +86,7 @@ def test_http_1_0_gets_no_half_answer_for_a_whole_one(
     node: ServedNode, written: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Acknowledgements that have to wait for the body have a bound, and going past it is an error."""
-    monkeypatch.setattr(limits, "HELD_ANSWER_SIZE_BYTES_MAX", 100)
+    monkeypatch.setattr(answers, "HELD_ANSWER_SIZE_BYTES_MAX", 100)
     lines = b'{"key":"a","data":{}}\n' * 2000
     head = f"POST /v1/ledgers/{written}/bulk?table=cars HTTP/1.0\r\nContent-Length: {len(lines) + 1}\r\n\r\n"
     status, _, body = told(node.raw(head.encode() + lines))

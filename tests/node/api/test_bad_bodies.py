@@ -17,7 +17,7 @@ import pytest
 
 from node.api.edge.bodies import Bodies
 from node.api.edge.canonicalizer import Canonicalizer
-from node.limits import READ_BUFFER_SIZE_BYTES
+from node.api.edge.server import READ_BUFFER_SIZE_BYTES
 from tests.node.served import ServedNode, answer_of
 
 LIMIT = 1 << 20
@@ -76,8 +76,8 @@ def test_one_connection_too_many_is_closed(
     node.until_idle()
     with socket.create_connection(("127.0.0.1", node.port), timeout=60) as first:
         begin_body(first, "/v1/ledgers/busy", 2)
-        monkeypatch.setattr("node.limits.CONNECTIONS_MAX", 0)
-        monkeypatch.setattr("node.limits.SLOW_CLIENT_S", 600)
+        monkeypatch.setattr("node.upkeep.open_files.CONNECTIONS_MAX", 0)
+        monkeypatch.setattr("node.api.edge.server.SLOW_CLIENT_S", 600)
         with socket.create_connection(("127.0.0.1", node.port), timeout=60) as second:
             assert hangs_up(second)
         first.sendall(b"{}")
@@ -102,7 +102,7 @@ def test_idle_connections_make_way(node: ServedNode, monkeypatch: pytest.MonkeyP
         assert is_served(used)
         silent = [connect() for _ in range(4)]
         assert is_served(connect())
-        monkeypatch.setattr("node.limits.CONNECTIONS_MAX", 6)
+        monkeypatch.setattr("node.upkeep.open_files.CONNECTIONS_MAX", 6)
         for oldest in silent:
             assert is_served(connect())
             assert hangs_up(oldest)
@@ -114,8 +114,8 @@ def test_slow_senders_lock_nobody_out(tmp_path: Path, monkeypatch: pytest.Monkey
     node = ServedNode(tmp_path).start()
     path = f"/v1/ledgers/{node.ledger('slow')}/tables/cars/documents"
     node.until_idle()
-    monkeypatch.setattr("node.limits.CONNECTIONS_MAX", 8)
-    monkeypatch.setattr("node.limits.SLOW_CLIENT_S", 0.0)
+    monkeypatch.setattr("node.upkeep.open_files.CONNECTIONS_MAX", 8)
+    monkeypatch.setattr("node.api.edge.server.SLOW_CLIENT_S", 0.0)
     with ExitStack() as connections:
 
         def begin(host: str, key: str) -> socket.socket:
@@ -135,7 +135,7 @@ def test_slow_senders_lock_nobody_out(tmp_path: Path, monkeypatch: pytest.Monkey
 
 def test_bodies_that_have_stopped_make_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.limits.BODIES_IN_FLIGHT_BYTES_MAX", 80_000)
-    monkeypatch.setattr("node.limits.BODY_STOPPED_S", 0.0)
+    monkeypatch.setattr("node.api.edge.bodies.BODY_STOPPED_S", 0.0)
     node = ServedNode(tmp_path).start()
     path = f"/v1/ledgers/{node.ledger('stopped')}/tables/cars/documents"
     text = json.dumps({"x": "a" * 50_000}).encode()
@@ -259,7 +259,7 @@ def test_a_problem_names_the_member_that_it_is_about(node: ServedNode, unwritten
 def test_a_body_that_stops_coming_is_given_up(
     node: ServedNode, unwritten: str, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    monkeypatch.setattr(f"node.limits.{limit}", 0.05)
+    monkeypatch.setattr(f"node.api.edge.bodies.{limit}", 0.05)
     with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
         connection.sendall(
             f"PUT /v1/ledgers/{unwritten}/tables/cars/documents/there HTTP/1.1\r\nHost: x\r\n"

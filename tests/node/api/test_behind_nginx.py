@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 from multidict import CIMultiDict
 
-from node import limits
+from node.api.v1 import streams
 from stele.client import BulkLine, Client
 from tests.node.served import Answer, ServedNode
 from tests.ports import free_port
@@ -164,7 +164,7 @@ def test_large_bodies(nginx: Proxied, ledger: str, request: pytest.FixtureReques
 
 async def test_changes_arrive_at_once(nginx: Proxied, ledger: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # A heartbeat would push on what nginx keeps, and the client would connect again.
-    monkeypatch.setattr(limits, "STREAM_HEARTBEAT_S", 3_600.0)
+    monkeypatch.setattr(streams, "STREAM_HEARTBEAT_S", 3_600.0)
     monkeypatch.setattr("stele.client.changes.CHANGES_SILENCE_S", 3_600.0)
     async with Client(f"http://127.0.0.1:{nginx.port}", only_these=True) as client:
         followed = client.ledger(ledger)

@@ -12,6 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node import limits
+from node.api.v1 import bulk, bulk_lines
 from stele.format.block import commitment
 from stele.format.note import SigningKey
 from stele.format.signed_write import write_statement
@@ -364,10 +365,10 @@ def test_a_load_that_breaks_off_keeps_what_was_acknowledged_and_nothing_of_the_h
 def test_a_sender_who_stops_in_the_middle_learns_what_became_of_the_lines_before(
     node: ServedNode, ledger: str
 ) -> None:
-    lines = b"".join(b'{"key":"k%d","data":{}}\n' % n for n in range(limits.BULK_CHUNK_LINES_MAX))
+    lines = b"".join(b'{"key":"k%d","data":{}}\n' % n for n in range(bulk_lines.BULK_CHUNK_LINES_MAX))
     head = f"POST /v1/ledgers/{ledger}/bulk?table=cars HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"
     answer = node.raw(head.encode() + lines + b'{"key":"half","da', half_close=True)
-    assert answer.count(b'"version":0') == limits.BULK_CHUNK_LINES_MAX
+    assert answer.count(b'"version":0') == bulk_lines.BULK_CHUNK_LINES_MAX
     assert b'{"done":false,"accepted":500,"refused":0,"error":' in answer
     assert b"urn:stele:problem:incomplete-body" in answer
     assert node.ask("GET", f"/v1/ledgers/{ledger}/tables/cars/documents/half").slug == "not-found"
@@ -389,7 +390,7 @@ def test_the_number_of_loads_is_bounded(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each may keep the start of a large line in memory."""
-    monkeypatch.setattr(limits, "BULK_LOADS_MAX", 2)
+    monkeypatch.setattr(bulk, "BULK_LOADS_MAX", 2)
     streams = [Stream(node, ledger) for _ in range(2)]
     for stream in streams:
         stream.send(b'{"key":"a","data":{}}\n{"key":"b","data":{"x":"')

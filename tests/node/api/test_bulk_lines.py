@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.api.edge.router import Router
-from node.api.v1.bulk_lines import Chunk, LineCutter, LineReader, TooLong
+from node.api.v1.bulk_lines import BULK_CHUNK_LINES_MAX, Chunk, LineCutter, LineReader, TooLong
 from node.api.v1.routes import ROUTES
-from node.limits import BULK_CHUNK_LINES_MAX, BULK_LINE_SIZE_BYTES_MAX, DOCUMENT_SIZE_BYTES_MAX
+from node.limits import BULK_LINE_SIZE_BYTES_MAX, DOCUMENT_SIZE_BYTES_MAX
 from node.problems import Problem
 from stele.format.canonical import canonicalize, parse_object
 from stele.format.errors import CanonicalError

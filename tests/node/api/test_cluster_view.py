@@ -8,7 +8,7 @@ import pytest
 
 from consensus.config import MemberStatus, ReplicaStatus, Role
 from consensus.membership import Member, Membership
-from node import limits
+from node.api.v1 import cluster_view as v1_cluster_view
 from node.api.v1.cluster_view import cluster_view
 from stele.wire.cluster import ClusterStatus
 
@@ -67,7 +67,7 @@ def test_three_healthy_voters_in_three_zones_leave_nothing_to_warn_of() -> None:
     ("trouble", "kind"),
     [
         ({"connected": False}, "member-down"),
-        ({"last_heard_s": limits.MEMBER_SILENCE_S_MAX + 0.1}, "member-behind"),
+        ({"last_heard_s": v1_cluster_view.MEMBER_SILENCE_S_MAX + 0.1}, "member-behind"),
         ({"last_heard_s": None}, "member-behind"),
         ({"caught_up": False, "match_index": 7}, "member-behind"),
     ],

@@ -238,7 +238,7 @@ def test_snapshot_reads_show_their_block_and_wait_for_one(node: ServedNode, ledg
 def test_min_seq_beyond_the_journal_is_retryable(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.limits.MIN_SEQ_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("node.ledger.reads.MIN_SEQ_TIMEOUT_S", 0.05)
     answer = node.ask("GET", f"{path_of(ledger)}?consistency=snapshot&min_seq=99")
     assert (answer.status, answer.slug, answer.headers["Retry-After"]) == (503, "not-caught-up", "1")
 
@@ -297,7 +297,7 @@ def test_a_page_goes_past_deleted_documents_for_a_while(
     monkeypatch.setattr("storage.limits.SCAN_ROWS_MAX", 4)
     first = node.ask("GET", f"/v1/ledgers/{ledger}/tables/cars/documents").json
     assert [document["key"] for document in first["documents"]] == ["e"]
-    monkeypatch.setattr("node.limits.EMPTY_PAGES_MAX", 1)
+    monkeypatch.setattr("node.api.v1.documents.EMPTY_PAGES_MAX", 1)
     first = node.ask("GET", f"/v1/ledgers/{ledger}/tables/cars/documents").json
     assert (first["documents"], first["next"].partition("/")[0]) == ([], "b")
     with BlockingClient(node.url) as client:

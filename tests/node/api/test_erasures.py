@@ -398,7 +398,7 @@ def test_nothing_is_left_in_the_files(node: ServedNode, ledger: str) -> None:
 
 def test_a_restart_finishes_what_was_begun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patched:
-        patched.setattr("node.limits.ERASURE_POLL_S", 3_600)
+        patched.setattr("node.upkeep.erasing.ERASURE_POLL_S", 3_600)
         served = ServedNode(tmp_path).start()
         served.ledger("restarted")
         write(served, "restarted")

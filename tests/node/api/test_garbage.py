@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 import pytest
 from botocore.exceptions import ClientError
 
-from node import limits
+from node.qldb import sessions
 from tests.node.qldb.driver import Driver
 from tests.node.served import ServedNode
 
@@ -44,7 +44,7 @@ def refused(node: ServedNode, method: str, path: str, body: bytes | dict[str, st
 
 def qldb_rows(node: ServedNode) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(limits, "QLDB_UNREAD_TOTAL_BYTES_MAX", 0)
+        patch.setattr(sessions, "QLDB_UNREAD_TOTAL_BYTES_MAX", 0)
         with pytest.raises(ClientError, match="too many rows"):
             Driver(node.url, "large").run("SELECT * FROM cars")
 

@@ -8,7 +8,8 @@ from urllib.parse import quote
 
 import pytest
 
-from node import limits
+from node.ledger import sessions
+from node.service import query_workers
 from stele.query.errors import QueryError
 from stele.query.values.order import order_key
 from stele.query.values.timestamps import Timestamp
@@ -60,7 +61,7 @@ def check(node: ServedNode, path: str, dice: Random, tables: dict[str, Any]) -> 
 
 
 def test_indexes_change_no_answer(node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "SESSION_IDLE_TIMEOUT_S", 600.0)
+    monkeypatch.setattr(sessions, "SESSION_IDLE_TIMEOUT_S", 600.0)
     dice = Random(20)
     path = f"/v1/ledgers/{ledger}"
     before = {name: random_queries.documents(dice) for name in "ab"}
@@ -92,7 +93,7 @@ def test_a_table_is_not_looked_through_for_want_of_an_index(
     path = f"/v1/ledgers/{ledger}"
     lines = b"".join(b'{"key":"c%d","data":{"n":%d}}\n' % (n, n) for n in range(30))
     assert b'"refused":0' in node.ask("POST", f"{path}/bulk?table=cars", lines).body
-    monkeypatch.setattr(limits, "QUERY_SCANNED_MAX", 20)
+    monkeypatch.setattr(query_workers, "QUERY_SCANNED_MAX", 20)
 
     def ask(statement: str) -> Any:
         answer = node.ask("POST", f"{path}/query", {"statement": statement})

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from node.api.edge import canonicalizer
-from node.limits import CANONICAL_AT_ONCE_SIZE_BYTES_MAX, CANONICAL_MEDIUM_SIZE_BYTES_MAX
+from node.api.edge.canonicalizer import CANONICAL_MEDIUM_SIZE_BYTES_MAX
+from node.limits import CANONICAL_AT_ONCE_SIZE_BYTES_MAX
 from stele.format.canonical import canonicalize
 from tests.node.served import Answer, ServedNode
 

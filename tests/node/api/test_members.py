@@ -18,6 +18,7 @@ from node import limits
 from node.api.v1.members import check_voters
 from node.config import Peer
 from node.problems import Problem
+from node.upkeep import membership
 from node.upkeep.membership import ChangeInProgress, MembershipWatch
 from tests.cluster.settled import settled
 from tests.node.served import Answer, ServedNode
@@ -323,7 +324,7 @@ async def test_a_change_waits_for_the_one_before_it_and_not_for_ever(monkeypatch
     assert await waiting == replica.membership
     assert changes == [replica.membership]
     replica.membership_committed = False
-    monkeypatch.setattr(limits, "MEMBERSHIP_SETTLE_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(membership, "MEMBERSHIP_SETTLE_TIMEOUT_S", 0.01)
     with pytest.raises(ChangeInProgress):
         await watch.settled()
 

@@ -180,9 +180,9 @@ def test_a_query_ends_when_its_client_leaves(node: ServedNode) -> None:
 def test_queries_that_compute_for_long_make_way_for_others(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "QUERY_LONG_S", 0.5)
+    monkeypatch.setattr(query_workers, "QUERY_LONG_S", 0.5)
     with ExitStack() as connections:
-        count = limits.QUERIES_MAX + limits.QUERIES_LONG_MAX
+        count = limits.QUERIES_MAX + query_workers.QUERIES_LONG_MAX
         for _ in range(count):
             connections.enter_context(begun(node, "SELECT COUNT(*) FROM cars AS a, cars AS b, cars AS c"))
         node.until_handling(count)
@@ -228,14 +228,15 @@ def test_a_query_waits_for_its_reader_until_its_time_is_over(node: ServedNode) -
 
 
 def test_slow_readers_make_way_for_others(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("QUERY_TIMEOUT_S", "QUERY_TURN_TIMEOUT_S", "QUERY_LONG_S"):
+    for name in ("QUERY_TIMEOUT_S", "QUERY_TURN_TIMEOUT_S"):
         monkeypatch.setattr(limits, name, 300.0)
-    monkeypatch.setattr(limits, "QUERY_READER_WAIT_S", 0.3)
+    monkeypatch.setattr(query_workers, "QUERY_LONG_S", 300.0)
+    monkeypatch.setattr(query_workers, "QUERY_READER_WAIT_S", 0.3)
     end = query_workers._end
 
     async def end_slowly(process: asyncio.subprocess.Process) -> None:
         """So that there is time to end another query for the same turn."""
-        await asyncio.sleep(3 * limits.QUERY_READER_WAIT_S)
+        await asyncio.sleep(3 * query_workers.QUERY_READER_WAIT_S)
         await end(process)
 
     monkeypatch.setattr(query_workers, "_end", end_slowly)

@@ -19,7 +19,7 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
         await asyncio.Event().wait()
 
     async def arrive(number, at):
-        await asyncio.sleep(at * limits.QUERY_LONG_S)
+        await asyncio.sleep(at * query_workers.QUERY_LONG_S)
         await workers.answer(number, None, None)
 
     workers = query_workers.QueryWorkers()

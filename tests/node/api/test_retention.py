@@ -34,7 +34,7 @@ def set_day(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedNode]:
     set_day(monkeypatch, 1)
-    monkeypatch.setattr("node.limits.EXPIRY_INTERVAL_S", 0.1)
+    monkeypatch.setattr("node.upkeep.expiring.EXPIRY_INTERVAL_S", 0.1)
     served = ServedNode(tmp_path).start()
     yield served
     served.stop()

@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from node import limits
 from node.api.v1.sessions import SessionDocuments
+from node.ledger import sessions
 from stele.format.canonical import canonicalize
 from stele.verify import verify_export
 from stele.wire.transactions import SessionCommitted
@@ -178,7 +178,7 @@ def test_what_was_ended_is_never_committed(node: ServedNode, ledger: str) -> Non
 
 def test_an_idle_transaction_expires(node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch) -> None:
     transaction = Open(node, ledger)
-    monkeypatch.setattr(limits, "SESSION_IDLE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(sessions, "SESSION_IDLE_TIMEOUT_S", 0.0)
     assert transaction.document("PUT", "a", 1).slug == "session-expired"
     assert transaction.commit().slug == "session-expired"
 
@@ -187,17 +187,17 @@ def test_open_transactions_are_bounded(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = Open(node, ledger)
-    monkeypatch.setattr(limits, "SESSIONS_PER_PRINCIPAL_MAX", 1)
+    monkeypatch.setattr(sessions, "SESSIONS_PER_PRINCIPAL_MAX", 1)
     refused = node.ask("POST", f"/v1/ledgers/{ledger}/sessions")
     assert refused.slug == "session-limit"
     assert refused.json["retryable"]
-    monkeypatch.setattr(limits, "SESSION_KEPT_S", 0.0)
+    monkeypatch.setattr(sessions, "SESSION_KEPT_S", 0.0)
     second = Open(node, ledger)
     assert first.commit().slug == "session-expired"
     monkeypatch.undo()
     large = Open(node, ledger)
     assert large.document("PUT", "a" * 500, 1).status == 204
-    monkeypatch.setattr(limits, "SESSIONS_SIZE_BYTES_MAX", 500)
+    monkeypatch.setattr(sessions, "SESSIONS_SIZE_BYTES_MAX", 500)
     assert second.document("PUT", "a", 1).status == 204
     assert large.commit().slug == "session-expired"
     assert second.document("PUT", "a" * 500, 1).slug == "overloaded"

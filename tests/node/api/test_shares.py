@@ -9,7 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from node import limits
+from node.api.v1 import bulk as v1_bulk
+from node.upkeep import open_files
 from tests.node.guarded import Guarded
 from tests.waiting import eventually
 
@@ -50,7 +51,7 @@ def test_waiting_requests_leave_connections_for_others(
     node: Guarded, begin: Begin, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = node.token("greedy", "reader")
-    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 16)
+    monkeypatch.setattr(open_files, "CONNECTIONS_MAX", 16)
     seq = node.send(node.admin, "PUT", DOCUMENT, {}).json["seq"]
     target = f"{DOCUMENT}?consistency=snapshot&min_seq={seq + 999}"
     head = f"GET {target} HTTP/1.1\nHost: x\nAuthorization: Bearer {token}\n\n"
@@ -64,7 +65,7 @@ def test_waiting_requests_leave_connections_for_others(
 
 def test_finished_and_refused_requests_free_the_share(node: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:
     token = node.token("steady", "reader")
-    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 32)
+    monkeypatch.setattr(open_files, "CONNECTIONS_MAX", 32)
     for _ in range(20):
         assert node.send(token, "GET", "/v1/access/whoami").status == 200
         assert node.send(token, "PUT", DOCUMENT, {}).status == 403
@@ -72,7 +73,7 @@ def test_finished_and_refused_requests_free_the_share(node: Guarded, monkeypatch
 
 def test_bulk_loads_are_shared(node: Guarded, begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
     token, bulk = node.token("loader", "writer"), "/v1/ledgers/cars/bulk?table=default"
-    monkeypatch.setattr(limits, "BULK_LOADS_MAX", 2)
+    monkeypatch.setattr(v1_bulk, "BULK_LOADS_MAX", 2)
     line = b'{"key":"b","data":{}}\n'
     load = begin(
         f"POST {bulk} HTTP/1.1\nHost: x\nAuthorization: Bearer {token}\nTransfer-Encoding: chunked\n\n"

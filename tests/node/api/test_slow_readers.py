@@ -12,6 +12,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from node import limits
+from node.api.edge import connection as edge_connection
+from node.api.edge import unread as edge_unread
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
@@ -46,7 +48,7 @@ def ended(connection: socket.socket) -> bool:
 
 def until_disconnected(node: ServedNode, connection: socket.socket) -> None:
     eventually(lambda: metric(node, "stele_http_unread_bytes") > 0, "an answer is stuck")
-    node.advance_until(lambda: ended(connection), limits.UNREAD_TIMEOUT_S)
+    node.advance_until(lambda: ended(connection), edge_connection.UNREAD_TIMEOUT_S)
 
 
 def metric(node: ServedNode, name: str) -> float:
@@ -94,7 +96,7 @@ def test_a_backup_waits_longer_for_its_client(node: ServedNode, large: str) -> N
     with unread(node.port, request, 1) as backup:
         eventually(lambda: metric(node, "stele_http_unread_bytes") > 0, "the backup waits")
         for _ in range(5):
-            node.advance(limits.UNREAD_TIMEOUT_S)
+            node.advance(edge_connection.UNREAD_TIMEOUT_S)
         assert not ended(backup)
     eventually(lambda: metric(node, "stele_http_unread_bytes") == 0, "the backup ends")
 
@@ -107,7 +109,7 @@ def test_a_client_that_reads_slowly_gets_everything(node: ServedNode, large: str
         answer = b""
         while piece := connection.recv(100_000):
             answer += piece
-            node.advance(1.5 * limits.UNREAD_TIMEOUT_S * len(piece) / DOCUMENT_SIZE_BYTES)
+            node.advance(1.5 * edge_connection.UNREAD_TIMEOUT_S * len(piece) / DOCUMENT_SIZE_BYTES)
     assert answer.count(b"HTTP/1.1 200 OK") == 4
     assert answer.count(b"a" * DOCUMENT_SIZE_BYTES) == 3
 
@@ -125,7 +127,7 @@ def test_small_answers_that_nobody_reads_do_not_gather(node: ServedNode, large: 
 def test_all_unread_answers_together_have_a_bound(
     node: ServedNode, large: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "UNREAD_ANSWERS_BYTES_MAX", 5 * DOCUMENT_SIZE_BYTES)
+    monkeypatch.setattr(edge_unread, "UNREAD_ANSWERS_BYTES_MAX", 5 * DOCUMENT_SIZE_BYTES)
     before = metric(node, "stele_http_slow_readers_total")
     with ExitStack() as open_connections:
         connections = [open_connections.enter_context(unread(node.port, get(large), 20)) for _ in range(12)]

@@ -15,6 +15,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from node import limits
 from node.api.edge.starting import Opening
+from node.api.v1 import change_events, streams
 from tests.node.guarded import Guarded
 from tests.node.served import Answer, ServedNode
 from tests.waiting import eventually
@@ -207,14 +208,14 @@ def test_a_filtered_stream_shows_how_far_it_is(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node.ask("PUT", f"/v1/ledgers/{ledger}/tables/trees")
-    monkeypatch.setattr(limits, "STREAM_PROGRESS_BLOCKS", 3)
+    monkeypatch.setattr(change_events, "STREAM_PROGRESS_BLOCKS", 3)
     with streamed(node, ledger, "tables=trees") as stream:
         seqs = [put(node, ledger, key) for key in "abcdefg"]
         assert [(event["seq"], event["revisions"]) for event in stream.take(2)] == [
             (seqs[2], []),
             (seqs[5], []),
         ]
-    monkeypatch.setattr(limits, "STREAM_HEARTBEAT_S", 0.05)
+    monkeypatch.setattr(streams, "STREAM_HEARTBEAT_S", 0.05)
     with streamed(node, ledger, f"tables=trees&from={seqs[6]}") as stream:
         assert stream.next().data["seq"] == seqs[6]
         assert stream.next() == {}  # a comment
@@ -255,7 +256,7 @@ def test_what_cannot_be_streamed_is_refused(
 def test_streams_have_a_limit_and_end_with_their_clients(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "CHANGE_STREAMS_MAX", 2)
+    monkeypatch.setattr(streams, "CHANGE_STREAMS_MAX", 2)
     with streamed(node, ledger), streamed(node, ledger):
         answer = refused(node, ledger)
         assert (answer.slug, answer.json["limit"], answer.json["retryable"]) == ("stream-limit", 2, True)
@@ -263,7 +264,7 @@ def test_streams_have_a_limit_and_end_with_their_clients(
 
 
 def test_one_principal_leaves_streams_to_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CHANGE_STREAMS_MAX", 4)
+    monkeypatch.setattr(streams, "CHANGE_STREAMS_MAX", 4)
     node = Guarded(tmp_path, {"access_control": True}).start()
     with ExitStack() as opened:
         opened.callback(node.stop)

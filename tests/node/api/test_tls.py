@@ -19,11 +19,12 @@ import pytest
 
 from consensus.errors import CredentialsInvalid
 from consensus.wire import credentials
-from node import certificates, limits
+from node import certificates
 from node.access import http_tls
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
-from node.api.edge import gate, route
+from node.api.edge import connection as edge_connection
+from node.api.edge import gate, route, server, tls_site, unread
 from node.certificates import (
     Validity,
     create_client,
@@ -33,6 +34,8 @@ from node.certificates import (
     new_member,
 )
 from node.config import Peer
+from node.console import own_api
+from node.upkeep import open_files
 from node.upkeep.expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
 from stele.files import write_private
@@ -125,7 +128,7 @@ def test_a_certificate_is_as_good_as_a_token_on_every_node(cluster: list[Guarded
 def test_the_console_knows_browsers_by_their_certificates(
     cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "CONSOLE_MEMBER_TIMEOUT_S", 60.0)
+    monkeypatch.setattr(own_api, "CONSOLE_MEMBER_TIMEOUT_S", 60.0)
     node = cluster[1]
     form = urlencode({"token": node.admin}).encode()
     signed_in = node.ask("POST", "/console/sign-in", form, {"Origin": node.url})
@@ -267,7 +270,7 @@ def test_unread_answers_are_bounded_over_tls(
     for path in ("/v1/ledgers/unread", "/v1/ledgers/unread/tables/t"):
         assert first.send(first.admin, "PUT", path).status == 201
     assert first.send(first.admin, "PUT", document, {"x": "a" * 1_000_000}).status == 201
-    monkeypatch.setattr(limits, "UNREAD_ANSWERS_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(unread, "UNREAD_ANSWERS_BYTES_MAX", 1_000_000)
     leader = next(each for each in cluster if each.node.services.replica.is_leader)
     with ExitStack() as stack:
         ended = select.poll()
@@ -282,7 +285,7 @@ def test_unread_answers_are_bounded_over_tls(
         eventually(
             lambda: len(ended.poll(0)) >= 8,
             "most connections are reset",
-            within_s=limits.UNREAD_TIMEOUT_S / 2,
+            within_s=edge_connection.UNREAD_TIMEOUT_S / 2,
         )
 
 
@@ -405,13 +408,13 @@ def is_closed(connection: socket.socket) -> bool:
 def test_unfinished_handshakes_make_way_for_others(
     cluster: list[Guarded], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HANDSHAKES_MAX", 4)
+    monkeypatch.setattr(tls_site, "HANDSHAKES_MAX", 4)
     idle = [socket.create_connection(("127.0.0.1", cluster[0].port)) for _ in range(12)]
     assert cluster[0].ask("GET", "/livez").status == 200
     eventually(
         lambda: sum(map(is_closed, idle)) >= 8,
         "the oldest are closed",
-        within_s=limits.HANDSHAKE_TIMEOUT_S / 2,
+        within_s=tls_site.HANDSHAKE_TIMEOUT_S / 2,
     )
     for each in idle:
         each.close()
@@ -456,8 +459,8 @@ def test_connections_that_do_not_end_tls_are_evicted(
     cluster: list[Guarded], folder: Path, monkeypatch: pytest.MonkeyPatch, last: bytes
 ) -> None:
     node, context = cluster[0], trusting(folder)
-    monkeypatch.setattr(limits, "SLOW_CLIENT_S", 0.0)
-    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 16)
+    monkeypatch.setattr(server, "SLOW_CLIENT_S", 0.0)
+    monkeypatch.setattr(open_files, "CONNECTIONS_MAX", 16)
     with ExitStack() as stack:
         for _ in range(40):
             plain = socket.create_connection(("127.0.0.1", node.port), timeout=30)

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from node import limits
+from node.console import contents
 from node.console.contents import compare, laid_out, preview
 
 
@@ -35,18 +36,18 @@ def test_differences_are_named_by_their_place(
 
 
 def test_only_so_many_differences_are_listed() -> None:
-    many = msgspec.json.encode({str(n): n for n in range(limits.CONSOLE_CHANGES_MAX + 1)})
+    many = msgspec.json.encode({str(n): n for n in range(contents.CONSOLE_CHANGES_MAX + 1)})
     changes = compare(raw("{}"), msgspec.Raw(many))
     assert changes is not None
-    assert len(changes.listed) == limits.CONSOLE_CHANGES_MAX
+    assert len(changes.listed) == contents.CONSOLE_CHANGES_MAX
     assert changes.more
 
 
 def test_large_documents_are_cut_short_and_not_compared() -> None:
-    large = raw('{"a":"%s"}' % ("é" * limits.CONSOLE_SHOWN_SIZE_BYTES_MAX))
+    large = raw('{"a":"%s"}' % ("é" * contents.CONSOLE_SHOWN_SIZE_BYTES_MAX))
     shown = laid_out(large)
     assert not shown.whole
-    assert len(shown.text.encode()) <= limits.CONSOLE_SHOWN_SIZE_BYTES_MAX
+    assert len(shown.text.encode()) <= contents.CONSOLE_SHOWN_SIZE_BYTES_MAX
     assert compare(raw("{}"), large) is None
     assert preview(large).text == '{"a":"' + "é" * (limits.CONSOLE_PREVIEW_CHARACTERS - 6)
     assert preview(raw("{}")) == ("{}", True)

@@ -16,6 +16,7 @@ from node import limits
 from node.api.edge.gate import Gate
 from node.api.edge.route import Call
 from node.config import Peer
+from node.console import own_api
 from tests.node.served import ServedNode
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -136,14 +137,18 @@ def test_a_slash_at_the_end_of_a_path_is_removed(node: ServedNode, path: str) ->
 @pytest.mark.parametrize(
     ("limit", "value", "said"),
     [
-        ("CONNECTIONS_MAX", 2 * limits.CONSOLE_CONNECTIONS_SHARE, b"too many pages of the console"),
-        ("CONSOLE_PAGES_PER_PRINCIPAL_MAX", 2, b"2 pages already"),
+        (
+            "node.limits.CONNECTIONS_MAX",
+            2 * own_api.CONSOLE_CONNECTIONS_SHARE,
+            b"too many pages of the console",
+        ),
+        ("node.console.own_api.CONSOLE_PAGES_PER_PRINCIPAL_MAX", 2, b"2 pages already"),
     ],
 )
 def test_pages_beyond_the_bound_are_refused_until_others_end(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch, limit: str, value: int, said: bytes
 ) -> None:
-    monkeypatch.setattr(limits, limit, value)
+    monkeypatch.setattr(limit, value)
     admit, released = Gate.admit, asyncio.Event()
     waiting: list[Call] = []
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.errors import NotLeader, OutcomeUnknown, TooManyProposals
 from node import limits
 from node.ledger import committer as committing
+from node.ledger import committer as ledger_committer
 from node.ledger.committer import (
     CommandTooLarge,
     Committer,
@@ -137,7 +138,7 @@ async def test_what_is_too_large_for_one_entry_goes_in_two() -> None:
     committer = Committer(proposer, entries_in_flight_max=1)
     committer.submit(command("in flight"))
     await asyncio.sleep(0)
-    half = limits.ENTRY_SIZE_BYTES_MAX // 2
+    half = ledger_committer.ENTRY_SIZE_BYTES_MAX // 2
     await committer.submit_patiently(large(half))
     committer.submit(large(half))
     for index in range(2):

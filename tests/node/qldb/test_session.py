@@ -17,7 +17,9 @@ from consensus.errors import ReadFailed
 from node import limits
 from node.access.node_requests import NodeRequests
 from node.api.edge.route import FORWARDED, FORWARDED_KEY
-from node.qldb import commands
+from node.ledger import sessions as ledger_sessions
+from node.qldb import commands, reads
+from node.qldb import sessions as qldb_sessions
 from node.qldb.session_api import SessionCommands
 from node.qldb.sessions import DriverSessions, Open, Session
 from node.query import qldb_blocks
@@ -259,7 +261,7 @@ def test_errors_have_the_names_that_drivers_know(node: ServedNode, driver: Drive
 
 def test_sessions_without_a_transaction_make_way(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     assert node.ask("PUT", "/v1/ledgers/busy").status == 201
-    monkeypatch.setattr(limits, "QLDB_SESSIONS_MAX", 2)
+    monkeypatch.setattr(qldb_sessions, "QLDB_SESSIONS_MAX", 2)
     first, idle = Driver(node.url, "busy"), Driver(node.url, "busy")
     transaction = first.begin()
     second = Driver(node.url, "busy")
@@ -337,7 +339,7 @@ def test_the_statements_of_all_transactions_are_bounded(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Beyond the limit, the largest transaction is ended."""
-    monkeypatch.setattr(limits, "SESSIONS_SIZE_BYTES_MAX", 4_000)
+    monkeypatch.setattr(ledger_sessions, "SESSIONS_SIZE_BYTES_MAX", 4_000)
     largest, *others = [Driver(node.url, "cars").begin() for _ in range(3)]
     largest.execute("SELECT VALUE 1 FROM <<1>> AS " + "x" * 2_000)
     for transaction in others:
@@ -417,7 +419,7 @@ def test_revisions_and_tables_have_the_form_of_qldb(node: ServedNode, driver: Dr
 
 def test_a_history_is_in_order(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where pages end within a document's revisions."""
-    monkeypatch.setattr(limits, "QLDB_REVISIONS_AT_ONCE_MAX", 2)
+    monkeypatch.setattr(reads, "QLDB_REVISIONS_AT_ONCE_MAX", 2)
     driver.run("CREATE TABLE Changing")
     driver.run("INSERT INTO Changing ?", "[{n: 0}, {n: 0}]")
     for _ in range(4):

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from node import limits
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.notices import Cosigned, Wanted, encode_notice
+from node.trust import cosigning
 from node.trust.checkpoints import NO_DEMAND
 from node.trust.keys.signing_keys import CosignerKeys, next_key_file
 from stele.format.cosignature import Cosigner
@@ -336,9 +337,9 @@ def test_one_that_talks_too_much_is_cut_short_and_silences_nobody(world: World) 
     node = world["n0"]
     tree = node.checkpoints.tree(node.info, size)
     nonsense = encode_notice(Cosigned(node.info.id, size, tree.root, "\u2014 demo/n1 AAAA\n"))
-    for _ in range(10 * limits.NOTICES_WAITING_MAX):
+    for _ in range(10 * cosigning.NOTICES_WAITING_MAX):
         node.cosigning.take("n1", nonsense)
-    assert node.cosigning.notices_dropped == 9 * limits.NOTICES_WAITING_MAX
+    assert node.cosigning.notices_dropped == 9 * cosigning.NOTICES_WAITING_MAX
     at_once(world["n2"].cosigning.round())
     for _, body in world["n2"].outbox:
         node.cosigning.take("n2", body)

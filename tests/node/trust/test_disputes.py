@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node import limits
+from node.trust import disputes
 from storage.commands import Operation, Transact
 from storage.errors import JournalOutvoted
 from tests.node.cosigners import LEDGER, NODES, World, at_once
@@ -75,7 +75,7 @@ def test_when_nobody_says_who_is_right_nobody_goes_on_for_long(world: World) -> 
     follower = world["n1"].cosigning
     at_once(follower.round())
     assert len(follower.disputes.alarms()) == 1
-    world.pass_time(limits.DISPUTE_TIMEOUT_S + 1)
+    world.pass_time(disputes.DISPUTE_TIMEOUT_S + 1)
     with pytest.raises(JournalOutvoted, match="no majority says which is right"):
         at_once(follower.round())
 

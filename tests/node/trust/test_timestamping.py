@@ -22,7 +22,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from node import limits
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.trust import timestamping
 from node.trust.keys.key_rotation import add_log_key, rotate_log
@@ -363,7 +362,7 @@ def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Au
 def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "TIMESTAMP_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(timestamping, "TIMESTAMP_TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         settings = {

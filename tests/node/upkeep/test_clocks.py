@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from consensus.config import ReplicaStatus
-from node import limits
+from node.upkeep import clocks as upkeep_clocks
 from node.upkeep.clocks import Clocks, ClockUntrusted
 
 NS_PER_S = 1_000_000_000
@@ -131,7 +131,7 @@ def test_a_jump_shows_at_once_and_a_clock_that_was_set_right_is_believed_again()
 
 def test_slow_links_do_not_look_like_wrong_clocks() -> None:
     cluster = Cluster(0, 0, 0, latency_s=0.4)
-    for _ in range(limits.CLOCK_SAMPLES_KEPT + 1):
+    for _ in range(upkeep_clocks.CLOCK_SAMPLES_KEPT + 1):
         cluster.compare()
     assert cluster.dates() == [True] * 3
     assert all(abs(offset_s) < 0.5 for offset_s in cluster.machines[0].clocks.offsets_s().values())

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from node import limits
 from node.ledger.committer import Overloaded
+from node.upkeep import quotas
 from storage.commands import Operation, Transact
 from storage.outcomes import Committed
 from tests.node.served import ServedNode
@@ -42,7 +42,7 @@ def test_the_text_of_statements_counts(node: ServedNode) -> None:
 def test_releases_end_at_the_margin_and_holds_deletes_and_erasures_never(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "QUOTA_MARGIN_SIZE_BYTES_MIN", 10_000)
+    monkeypatch.setattr(quotas, "QUOTA_MARGIN_SIZE_BYTES_MIN", 10_000)
     base = f"/v1/ledgers/{node.ledger('holds')}"
     cars = f"{base}/tables/cars"
     assert node.ask("PUT", f"{cars}/documents/a", {}).status == 201

@@ -9,8 +9,8 @@ from typing import cast
 
 import pytest
 
-from node import limits
 from node.trust.checkpoints import Checkpoints
+from node.upkeep import scrubbing as upkeep_scrubbing
 from node.upkeep.scrubbing import Scrubbing
 from storage import keys
 from storage.engine import Batch
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.limits.SCRUB_ROUND_PAUSE_S", 0.001)
+    monkeypatch.setattr("node.upkeep.scrubbing.SCRUB_ROUND_PAUSE_S", 0.001)
 
 
 def filled(directory: Path) -> ServedNode:
@@ -136,7 +136,7 @@ async def test_a_large_block_is_followed_by_a_long_pause(
 
     async def pause(seconds: float) -> None:
         pauses_s.append(seconds)
-        if seconds == limits.SCRUB_ROUND_PAUSE_S:
+        if seconds == upkeep_scrubbing.SCRUB_ROUND_PAUSE_S:
             raise asyncio.CancelledError
 
     monkeypatch.setattr("node.upkeep.scrubbing.asyncio.sleep", pause)
