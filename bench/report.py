@@ -37,7 +37,7 @@ def machine(folder: Path) -> list[str]:
 
 
 def python_library() -> str:
-    """How Python is linked; a shared one makes nodes a tenth slower (docs/operating.md, "Which Python")."""
+    """How Python is linked; a shared one makes nodes a tenth slower (docs/concepts/performance.md)."""
     mapped = lines_of("/proc/self/maps")
     if not mapped:
         return "of unknown build"

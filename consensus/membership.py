@@ -8,7 +8,7 @@ A server is an id and an incarnation: 16 random bytes, drawn when its data direc
 lost its disk therefore returns as a different one. It must not use the vote of the lost one, whose votes and
 acknowledged entries it has forgotten. The leader replaces the lost server by two ordinary changes: the voter
 becomes an empty learner, and gets its vote back when it has caught up.
-docs/adr/0007-membership-and-incarnations.md says why that is safe.
+docs/internals/consensus.md says why that is safe.
 """
 
 from __future__ import annotations

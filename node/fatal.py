@@ -70,7 +70,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 cause,
                 FATAL_EXIT_CODE,
                 f"keep the data in {data_dir}, which may be the last copy, and find out from the other nodes "
-                'whether the leader was compromised (docs/operating.md, "Damage"). If the loss is right, put '
+                "whether the leader was compromised (docs/runbooks/damage.md). If the loss is right, put "
                 f"this database aside by `steled repair {data_dir} --force`: the node gets the leader's when "
                 "it is started again",
             )
@@ -84,7 +84,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 "this database aside, and the node gets another one from them when it is started again. "
                 "Repair one node at a time. If half of the voters or more have stopped like this one, repair "
                 "none of them: keep all data, and run `steled recover` on the node whose journal is right "
-                '(docs/operating.md, "Damage")',
+                "(docs/runbooks/damage.md)",
             )
         if isinstance(cause, LeftBehind):
             return Ending(

@@ -76,7 +76,7 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     options.set_paranoid_checks(True)
     # A torn record at the end of the write-ahead log is what a power cut leaves and holds nothing that
     # was acknowledged; a bad record with good ones behind it is bit rot. RocksDB's default, point in time
-    # recovery, silently drops the good ones; this mode refuses to open (docs/adr/0004).
+    # recovery, silently drops the good ones; this mode refuses to open (docs/internals/storage.md).
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_write_buffer_size(write_buffer_size_bytes)
     options.set_max_write_buffer_number(limits.WRITE_BUFFERS_MAX)

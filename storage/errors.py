@@ -97,8 +97,8 @@ class BlockBackdated(StorageError):
         super().__init__(
             f"block {seq} of ledger {ledger!r} is dated back to {at}, which would shorten a retention. If "
             "the clocks of a majority were wrong, set accept_blocks_from to the earliest time that is in "
-            'question: see docs/year.md, "All clocks were wrong". Otherwise the leader was compromised: see '
-            'docs/retention.md, "After an attack"'
+            "question: see docs/runbooks/clocks.md. Otherwise the leader was compromised: see "
+            "docs/runbooks/attack.md"
         )
 
 

@@ -18,7 +18,7 @@ MEMORY_WARM_UP_SAMPLES = 180
 """Until then the caches of a new process fill up (a few hundred MiB); only later growth is a leak."""
 MEMORY_GROWTH_BYTES_MAX = 400 << 20
 MEMORY_BYTES_MAX = 1 << 30
-"""For any process, however short-lived: all caches and buffers full (docs/operating.md)."""
+"""For any process, however short-lived: all caches and buffers full (docs/reference/limits.md)."""
 
 _PAGE_SIZE_BYTES = os.sysconf("SC_PAGE_SIZE")
 

@@ -21,7 +21,7 @@ OFFSETS_S = (-10 * _YEAR_S, -3600, -60, 60, 3600, 10 * _YEAR_S)
 class ClockSkew:
     """The wall clock of a node jumps by `offset_s` while it leads, and back when it is healed.
 
-    A node may stop itself because its clock is wrong (docs/operating.md, exit status 1). As a supervisor
+    A node may stop itself because its clock is wrong (docs/runbooks/README.md, status 1). As a supervisor
     does, heal starts it again.
     """
 

@@ -100,7 +100,7 @@ class TornWrite:
     """A node dies in the middle of a write: what it wrote since the last sync ends anywhere.
 
     The rest is not filled with zeros: file systems that keep the order of writes do not do that, and RocksDB
-    does not open such a log (docs/adr/0004-wal-recovery-mode.md). It would be corruption, like a flipped bit.
+    does not open such a log (docs/internals/storage.md). It would be corruption, like a flipped bit.
     """
 
     kind = "torn write"

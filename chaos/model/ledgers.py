@@ -289,7 +289,6 @@ class Model:
             case.refuse("invalid-header")
         if request.method == "POST" and {"If-Match", "If-None-Match"} & request.headers.keys():
             case.refuse("bad-precondition")  # The header would have no effect.
-        # In the same order as docs/api.md.
         match (request.method, *case.names):
             case "PUT", name:
                 self._put_ledger(case, name)

@@ -1,4 +1,4 @@
-"""A second implementation of the rules for names, numbers and JSON texts (docs/concepts.md)."""
+"""A second implementation of the rules for names, numbers and JSON texts (docs/concepts/data-model.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk that loses power, with RocksDB's semantics (storage/engine.py, docs/adr/0001 and 0004).
+"""A disk that loses power, with RocksDB's semantics (storage/engine.py, docs/internals/storage.md).
 
 One write-ahead log for the Raft rows, which are synced after they are written, and for the state machine's,
 which are not: a sync makes everything before it durable. After a power cut what was synced is there, and of

@@ -1,6 +1,6 @@
 """Transfers by clients of Amazon QLDB, which retry transactions like QLDB's drivers.
 
-Expected: no committed transfer is lost, and none happens twice (docs/qldb.md). Unlike a driver, a client does
+Expected: no committed transfer is lost or repeated (docs/qldb/drivers.md). Unlike a driver, a client does
 not retry after a broken connection.
 """
 

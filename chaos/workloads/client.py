@@ -248,7 +248,7 @@ class Client:
                 error = slug
                 if status < 500:
                     # A refusal does not tell whether earlier unanswered attempts were committed
-                    # (docs/api.md).
+                    # (docs/reference/errors.md).
                     return Answer(status, answer, attempts, harmless and status in _REFUSED, slug)
                 harmless = harmless and slug in _HARMLESS
             self.another_endpoint()

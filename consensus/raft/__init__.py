@@ -39,5 +39,5 @@ The state of thesis figure 3.1 is in state.py, as plain fields. Each rule has a 
                             install.py receive and install them                 chapter 5
 
 "Thesis" is Diego Ongaro, "Consensus: Bridging Theory and Practice", 2014. F1 to F12 are defects of
-PySyncObj's own log and snapshots, which docs/pysyncobj.md lists; each is named where a rule closes it.
+PySyncObj's own log and snapshots, which docs/internals/consensus.md lists; each is named at its rule.
 """

@@ -2,7 +2,7 @@
 
 PySyncObj 0.3.17 makes every transition of thesis figure 3.3: from follower to candidate to leader and back.
 It knows a single other node, which stands for the rest of the cluster: election.py counts the votes and
-reports a majority. Its log, snapshots, links and commit rule lose acknowledged writes (docs/pysyncobj.md), so
+reports a majority. Its log, snapshots, links and commit rule lose writes (docs/internals/consensus.md), so
 they are not used.
 
 Only this file imports PySyncObj and knows its private names; a test compares them with its source.

@@ -1,7 +1,7 @@
 """Mutual TLS between members: its contexts, and the member a certificate names.
 
 A member's identity is a URI in its certificate's subject alternative name, `urn:stele:<cluster>:node:<id>`
-(docs/adr/0006-mutual-tls-between-nodes.md). TLS proves that the other end holds a key that the cluster's
+(docs/internals/consensus.md). TLS proves that the other end holds a key that the cluster's
 authority certified; links.py compares the name in the certificate with the membership.
 """
 

@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node leads: nothing can be written"
-          action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+          action: "Bring back as many nodes as are needed for a majority (docs/runbooks/hosts.md, A zone is lost)"
       - alert: SteleMemberUnreachable
         expr: stele_raft_member_connected == 0 and on (job, instance) stele_raft_role{role="leader"} == 1
         for: 2m
@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A replica has signed another history of {{ $labels.ledger }}"
-          action: "Keep the data of all nodes, and compare them (docs/operating.md, Keys that sign)"
+          action: "Keep the data of all nodes, and compare them (docs/runbooks/damage.md, Journals differ)"
       - alert: SteleAlarm
         expr: stele_alarms > 0
         for: 1m
@@ -43,14 +43,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full: it accepts no writes as leader"
-          action: "Give it a larger disk (docs/year.md, A disk is full)"
+          action: "Give it a larger disk (docs/runbooks/hosts.md, A disk is full)"
       - alert: SteleDiskLow
         expr: stele_disk_free_bytes < 2 * stele_disk_reserve_bytes
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free"
-          action: "Give it a larger disk before writes are refused (docs/year.md, A disk is full)"
+          action: "Give it a larger disk before writes are refused (docs/runbooks/hosts.md, A disk is full)"
       - alert: SteleDiskFullSoon
         expr: predict_linear(stele_disk_free_bytes[6h], 86400) < 0
         for: 1h

@@ -29,14 +29,14 @@ tests:
           - exp_labels: {severity: critical, job: stele}
             exp_annotations:
               summary: "No node leads: nothing can be written"
-              action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+              action: "Bring back as many nodes as are needed for a majority (docs/runbooks/hosts.md, A zone is lost)"
       - alertname: SteleContradiction
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: critical, ledger: accounts}
             exp_annotations:
               summary: "A replica has signed another history of accounts"
-              action: "Keep the data of all nodes, and compare them (docs/operating.md, Keys that sign)"
+              action: "Keep the data of all nodes, and compare them (docs/runbooks/damage.md, Journals differ)"
       - alertname: SteleClockOff
         eval_time: 6m
         exp_alerts:
@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: critical, instance: n0}
             exp_annotations:
               summary: "The disk of n0 is nearly full: it accepts no writes as leader"
-              action: "Give it a larger disk (docs/year.md, A disk is full)"
+              action: "Give it a larger disk (docs/runbooks/hosts.md, A disk is full)"
       - {alertname: SteleErrors, eval_time: 9m, exp_alerts: []}
   - name: a second cluster, which has a leader and the same ledgers, hides nothing
     interval: 15s
@@ -77,7 +77,7 @@ tests:
           - exp_labels: {severity: critical, job: stele/default/bank}
             exp_annotations:
               summary: "No node leads: nothing can be written"
-              action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+              action: "Bring back as many nodes as are needed for a majority (docs/runbooks/hosts.md, A zone is lost)"
       - alertname: SteleUnsealed
         eval_time: 6m
         exp_alerts:
@@ -98,7 +98,7 @@ tests:
           - exp_labels: {severity: critical, job: stele}
             exp_annotations:
               summary: "No node leads: nothing can be written"
-              action: "Bring back as many nodes as are needed for a majority (docs/year.md, A zone is lost)"
+              action: "Bring back as many nodes as are needed for a majority (docs/runbooks/hosts.md, A zone is lost)"
   - name: a node is partitioned, and still scraped
     interval: 15s
     input_series:

@@ -1,4 +1,4 @@
-# Scrapes the nodes of docs/three-machines.md. The token belongs to a principal with the role auditor on the cluster:
+# Scrapes the nodes of docs/operate/install.md. The token belongs to a principal with the role auditor on the cluster:
 # stele token create prometheus --output prometheus.token; stele grant add prometheus auditor
 rule_files: [alerts.yml]
 scrape_configs:

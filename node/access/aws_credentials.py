@@ -2,7 +2,7 @@
 
 To verify a signature, a server must know the secret. It is not stored, but derived from the token's hash,
 which the cluster has, and the log's current key, which every node has and no client does
-(docs/adr/0027-aws-access-keys.md).
+(docs/internals/decisions.md).
 """
 
 from __future__ import annotations

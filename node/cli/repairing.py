@@ -1,8 +1,8 @@
 """`steled repair`: sets aside a damaged database, so that the node gets a new one.
 
-The node then rejoins as after the loss of its disk (docs/adr/0007-membership-and-incarnations.md). It has a
+The node then rejoins as after the loss of its disk (docs/internals/consensus.md). It has a
 new incarnation, and its vote counts again only once it has caught up. Until then it neither campaigns nor
-bootstraps a cluster, even if all other nodes were repaired, too (docs/adr/0015-repair.md).
+bootstraps a cluster, even if all other nodes were repaired, too (docs/runbooks/damage.md).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each block's time is later than that of every earlier block. So once a block has reached a time, reads as of
 that time are final without further work. For a later time, the leader first closes the ledger up to it, with
-a command that all replicas apply; all waiting readers share one (docs/adr/0020).
+a command that all replicas apply; all waiting readers share one (docs/internals/consensus.md).
 """
 
 from __future__ import annotations

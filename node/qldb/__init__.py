@@ -7,5 +7,5 @@ sessions          sessions and their open transactions, on the leader
 statements        runs a statement in a transaction
 outline, strand   QLDB's hashes, of a transaction's block and of the journal
 
-See docs/qldb.md for its use, and docs/adr/0030-qldb-protocol.md for the reasons behind it.
+See docs/qldb/drivers.md for its use, and docs/internals/decisions.md for the reasons behind it.
 """

@@ -48,7 +48,7 @@ _CONVERSION_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
 _EXPORTS = "/ledgers/{name}/journal-s3-exports"
 _STREAMS = "/ledgers/{name}/journal-kinesis-streams"
 _NO_EXPORTS = "exports to S3 are not supported: use stele export and stele backup"
-_NO_STREAMS = "Kinesis streams are not supported: use Stele's change streams (docs/streams.md)"
+_NO_STREAMS = "Kinesis streams are not supported: use Stele's change streams (docs/develop/streams.md)"
 
 BodyType = TypeVar("BodyType", bound=msgspec.Struct)
 

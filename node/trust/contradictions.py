@@ -1,7 +1,7 @@
 """Contradictions: cosignatures of replicas over another root than this node's.
 
 The replica's key was stolen, or it shows another history to others, or the journal of one of the two was
-altered on its disk. The signature is proof, and is stored permanently. docs/adr/0010-cosigned-checkpoints.md
+altered on its disk. The signature is proof, and is stored permanently. docs/internals/decisions.md
 describes how a node reacts, and why it neither stops nor ignores it.
 """
 

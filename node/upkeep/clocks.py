@@ -2,7 +2,7 @@
 
 Each node asks the others for their time, and corrects the answer by half of the round trip. Samples are
 relative to this node's monotonic clock, so a jump of its wall clock shows at once. A leader whose clock is
-off stops dating entries, and hands over the leadership (leadership.py, docs/adr/0020).
+off stops dating entries, and hands over the leadership (leadership.py, docs/internals/consensus.md).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The same for deleted ledgers and dropped indexes. Readers stop seeing all of them when the entry is applied.
 But the bytes are still in older Raft entries, in the write-ahead log, and in files that RocksDB has not
-rewritten. Each node clears its own in the background, and records when it has finished (docs/adr/0012). A
+rewritten. Each node clears its own in the background, and records the end (docs/internals/storage.md). A
 ledger may be deleted meanwhile, so this task refers to ledgers by number, which is never reused
 (storage/clearing.py).
 """

@@ -51,8 +51,8 @@ def check_time(at_us: int, accepted_until_us: int = 0) -> None:
             f"an erasure relies on the time {format_time(at_us)}, {ahead_us // 1_000_000} s ahead of this "
             "node's clock. If this clock is wrong, correct it. If the clocks of a majority were ahead when "
             "the contents were erased, set accept_erasures_until to the latest time that they showed: see "
-            'docs/year.md, "All clocks were wrong". Otherwise the leader was compromised: see '
-            'docs/retention.md, "After an attack"'
+            "docs/runbooks/clocks.md. Otherwise the leader was compromised: see "
+            "docs/runbooks/attack.md"
         )
 
 

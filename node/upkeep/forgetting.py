@@ -1,4 +1,4 @@
-"""Forgets old requests, whose rows serve only to repeat them (docs/adr/0034-expiring-idempotency-keys.md)."""
+"""Forgets old requests, whose rows serve only to repeat them (docs/internals/decisions.md)."""
 
 from __future__ import annotations
 

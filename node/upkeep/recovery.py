@@ -291,7 +291,7 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
         raise NotRecovered(
             f"node_id: {config.node_id} was removed from its cluster, and ids are never used again. To "
             f"recover its data, copy {config.data_dir / directory.STORE} to a node with a new id: see "
-            'docs/backup.md, "Recover from the loss of all nodes"'
+            'docs/runbooks/recovery.md, "Recover from the loss of all nodes"'
         )
     running = [each.id for each in others if _listens(each.host, each.port)]
     if running:

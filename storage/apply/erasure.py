@@ -1,7 +1,7 @@
 """Apply an erasure: delete payload and salt of revisions, and keep all that proves them.
 
 The revision's leaf keeps its commitment SHA-256(salt ‖ payload); without the salt, nobody can confirm a
-guess (docs/adr/0012). The node removes what remains in files and in the Raft log (node/upkeep/erasing.py).
+guess (docs/internals/storage.md). The node then clears its files and its Raft log (node/upkeep/erasing.py).
 """
 
 from __future__ import annotations

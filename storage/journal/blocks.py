@@ -16,7 +16,7 @@ from storage.view import Revision
 
 
 class Leaf(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A revision leaf, decoded (docs/concepts.md)."""
+    """A revision leaf, decoded (docs/reference/formats.md)."""
 
     commitment: str
     key: str

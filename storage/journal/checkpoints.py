@@ -1,7 +1,7 @@
 """Permanent rows beside the journal: checkpoints, cosignatures and contradictions.
 
 They belong to the node: apply neither reads nor writes them. A checkpoint's row is written and synced before
-any signature over it leaves the node (docs/adr/0010-cosigned-checkpoints.md).
+any signature over it leaves the node (docs/internals/decisions.md).
 """
 
 from __future__ import annotations

@@ -159,7 +159,7 @@ def _carry_erasures(own: Engine, received: Engine, state: LedgerState) -> None:
     """Counts an erasure as completed only if both nodes had completed it.
 
     Until the sender had, its files may have held erased contents, so this node clears them again
-    (docs/adr/0012).
+    (docs/internals/storage.md).
     """
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
     prefix = keys.of_ledger(b"E", state.number)

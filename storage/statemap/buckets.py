@@ -3,7 +3,7 @@
 A seal changes thousands of buckets, and the next seals change most of them again. So a seal leaves them dirty
 in memory. They are written back when they are too many or too old; clean copies stay cached while there is
 room, because the next seals would read them. Dirty buckets that are lost with the memory are recomputed from
-the journal at the next start, from the block on that the store names (docs/adr/0018).
+the journal at the next start, from the block on that the store names (docs/internals/storage.md).
 
 Stored buckets are as of different seals, but each stored row always has a place: if a stored bucket has split
 since, the buckets that hold its rows now are written together, in one batch.

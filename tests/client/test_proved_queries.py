@@ -117,7 +117,7 @@ async def test_documents_that_are_not_in_the_journal(single: Cluster, cars: str)
 
 
 async def test_documents_can_be_hidden_unless_the_query_names_them(single: Cluster, cars: str) -> None:
-    """The limit that docs/queries.md states."""
+    """The limit that docs/develop/queries.md states."""
 
     def lie(path: str, answer: dict[str, Any]) -> None:
         if path.endswith("/query"):

@@ -1,4 +1,4 @@
-"""A rolling restart, as docs/year.md describes it, while clients write."""
+"""A rolling restart, as docs/operate/restart.md describes it, while clients write."""
 
 from __future__ import annotations
 

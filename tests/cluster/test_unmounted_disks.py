@@ -9,7 +9,7 @@ from tests.waiting import eventually
 
 
 def test_founders_without_their_disks_form_no_new_cluster(tmp_path: Path) -> None:
-    # As docs/three-machines.md sets it after the first start.
+    # As docs/operate/install.md sets it after the first start.
     with Members(tmp_path, join=True).running() as members:
         eventually(
             lambda: all("not-a-member" in str(members.ask(each, "GET", "/readyz")) for each in members.http),

@@ -1,4 +1,4 @@
-"""PartiQL's public conformance suite. Where Stele differs on purpose stands here and in docs/queries.md."""
+"""PartiQL's public conformance suite. Intended differences are here and in docs/reference/partiql.md."""
 
 from __future__ import annotations
 

@@ -133,7 +133,7 @@ def test_a_deleted_log_is_refused_every_time(killed: Path, read_only: bool) -> N
 
 
 def test_an_empty_log_opens_what_was_flushed(killed: Path) -> None:
-    """docs/operating.md gives this as the last resort."""
+    """docs/runbooks/damage.md gives this as the last resort."""
     Engine(killed).close()
     log_file(killed).unlink()
     (killed / "000001.log").touch()

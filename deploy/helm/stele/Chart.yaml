@@ -1,6 +1,6 @@
 apiVersion: v2
 name: stele
-description: A replicated ledger database whose every answer can be proved
+description: A replicated ledger database whose documents can be proved
 type: application
 version: 0.2.0
 appVersion: 0.2.0

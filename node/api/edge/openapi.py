@@ -160,7 +160,7 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
         "info": {
             "title": "Stele",
             "version": version,
-            "summary": "A replicated ledger database whose every answer can be proved.",
+            "summary": "A replicated ledger database whose documents can be proved.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "tags": [{"name": name} for name in dict.fromkeys(route.tag for route in routes)],

@@ -96,7 +96,7 @@ class ApprovalBody(schemas.Strict, kw_only=True, frozen=True):
 
 
 class RefusalBody(schemas.Strict, kw_only=True, frozen=True):
-    """A refusal. `signature` is an approver's, over its statement (docs/approvals.md)."""
+    """A refusal. `signature` is an approver's, over its statement (docs/reference/formats.md)."""
 
     reason: _Reason
     signature: schemas.SignatureBody

@@ -129,7 +129,7 @@ class Health:
             raise Problem("no-margin", why)
 
     def alarms(self) -> list[Alarm]:
-        """Conditions that need an operator's attention while the node can serve (docs/alarms.md)."""
+        """Conditions that need an operator's attention while the node can serve (docs/operate/monitor.md)."""
         by_code: dict[str, Iterable[str | None]] = {
             **self.signing.alarms(),
             "timestamps-failing": self.timestamping.alarms(),

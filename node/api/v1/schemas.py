@@ -215,7 +215,7 @@ _Base64 = Annotated[str, Meta(max_length=PASSKEY_DATA_SIZE_BYTES_MAX)]
 
 
 class SignatureBody(Strict, kw_only=True, frozen=True):
-    """A signature in base64, and its verifier key (docs/approvals.md).
+    """A signature in base64, and its verifier key (docs/reference/formats.md).
 
     `authenticator_data` and `client_data`, in base64, are only for passkeys.
     """

@@ -1,4 +1,4 @@
-// Approving with a passkey (WebAuthn). docs/approvals.md has the formats.
+// Approving with a passkey (WebAuthn). docs/reference/formats.md has the formats.
 //
 // The signed statement is built from what the page shows. If the request differs from it, nothing is signed.
 

@@ -1,4 +1,4 @@
-// Signatures of authors and approvers, as in stele/verify/approvals.py. docs/approvals.md has the formats.
+// Signatures of authors and approvers, as in stele/verify/approvals.py. docs/reference/formats.md has the formats.
 
 import { Wrong, canonical, fromBase64, joined, sha256 } from "./encoding.js";
 

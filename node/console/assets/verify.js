@@ -1,6 +1,6 @@
 // The verifier of the console: checks proofs in the browser, as stele.verify does in Python.
 //
-// It trusts only the keys of a policy (trust.js), not the node. docs/verifying.md has the formats.
+// It trusts only the keys of a policy (trust.js), not the node. docs/reference/formats.md has the formats.
 
 import { Wrong, canonical, fromBase64, hexOf, joined, sha256 } from "./encoding.js";
 import { checkApproved, checkSignatures } from "./signatures.js";

@@ -70,7 +70,7 @@ def outdated_setting(field: str, setting: Path | None, in_use: object) -> list[s
         return [
             f"{field} names a key in hardware, but the key in use is in a file of the data directory; rotate "
             "to the key in hardware, or, if it is the same key, move that file away and restart the node "
-            "(docs/hardware-keys.md)"
+            "(docs/operate/hsm.md)"
         ]
     if KeyUri.parse(str(setting)).names(in_use.uri):
         return []

@@ -15,7 +15,7 @@ from stele.client import BlockingLedger, Erasure, ErasureReplica
 
 WAIT_S_DEFAULT = 120.0
 VERSIONS_MAX = 1_000
-"""The server's limit for one request (docs/operating.md, "Limits")."""
+"""The server's limit for one request (docs/reference/limits.md)."""
 
 REPLICA_COLUMNS = ("id", "complete", "completed_at", "waiting_for")
 

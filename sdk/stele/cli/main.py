@@ -17,7 +17,7 @@ from stele.cli.usage_errors import describe_usage
 
 HELP_FLAGS = ("--help", "-h")
 
-HELP = """The command line of Stele, a ledger database whose every answer can be proved.
+HELP = """The command line of Stele, a ledger database whose documents can be proved.
 
 Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 refused by the state of the ledger, 5 unavailable,
 6 VERIFICATION FAILED, 7 not permitted, 130 interrupted.

@@ -22,7 +22,7 @@ def usage(
     """Show the storage used by each ledger, or by each table of one.
 
     It counts the contents of all revisions, as JSON without spaces. A quota limits the sum of contents and
-    blocks. A node's disk needs about twice as much (docs/operating.md).
+    blocks. A node's disk needs about twice as much (docs/operate/disk.md).
 
     Parameters
     ----------

@@ -1,6 +1,6 @@
 """The state map: a Merkle tree with one row for every document key.
 
-It is a quaternary Merkle tree of rows by key hash (docs/concepts.md, "The state map"; docs/adr/0017). A
+It is a quaternary Merkle tree of rows by key hash (docs/reference/formats.md). A
 node at depth d (an even number of bits) covers all keys whose hash begins with its d bits:
 
 - without rows, it is 32 zero bytes;

@@ -88,7 +88,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     def number(self, seq: int, prev_seq: int | None) -> int | None:
         """The block that created the table, given the blocks of this revision and the previous one.
 
-        The entry omits it if it is `seq` or, in a drop, `prev_seq` (docs/adr/0002-table-ids.md).
+        The entry omits it if it is `seq` or, in a drop, `prev_seq` (docs/internals/decisions.md).
         """
         if self.created_seq is not None:
             return self.created_seq

@@ -1,6 +1,6 @@
 """The independent verifier of proofs, receipts and whole journals.
 
-It trusts no server. It shares no code with what creates proofs: it has its own hashing, tree, state map and
+It trusts no server. It shares formats and rules with nodes, but has its own hashing, tree, state map and
 note parsing. Every failure raises a `VerificationError`.
 """
 

@@ -1,7 +1,7 @@
 """Verify a server's statements about a document, under a trust policy.
 
 `ProofVerifier` has a method for each kind of statement: the current revision or its absence, one version, the
-revision as of a block, the complete history, a block. docs/concepts.md says what cosigners add, and what
+revision as of a block, the complete history, a block. docs/concepts/proofs.md says what proofs show, and what
 remains unproved.
 """
 

@@ -1,6 +1,6 @@
 """Receipts: JSON files that prove a fact about a ledger under a trust policy.
 
-A receipt can be verified years later, without any server. docs/verifying.md describes the format.
+A receipt can be verified years later, without any server. docs/reference/formats.md describes the format.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Verify proofs of the state map. Implemented independently, with its own hashing.
 
-The map (docs/concepts.md, "The state map") is a quaternary Merkle tree of buckets of rows; its root is in a
+The map (docs/reference/formats.md) is a quaternary Merkle tree of buckets of rows; its root is in a
 seal's header. A proof contains one whole bucket, and thus shows which keys in its range exist and that no
 other does.
 """

@@ -1,4 +1,4 @@
-"""The defects of PySyncObj that docs/pysyncobj.md numbers: shown on the stock engine, closed on ours."""
+"""PySyncObj's defects (docs/internals/consensus.md): shown on the stock engine, closed on ours."""
 
 from __future__ import annotations
 

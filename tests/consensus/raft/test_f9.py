@@ -1,4 +1,4 @@
-"""F9 of docs/pysyncobj.md: two membership changes at once, and two leaders in one term.
+"""F9 of docs/internals/consensus.md: two membership changes at once, and two leaders in one term.
 
 PySyncObj means to allow one at a time, but never sets the index that its guard compares.
 """

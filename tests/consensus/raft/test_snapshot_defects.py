@@ -1,4 +1,4 @@
-"""The defects of PySyncObj's snapshots and compaction that docs/pysyncobj.md numbers: shown on the stock
+"""The defects of PySyncObj's snapshots and compaction (docs/internals/consensus.md): shown on the stock
 engine, closed on ours."""
 
 from __future__ import annotations

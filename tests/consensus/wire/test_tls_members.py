@@ -102,7 +102,7 @@ def test_it_runs_on_uvloop(tmp_path: Path) -> None:
 
 
 async def test_the_authority_is_replaced_while_the_cluster_works(tmp_path: Path) -> None:
-    """As docs/operating.md says: first trust both, then renew, then trust the new one only."""
+    """As docs/operate/tls.md says: first trust both, then renew, then trust the new one only."""
     async with Cluster(tmp_path, secured=True) as cluster:
         await (await cluster.leader()).propose(b"before")
         folder, members = cluster.certificates, list(cluster.machines)

@@ -81,7 +81,7 @@ def test_when_nobody_says_who_is_right_nobody_goes_on_for_long(world: World) -> 
 
 
 def test_one_stolen_key_stops_nobody(world: World) -> None:
-    """What a single replica has cosigned is an alarm, and no more (docs/adr/0010-cosigned-checkpoints.md)."""
+    """What a single replica has cosigned is an alarm, and no more (docs/internals/decisions.md)."""
     world.write()
     world.turn()
     go_astray(world, "n2")

@@ -1,6 +1,6 @@
 """Erasure and snapshots: nobody counts as clean while a copy of what was erased may be in its directory.
 
-The rules stand in docs/adr/0012-erasure.md, "With snapshots".
+The rules stand in docs/internals/storage.md, "Erasure".
 """
 
 from __future__ import annotations
