@@ -17,7 +17,6 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
-from stele.format.times import format_time
 from storage.commands import (
     Command,
     CreateIndex,
@@ -172,36 +171,10 @@ class Writer:
                 raise LedgerImporting(command.ledger)
             require(principal, "define", command.ledger)  # As for the import itself.
         if isinstance(command, CreateTable | UndropTable) and command.ledger_id == info.id:
-            refused = self._name_kept(command)
+            refused = self.store.name_refusal(command, self.stamps.now_us())
             if refused is not None:
                 return refused
         return await self.committer.submit(command)
-
-    def _name_kept(self, command: CreateTable | UndropTable) -> Refused | None:
-        """The refusal of a table that would hide a protected one from reads by name."""
-        found = self.store.protected_tables(command.ledger, command.table)
-        if not found:
-            return None
-        own = found.pop(command.table, None)
-        if isinstance(command, CreateTable):
-            present = self.store.view(command.ledger).table(command.table)
-            # Not left to `apply`, which might follow a drop that is in progress.
-            if present is not None and present.state == "active":
-                return Refused("table-exists", f"table {command.table!r} exists already")
-            if own is not None and own.until_us is not None and own.until_us > self.stamps.now_us():
-                detail = (
-                    f"the dropped table {command.table!r} keeps its contents and its name until "
-                    f'{format_time(own.until_us)}: choose another name, or run UNDROP TABLE "{own.id}"'
-                )
-                return Refused("retained", detail)
-        for name, other in found.items():
-            if other.until_us is None or other.until_us > self.stamps.now_us():
-                detail = (
-                    f"table {name!r} has a retention, holds or approval rules, and queries could take "
-                    f"{command.table!r} for it, because they ignore case: choose another name"
-                )
-                return Refused("retained", detail)
-        return None
 
     async def erase(self, command: Erase) -> Outcome:
         """Commit an erasure that ignores deletions; return its outcome, also if it was refused.
