@@ -14,11 +14,11 @@ from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
 from stele.format.times import format_time
+from stele.rules.erasure import DAY_US
 from storage.commands import EndApproval, Erase, Expiry
 from storage.errors import ClockBehind, LedgerUnknown
 from storage.limits import ERASURE_REVISIONS_MAX
 from storage.outcomes import Refused
-from storage.retention import DAY_US
 from storage.store import ExpiringTable, ExpirySearch, Store
 
 REQUEST_EXPIRY_POLL_S = 1.0

@@ -10,11 +10,11 @@ from consensus.errors import NotLeader
 from consensus.replica import Replica
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
+from stele.rules.erasure import DAY_US
 from storage.commands import ForgetRequests
 from storage.errors import LedgerUnknown
 from storage.limits import FORGET_BLOCKS_MAX
 from storage.outcomes import Refused
-from storage.retention import DAY_US
 from storage.store import LedgerInfo, Store
 
 REQUESTS_KEPT_DAYS = 32

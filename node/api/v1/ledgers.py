@@ -154,7 +154,7 @@ async def correct_time(
             seq=outcome.seq,
             at=datetime_of(outcome.at),
             tx=outcome.tx.hex(),
-            previous_at=datetime_of(parse_time(parse_header(journal.header(outcome.seq - 1)).at)),
+            previous_at=datetime_of(parse_header(journal.header(outcome.seq - 1)).at_us),
             first_seq=0 if before is None else before + 1,
         ),
         status=201,

@@ -19,12 +19,11 @@ from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.errors import InvalidName
 from stele.format.hold import Hold, release_text
 from stele.format.names import check_document_key
-from stele.rules.changes import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX
+from stele.rules.changes import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX, RETENTION_DAYS_MAX
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
 from stele.wire import retention as wire
 from storage.commands import PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
-from storage.limits import RETENTION_DAYS_MAX
 from storage.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")

@@ -11,9 +11,9 @@ from stele.format.canonical import parse_object
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS
 from stele.format.signed_write import ApprovalRule
-from stele.rules.table import Retention
+from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
-from stele.verify.catalogue import Table, TableEntry, parse_table
+from stele.verify.catalogue import parse_table
 from stele.verify.errors import VerificationError
 from stele.verify.history import CATALOGUE
 from stele.verify.key_history import KeyHistory, KeyStatement
