@@ -1,5 +1,7 @@
 """Settings, parameters and functions of the first release do what they did."""
 
+from pkgutil import resolve_name
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -83,3 +85,20 @@ def test_a_newer_store_ends_the_node_with_a_code_that_systemd_does_not_restart(t
     with Members(tmp_path, ids=["n0"]).running() as members:
         assert eventually(lambda: members.ended("n0"), "it ends") == 2
         assert "stele-store-99" in members.log("n0")
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("stele.query.parser:parse", "stele.query.syntax.parser:parse"),
+        ("stele.client.access:LedgerAccess", "stele.client.ledger_base:LedgerBase"),
+        ("stele.client.models:Hold", "stele.client:Hold"),
+        ("node.api.v1.schemas:Ledger", "stele.client:LedgerInfo"),
+        ("node.limits:BODY_TIMEOUT_S", "node.api.edge.bodies:BODY_TIMEOUT_S"),
+    ],
+)
+def test_a_moved_name_is_found_and_warns(old, new):
+    with pytest.deprecated_call():
+        assert resolve_name(old) is resolve_name(new)
+    with pytest.raises(AttributeError):
+        resolve_name(f"{old}_misspelt")

@@ -14,7 +14,9 @@ from node.api.edge.parameters import NUMBER_MAX
 from node.api.edge.problems import CONTENT_TYPE
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, JSON, Content, Route
 from node.problems import CATALOGUE, ProblemDocument
+from stele import wire
 from stele.format.api_token import KEY_ID_PATTERN
+from stele.format.deprecation import moved
 from stele.format.tiles import TILE_LEVEL_MAX
 from stele.wire.members import IS_REQUIRED
 
@@ -109,7 +111,7 @@ _IMPLIED = {
 }
 """Problems of all routes on a ledger, on a table, with a query parameter, or with a header."""
 
-_SCHEMA_NAMES = {
+SCHEMA_NAMES = {
     "Begun": "SessionBegun",
     "CheckpointPage": "Checkpoints",
     "ClusterStatus": "Cluster",
@@ -182,14 +184,20 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
     }
 
 
+def moved_to_wire(module: str) -> None:
+    """Let a module still provide its responses, under the names of their schemas."""
+    homes = (f"stele.wire.{each}" for each in wire.SUBJECTS)
+    moved(module, *homes, **{schema: name for name, schema in SCHEMA_NAMES.items()})
+
+
 def _published(components: dict[str, Any]) -> dict[str, Any]:
     """The schemas under their published names, with the members as nodes send them."""
     # A route's subclass with further members replaces the shared class of that name.
-    components = dict(sorted(components.items(), key=lambda each: each[0] not in _SCHEMA_NAMES))
+    components = dict(sorted(components.items(), key=lambda each: each[0] not in SCHEMA_NAMES))
     text = json.dumps(list(components.values()))
     # msgspec adds the module to a name that two classes have.
     names = [
-        _SCHEMA_NAMES.get(each["title"], key)
+        SCHEMA_NAMES.get(each["title"], key)
         if key.startswith("stele.wire") or "." not in key
         else each["title"]
         for key, each in components.items()
@@ -276,7 +284,7 @@ def _content(body: type[msgspec.Struct] | Content) -> dict[str, Any]:
     if isinstance(body, Content):
         return {body.media_type: {"schema": body.schema}}
     return {
-        JSON: {"schema": {"$ref": _REF_TEMPLATE.format(name=_SCHEMA_NAMES.get(body.__name__, body.__name__))}}
+        JSON: {"schema": {"$ref": _REF_TEMPLATE.format(name=SCHEMA_NAMES.get(body.__name__, body.__name__))}}
     }
 
 

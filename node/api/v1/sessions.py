@@ -15,6 +15,7 @@ from node import limits
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
+from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
 from node.api.edge.route import Call, Routes
 from node.api.edge.sender import HttpSender, stamp
@@ -351,3 +352,6 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
             ],
         )
     )
+
+
+moved_to_wire(__name__)

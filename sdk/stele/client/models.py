@@ -15,6 +15,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
+from stele import wire
 from stele.format.deprecation import moved
 from stele.format.signed_write import ApprovalRule
 
@@ -251,10 +252,4 @@ class BlockPage(msgspec.Struct, frozen=True):
     next: int | None = None
 
 
-moved(
-    __name__,
-    *(
-        f"stele.wire.{each}"
-        for each in ("ledgers", "transactions", "retention", "journal", "cluster", "access")
-    ),
-)
+moved(__name__, *(f"stele.wire.{each}" for each in wire.SUBJECTS))
