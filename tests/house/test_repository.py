@@ -103,6 +103,10 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
     assert {name.split("/")[1] for name in content if name.count("/") > 1} == {
         "format",
         "hardware",
+        "journal",
+        "load",
+        "rules",
+        "wire",
         "report",
         "verify",
         "query",

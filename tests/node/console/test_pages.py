@@ -138,7 +138,7 @@ def test_a_slash_at_the_end_of_a_path_is_removed(node: ServedNode, path: str) ->
     ("limit", "value", "said"),
     [
         (
-            "node.limits.CONNECTIONS_MAX",
+            "node.upkeep.open_files.CONNECTIONS_MAX",
             2 * own_api.CONSOLE_CONNECTIONS_SHARE,
             b"too many pages of the console",
         ),
