@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 
+from stele.format.deprecation import moved
 from storage.commands import (
     BuildIndex,
     ChangeApprovals,
@@ -131,3 +132,6 @@ def _version_of_fields(command: Command) -> int:
 
 def _is_later(condition: Condition) -> bool:
     return bool(condition.index is not None or condition.low or condition.high)
+
+
+moved(__name__, "storage.legacy")

@@ -200,11 +200,6 @@ class LedgerState:
         return "copying" if self.replayed is None else "replaying"
 
     @property
-    def is_copy(self) -> bool:
-        """Whether all blocks, seals and table changes too, come from another cluster for now."""
-        return self.phase == "copying"
-
-    @property
     def has_rules(self) -> bool:
         """Whether a table has holds or approval rules, or one ever had to keep its contents."""
         return bool(self.row.keep_days) or any(each.entry.is_protected for each in self.tables.values())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from stele.format.deprecation import moved
 from stele.format.hold import Hold
 from stele.format.signed_write import Approvals
 from stele.rules.erasure import DAY_US
@@ -30,3 +31,6 @@ def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
         return 0
     # An imported journal may have set its time back by thousands of years, and again.
     return min(max(last_at_us, row.corrected_from) + row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
+
+
+moved(__name__, "storage.legacy")

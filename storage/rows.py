@@ -225,8 +225,8 @@ class JournalEnd(msgspec.Struct, array_like=True, frozen=True):
 
     `head` is the leaf hash of the last header. The ring has the refusals from `refusals_from` to
     `refusals_to` (exclusive). `sealed` is the newest seal. No later block gets a time at or below `closed_at`
-    (microseconds since the epoch). `blocks_size_bytes` is the size of all blocks' rows. `corrections` and
-    `replayed` as in `LedgerState`.
+    (microseconds since the epoch). `blocks_size_bytes` is the size of all blocks' rows. Quotas count it, so
+    another encoding of blocks needs a protocol version. `corrections` and `replayed` as in `LedgerState`.
     """
 
     size: int

@@ -149,7 +149,7 @@ class Sealing:
         if wanted is not None and (wanted[0] != state.row.id or sealed_size >= wanted[1]):
             del self._wanted[name]
             wanted = None
-        if sealed_size == state.size or state.is_copy:
+        if sealed_size == state.size or state.phase == "copying":
             return
         if wanted is not None or state.unsealed_keys >= SEAL_KEYS:
             self._propose(name)

@@ -1,1 +1,6 @@
 """Secondary indexes: documents in the order of some of their fields."""
+
+from stele.format.deprecation import moved
+
+for _name in ("building", "erasing", "writes"):
+    moved(f"storage.index.{_name}", f"storage.apply.index_{_name}")
