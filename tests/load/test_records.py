@@ -305,3 +305,14 @@ def test_key_rules() -> None:
     rule = key_rule(None, "{a}-{#}")
     assert rule is not None
     assert (rule.fields, rule.key_of({"a": 7}, 3)) == (("a",), "7-3")
+
+
+def test_one_text_in_place_of_several_is_not_split_into_characters(tmp_path):
+    lines, _ = load(saved(tmp_path, "grade,zip\nA,1\nNA,2\n"), null="NA", text="zip")
+    assert [each["data"] for each in lines] == [{"grade": "A", "zip": "1"}, {"zip": "2"}]
+
+
+@pytest.mark.parametrize("option", ["format", "decimal", "empty"])
+def test_an_unknown_choice_is_refused(option):
+    with pytest.raises(UsageError):
+        LoadOptions(**{option: "other"})

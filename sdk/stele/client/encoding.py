@@ -286,3 +286,8 @@ def _from_numbers(value: Any, path: str) -> Any:
     if isinstance(value, Iterable):
         raise _refused(path, value, "send list(value)")
     raise _refused(path, value, "JSON has no such type; send text, or an object of its members")
+
+
+def texts_of(given: Iterable[str]) -> tuple[str, ...]:
+    """An argument that lists texts. A single text stands for itself, and not for its characters."""
+    return (given,) if isinstance(given, str) else tuple(given)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stele.client.encoding import encode_json
+from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import NotFound, SteleError
 from stele.client.proved import ProvedReads
 from stele.client.transport import Request
@@ -26,7 +26,7 @@ class Indexes(ProvedReads):
         is built in the background: `index` reports its progress. Raises Invalid, NotFound (no such table)
         and Conflict.
         """
-        body = encode_json({"name": name, "fields": list(fields), "unique": unique})
+        body = encode_json({"name": name, "fields": texts_of(fields), "unique": unique})
         return (await self._call(Request("POST", self._index_path(table), body=body))).decode(IndexInfo)
 
     async def index(self, table: str, name: str) -> IndexInfo:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from msgspec import UNSET, UnsetType
 from msgspec.structs import astuple, replace
 
-from stele.client.encoding import encode_json
+from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
 from stele.client.ledger_base import name_and_id
 from stele.client.signed_writes import SignedWrites
@@ -98,7 +98,7 @@ class Retentions(SignedWrites):
         """
         named = {"key": key, "prefix": prefix}
         body = {name: value for name, value in named.items() if value is not None}
-        signers = {"release_keys": list(release_keys), "release_quorum": release_quorum}
+        signers = {"release_keys": texts_of(release_keys), "release_quorum": release_quorum}
         name, query = name_and_id(table)
         request = Request(
             "POST",
@@ -111,7 +111,7 @@ class Retentions(SignedWrites):
         if self._trust is not None:
             proven = await self.proved_table(name)
             former = None if table in (name, proven.table) else table
-            wanted = reason, key, prefix, tuple(release_keys), release_quorum, former
+            wanted = reason, key, prefix, texts_of(release_keys), release_quorum, former
             if not any(each.id == hold.id and astuple(each)[2:] == wanted for each in proven.holds):
                 raise VerificationFailed(
                     f"table {table!r} does not have hold {hold.id} as it was sent: compare its keys, and "
@@ -172,7 +172,7 @@ class Retentions(SignedWrites):
         Conflict, NotFound, VerificationFailed.
         """
         path = f"{self._table_path(_name_of(table))}/holds/{hold}/release"
-        request = Request("POST", path, body=encode_json({"notes": list(notes)}), repeat=False)
+        request = Request("POST", path, body=encode_json({"notes": texts_of(notes)}), repeat=False)
         rules = (await self._call(request)).decode(TableRules)
         if self._trust is not None:
             proven = await self.proved_table(_name_of(table))

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import PurePath
-from typing import Literal
+from typing import Literal, get_args, get_origin, get_type_hints
 
+from stele.client.encoding import texts_of
 from stele.errors import UsageError
 from stele.load.columns import ColumnType, Empty
 
@@ -65,6 +66,17 @@ class LoadOptions:
 
     empty: Empty = "absent"
     """How to load an empty CSV cell: absent leaves the member out, null writes null."""
+
+    def __post_init__(self) -> None:
+        """Raises UsageError."""
+        for name, kind in get_type_hints(LoadOptions).items():
+            value, first = getattr(self, name), next(iter(get_args(kind)), None)
+            if get_origin(kind) is tuple:
+                object.__setattr__(self, name, texts_of(value))
+            elif Literal in (get_origin(kind), get_origin(first)) and value is not None:
+                choices = get_args(first) or get_args(kind)
+                if value not in choices:
+                    raise UsageError(f"{name} must be {' or '.join(choices)}, not {value!r}")
 
     def inferred_types(self) -> dict[str, ColumnType]:
         """The types of --inferred by column. Raises UsageError."""

@@ -10,6 +10,7 @@ import msgspec
 
 from stele.client import Conflict
 from stele.client.blocking import BlockingClient, BlockingLedger
+from stele.client.encoding import texts_of
 from stele.errors import InputError, UsageError
 from stele.journal import ImportedLedger
 from stele.observer import LOGGING, Observer, Warn
@@ -51,7 +52,7 @@ class QldbExport:
         observer: Observer = LOGGING,
     ) -> None:
         self._partial, self._json, self._observer = partial, json, observer
-        self._kept = read_digests(digests)
+        self._kept = read_digests(texts_of(digests))
         self._source = ExportPlace(place)
         self._listing = listing = list_export(self._source)
         if not json and any(each.item.name.endswith(".json") for each in listing.files):
