@@ -22,5 +22,8 @@ class Observer(NamedTuple):
     warn: Warn = log_warning
     progress: Callable[..., AbstractContextManager[Meter]] = lambda *_, **__: nullcontext(Meter())
 
+    def __repr__(self) -> str:
+        return "Observer(…)"
+
 
 LOGGING = Observer()

@@ -280,3 +280,10 @@ def test_watch_does_not_resume_after_a_change_that_it_could_not_print(
     assert stele("document", "put", ledger, "t", "k", "{}").code == 0
     monkeypatch.setattr("stele.cli.watch.item_of", until_full)
     assert f"--after {first['position']}" in stele("watch", ledger, "--from", "0").err
+
+
+def test_a_pipe_that_breaks_off_names_the_key_to_resume(ledger):
+    process = start("bulk", ledger, "t", "-", "--key", "id", "--idempotency-key", "resume-me")
+    _, err = process.communicate(b'[{"id":1},\n{"id"', timeout=60)
+    assert process.returncode != 0
+    assert b"--idempotency-key resume-me" in err

@@ -316,3 +316,11 @@ def test_one_text_in_place_of_several_is_not_split_into_characters(tmp_path):
 def test_an_unknown_choice_is_refused(option):
     with pytest.raises(UsageError):
         LoadOptions(**{option: "other"})
+
+
+@pytest.mark.parametrize(
+    "text", ['[{"id":1},\n{"id":2},\n{"id"', '{\n"id":1}\n{\n"id":2}\n{,', '[{"id":1} 2]']
+)
+def test_a_file_that_breaks_off_yields_no_record(tmp_path, text):
+    with pytest.raises(InputError):
+        next(iter(Records(saved(tmp_path, text, "x.json"), LoadOptions(key="id"))))

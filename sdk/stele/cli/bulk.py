@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Any
 
 from cyclopts import Parameter
@@ -12,8 +13,10 @@ from stele.cli.connection import SESSION, InputArgument, Output, Session
 from stele.cli.exits import Exit, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused
+from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, OutcomeUnknown
+from stele.client.bulk_lines import Line
 from stele.client.ledger_base import idempotency_key_of
+from stele.errors import InputError
 from stele.load.options import DEFAULTS, LoadOptions
 from stele.load.records import Records
 
@@ -50,7 +53,13 @@ def bulk(
     """
     load_key, signer = idempotency_key_of(idempotency_key, expires=False), author.key()
     records = Records(file, flags, warn=complain)
-    started = False
+    started = is_sent = False
+
+    def sent(lines: Iterable[Line]) -> Iterator[Line]:
+        nonlocal is_sent
+        for line in lines:
+            is_sent = True
+            yield line
 
     def acknowledged(acknowledgements: list[Acknowledgement]) -> None:
         nonlocal started
@@ -68,7 +77,10 @@ def bulk(
             session.open() as client,
         ):
             report = client.ledger(ledger, signer=signer).bulk(
-                records.lines(source), table=table, idempotency_key=load_key, on_acknowledged=acknowledged
+                sent(records.lines(source)),
+                table=table,
+                idempotency_key=load_key,
+                on_acknowledged=acknowledged,
             )
     except BaseException as error:
         if isinstance(error, IdempotencyKeyReused) and records.inferred:
@@ -76,7 +88,9 @@ def bulk(
                 "if the line has not changed, a correction has changed the type of a CSV column: repeat the "
                 "load with the flags --inferred that it printed at first"
             )
-        if started or isinstance(error, KeyboardInterrupt):  # Lines may have been committed.
+        # Lines may be committed before their acknowledgement arrives.
+        may_have_loaded = started or (is_sent and isinstance(error, InputError | OutcomeUnknown))
+        if may_have_loaded or isinstance(error, KeyboardInterrupt):
             complain(f"what was loaded stays; repeat with {_again(load_key, records)} to load the rest")
         raise
     return _print_report(report, records, session)

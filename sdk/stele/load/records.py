@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -34,7 +35,6 @@ KEYS_WATCHED_MAX = 1_000_000
 """Keys remembered to detect records that replace each other."""
 
 ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf-16"
-_PIECE_SIZE_BYTES = 1 << 20
 _placeholders = re.compile(r"\{([^{}]+)\}")
 
 
@@ -171,10 +171,8 @@ class Records:
     def _json_lines(self, source: Source) -> Iterator[Line]:
         """JSON values in any layout: documents with a key rule, otherwise {"key", "data", …}."""
         if source.rewindable:
-            # Read all of it once, to detect invalid text before anything is loaded.
-            stream = source.begin()
-            while stream.read(_PIECE_SIZE_BYTES):
-                pass
+            # Read all of it once, to detect errors before anything is loaded.
+            deque(json_values(source.begin(), source.name), maxlen=0)
         for number, text in enumerate(json_values(source.begin(), source.name), start=1):
             if self._rule is None or not text:
                 yield text
