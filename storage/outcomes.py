@@ -51,6 +51,8 @@ RefusalReason = Literal[
     "index-invalid",
     "index-value-too-large",
     "unique-violation",
+    "constraint-violation",
+    "write-once",
 ]
 
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Literal, NamedTuple, TypeVar
 
+from stele.rules.declaration import Declaration
 from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
@@ -97,6 +98,8 @@ class TableInfo(NamedTuple):
     state: Literal["active", "dropped"]
     last_seq: int
     documents: int = 0
+    declaration: Declaration | None = None
+    write_once_seq: int | None = None
 
 
 class View:
@@ -160,9 +163,11 @@ class View:
             return None
         shown: Literal["active", "dropped"] = "active" if state.active else "dropped"
         now = self._state.tables.get(name)
-        if now is None or now.number != state.number:
-            return TableInfo(name, state.id, state.number, shown, state.number)
-        return TableInfo(name, state.id, state.number, shown, now.last_seq, now.documents)
+        use = (
+            (state.number, 0) if now is None or now.number != state.number else (now.last_seq, now.documents)
+        )
+        entry = state.entry
+        return TableInfo(name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq)
 
     def get(self, table: str, key: str) -> Revision | None:
         """The revision that the view shows, deletes included; None when there was none yet.

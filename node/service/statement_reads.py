@@ -72,6 +72,7 @@ class StatementReads:
                 # The number is that of the newest block, without the writes of an open transaction.
                 is_counted=self.transaction is None and each.last_seq <= self.view.seq,
                 is_dropped=each.state == "dropped",
+                declaration=each.declaration,
             )
             for each in tables_of(self.view)
         ]

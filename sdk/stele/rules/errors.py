@@ -8,7 +8,15 @@ from typing import Literal
 from stele.format.signed_write import ApprovalRule
 
 Code = Literal[
-    "approval-required", "held", "index-exists", "malformed", "retained", "rule-refused", "table-exists"
+    "approval-required",
+    "constraint-violation",
+    "held",
+    "index-exists",
+    "malformed",
+    "retained",
+    "rule-refused",
+    "table-exists",
+    "write-once",
 ]
 
 
@@ -32,6 +40,31 @@ class ApprovalsMissing(RuleBroken):
         fact = f"{what} needs the signatures of {rule.required} of {names}, and {missing} are missing"
         super().__init__("approval-required", fact, f"ask for them with `stele approval {ask}`")
         self.rule = rule
+
+
+class DeclarationInvalid(RuleBroken):
+    """No table can have this declaration."""
+
+    def __init__(self, fact: str) -> None:
+        super().__init__("rule-refused", fact)
+
+
+class ConstraintViolated(RuleBroken):
+    """A document does not obey a declaration.
+
+    `field` is a path such as `legs[1].amount`. `rule` is "type", "not-null", "closed" or the name of a check.
+    The message quotes no value: replicas store it, and it would outlive an erasure.
+    """
+
+    def __init__(self, field: str, rule: str, fact: str) -> None:
+        super().__init__("constraint-violation", fact)
+        self.field = field
+        self.rule = rule
+
+    def within(self, table: str, key: str | None) -> ConstraintViolated:
+        """The same violation, with the document's place."""
+        what = "a new document" if key is None else f"document {key!r}"
+        return ConstraintViolated(self.field, self.rule, f"{what} in table {table!r}: {self.fact}")
 
 
 class Waiver(Flag):

@@ -9,6 +9,7 @@ import msgspec
 from stele.format.canonical import canonicalize
 from stele.format.hold import Hold
 from stele.format.signed_write import ApprovalRule, Approvals, Signature
+from stele.rules.declaration import Declaration
 
 
 class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,6 +47,9 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The signatures of the hold that this revision releases."""
     released_in: str | None = None
     """The id of the copy of the ledger for which these signatures were given."""
+    declaration: Declaration | None = None
+    write_once_seq: int | None = None
+    """The block after which a key of the table gets no second revision."""
 
     @property
     def is_creation(self) -> bool:
@@ -76,7 +80,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def is_protected(self) -> bool:
         """Whether a rule keeps contents from being written or erased."""
-        return bool(self.holds or self.rules or self.keep_days)
+        return bool(self.holds or self.rules or self.keep_days or self.write_once_seq)
 
     def rule(self, operation: str) -> ApprovalRule | None:
         return None if self.approvals is None else self.approvals.rule(operation)

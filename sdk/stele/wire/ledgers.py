@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from stele.query.plan.advice import Observed
+from stele.rules.declaration import Declaration
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
 
@@ -103,7 +104,11 @@ class IndexList(Response, frozen=True):
 
 
 class TableInfo(Response, frozen=True):
-    """One table. `id` is its name with the seq of the block that created it."""
+    """One table. `id` is its name with the seq of the block that created it.
+
+    `definitions` are the fields and checks of its `declaration` as in CREATE TABLE. After block
+    `write_once_seq`, no key has got a second revision.
+    """
 
     name: str
     id: str
@@ -111,6 +116,9 @@ class TableInfo(Response, frozen=True):
     created_seq: Count
     indexes: list[IndexInfo] = []
     read_seq: Omitted[ReadSeq] = -1
+    declaration: Omitted[Declaration | None] = None
+    definitions: Omitted[list[str] | None] = None
+    write_once_seq: Omitted[Count | None] = None
 
 
 class TableList(Response, frozen=True):

@@ -9,6 +9,7 @@ import msgspec
 
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
+from stele.rules.declaration import Declaration
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -55,6 +56,7 @@ class Table(msgspec.Struct, frozen=True):
     documents: int = 0
     is_counted: bool = False
     is_dropped: bool = False
+    declaration: Declaration | None = None
 
 
 def index_name(fields: Sequence[str]) -> str:
@@ -74,6 +76,8 @@ class CreateTable(msgspec.Struct, frozen=True, tag=True):
     tags: dict[str, str] = {}
     is_optional: bool = False
     """IF NOT EXISTS"""
+    declaration: Declaration | None = None
+    write_once: bool = False
 
 
 class DropTable(msgspec.Struct, frozen=True, tag=True):

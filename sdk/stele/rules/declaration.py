@@ -1,0 +1,130 @@
+"""The declaration of a table: the types of its fields, and its checks.
+
+It is part of the table's entry in the catalogue, so these forms never change.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Literal
+
+import msgspec
+
+PRECISION_MAX = 38
+FIELDS_MAX = 500
+"""Of a table, including nested ones."""
+FIELD_DEPTH_MAX = 8
+NAME_LENGTH_MAX = 128
+CHECKS_MAX = 32
+CONDITION_DEPTH_MAX = 16
+CONDITION_TERMS_MAX = 1_000
+"""Operators, fields and literals in all checks of a table."""
+CONDITION_SUMS_MAX = 8
+"""Sums in all checks of a table: each takes a pass through an array."""
+
+ION = "$ion"
+"""The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
+
+Type = Literal["STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"]
+Operator = Literal[
+    "field", "sum",
+    "number", "text", "true", "false",
+    "=", "<>", "<", "<=", ">", ">=", "in", "is-null",
+    "and", "or", "not",
+    "+", "-", "length",
+]  # fmt: skip
+
+Quote = Callable[[str], str]
+_is_plain = re.compile(r"[A-Za-z_][A-Za-z0-9_]*").fullmatch
+
+
+class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A declared field, or the elements of an array, which have no name.
+
+    An OBJECT without `fields`, and an ARRAY without `items`, may hold anything.
+    """
+
+    type: Type
+    name: str = ""
+    not_null: bool = False
+    precision: int = 0
+    scale: int = 0
+    fields: tuple[Field, ...] = ()
+    items: Field | None = None
+
+
+class Condition(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A node in the tree of a check.
+
+    "field" and "sum" have a `path` of exact names; that of a sum passes through one array. "number" and
+    "text" have a `value`: plain digits, or text, which is in the stored form if it is compared with a DATE or
+    TIMESTAMP. All others but "true" and "false" have `operands`; the first one of "in" is the value to find.
+    """
+
+    op: Operator
+    operands: tuple[Condition, ...] = ()
+    path: tuple[str, ...] = ()
+    value: str = ""
+
+
+class Check(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A condition that no document may make false. As in SQL, null passes."""
+
+    name: str
+    condition: Condition
+
+
+class Declaration(
+    msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, cache_hash=True
+):
+    """What the documents of a table must be like. `closed` refuses undeclared fields, also nested ones."""
+
+    fields: tuple[Field, ...] = ()
+    checks: tuple[Check, ...] = ()
+    closed: bool = False
+
+
+def field_named(fields: Sequence[Field], name: str) -> Field | None:
+    """The field with this name in any case. No two fields of an object differ only in case."""
+    wanted = folded(name)
+    return next((each for each in fields if folded(each.name) == wanted), None)
+
+
+def field_at(declaration: Declaration, path: Sequence[str]) -> Field | None:
+    """The declared field at a path through objects, whose names may have any case."""
+    found, fields = None, declaration.fields
+    for name in path:
+        if (found := field_named(fields, name)) is None:
+            return None
+        fields = found.fields
+    return found
+
+
+def folded(name: str) -> str:
+    """Convert A to Z to lower case. The rules for other letters vary between versions of Python."""
+    return (
+        name.lower()
+        if name.isascii()
+        else name.encode(errors="surrogatepass").lower().decode(errors="surrogatepass")
+    )
+
+
+def quoted(name: str) -> str:
+    """A name for messages."""
+    return name if _is_plain(name) else '"' + name.replace('"', '""') + '"'
+
+
+def type_text(field: Field, quote: Quote = quoted) -> str:
+    """A field's type as in CREATE TABLE, without its own NOT NULL."""
+    if field.type == "DECIMAL":
+        return f"DECIMAL({field.precision}, {field.scale})"
+    if field.fields:
+        return f"OBJECT<{', '.join(field_text(each, quote) for each in field.fields)}>"
+    return field.type if field.items is None else f"ARRAY<{field_text(field.items, quote)}>"
+
+
+def field_text(field: Field, quote: Quote = quoted) -> str:
+    """A field as in CREATE TABLE."""
+    name = f"{quote(field.name)} " if field.name else ""
+    return f"{name}{type_text(field, quote)}{' NOT NULL' if field.not_null else ''}"
