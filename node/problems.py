@@ -131,6 +131,7 @@ CATALOGUE: dict[str, Kind] = {
     "session-limit": Kind(503, "Too many transactions are open", True),
     "stream-limit": Kind(503, "This node serves too many change streams", True),
     "not-caught-up": Kind(503, "This node has not applied the block yet", True),
+    "check-incomplete": Kind(503, "The table's documents are still being checked", True),
     "not-sealed": Kind(503, "No seal covers this yet, so it cannot be proved", True),
     "not-cosigned": Kind(503, "Not enough cosigners have signed yet", True),
     "backup-running": Kind(503, "Another backup of this node is running", True),
@@ -163,6 +164,7 @@ class ProblemDocument(msgspec.Struct, kw_only=True, omit_defaults=True, rename={
     server_time: str | UnsetType = UNSET
     permission: str | UnsetType = UNSET
     kept_seq: int | UnsetType = UNSET
+    rule: str | UnsetType = UNSET
 
 
 class Members(TypedDict, total=False):
@@ -178,6 +180,7 @@ class Members(TypedDict, total=False):
     server_time: str | UnsetType
     permission: str | UnsetType
     kept_seq: int | UnsetType
+    rule: str | UnsetType
 
 
 class Problem(Exception):

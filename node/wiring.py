@@ -45,6 +45,7 @@ from node.console.pages import problem_page_for
 from node.console.routes import ROUTES as CONSOLE_ROUTES
 from node.ledger.applied import AnnouncingMachine
 from node.ledger.committer import Committer
+from node.ledger.converting import Converting
 from node.ledger.indexing import Indexing
 from node.ledger.own_ledgers import cluster_id
 from node.ledger.past import Past
@@ -163,6 +164,7 @@ class Services:
             replica,
             clock=self.clocks,
             admit=self._admit,
+            convert=Converting(store).converted,
             entries_in_flight_max=config.entries_in_flight_max,
             pending_commands_max=config.pending_commands_max,
             timeout_s=config.commit_timeout_s,
@@ -249,7 +251,7 @@ class Services:
         self.gate = gate = Gate(config, self.registry, self.node_requests, replica, self.reads, forwarder)
         self.denials = Denials()
         self.canonicalizer = Canonicalizer()
-        self.bodies = Bodies(self.canonicalizer, gate.check_again)
+        self.bodies = Bodies(self.canonicalizer, gate.check_again, store.declaration)
         leaders_view = LeadersView(config, replica, self.reads, forwarder)
         self.health = Health(
             config,

@@ -17,9 +17,11 @@ from storage.commands import (
     Command,
     Condition,
     CorrectTime,
+    CreateDeclaredTable,
     CreateIndex,
     CreateLedger,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropLedger,
     DropTable,
@@ -45,6 +47,7 @@ from storage.commands import (
     SignedRelease,
     Transact,
     UndropTable,
+    UndropWithIndexes,
 )
 from storage.legacy import version_of_block
 
@@ -81,6 +84,9 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     RequestApprovalOnce: 5,
     SeparateCopies: 6,
     RequireVersion: 6,
+    CreateDeclaredTable: 12,
+    DeclareTable: 12,
+    UndropWithIndexes: 12,
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
@@ -100,7 +106,7 @@ def _version_of_fields(command: Command) -> int:
     """The first version that knows all fields in use that a command has got since it was added."""
     match command:
         case Import():
-            return 6 if command.copy_nonce else max(map(version_of_block, command.blocks), default=0)
+            return max([6 if command.copy_nonce else 0, *map(version_of_block, command.blocks)])
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
         case Load() if command.signed and any(each.op == "delete" for each in command.operations):

@@ -18,6 +18,7 @@ from typing import ClassVar, Literal
 import msgspec
 
 from stele.format.signed_write import ApprovalRule, Signature, Signed
+from stele.rules.declaration import Declaration
 
 
 class Operation(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -92,6 +93,32 @@ class CreateTable(msgspec.Struct, array_like=True, frozen=True, tag="create-tabl
     ledger_id: bytes = b""
 
 
+class CreateDeclaredTable(CreateTable, array_like=True, frozen=True, tag="create-declared-table"):
+    declaration: Declaration | None = None
+    write_once: bool = False
+
+
+class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-table"):
+    """Replace a table's declaration, if that is still `replaced`. `table_id` as in `DropTable`.
+
+    The leader has checked the documents as of block `checked_seq`, so none may have changed since; None if
+    there was nothing to check.
+    """
+
+    ledger: str
+    table: str
+    tx: bytes
+    at: int
+    by: str
+    salt: bytes
+    ledger_id: bytes
+    table_id: str
+    declaration: Declaration | None
+    write_once: bool
+    replaced: Declaration | None
+    checked_seq: int | None
+
+
 class DropTable(msgspec.Struct, array_like=True, frozen=True, tag="drop-table"):
     """`table_id`: only the table with this id, not another one that has its name now."""
 
@@ -132,6 +159,12 @@ class CreateIndex(msgspec.Struct, array_like=True, frozen=True, tag="create-inde
     salt: bytes
     ledger_id: bytes = b""
     table_id: str = ""
+
+
+class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-with-indexes"):
+    """Restore a table, and then its unique indexes, before any write."""
+
+    indexes: tuple[CreateIndex, ...] = ()
 
 
 class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
@@ -289,7 +322,7 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
 class Load(Transact, array_like=True, frozen=True, tag="load"):
     """Lines of a bulk load: a transaction that leaves out lines instead of failing.
 
-    It leaves out deletes of documents that do not exist, and what indexes or approval rules forbid. A stream
+    It leaves out deletes of documents that do not exist, and what indexes or a table's rules forbid. A stream
     does not write to a new table with the name of one that it has written to. Logs of earlier versions have
     bulk loads as `Transact`, which does neither.
     """
@@ -505,8 +538,11 @@ Command = (
     | SetLedger
     | DropLedger
     | CreateTable
+    | CreateDeclaredTable
+    | DeclareTable
     | DropTable
     | UndropTable
+    | UndropWithIndexes
     | CreateIndex
     | DropIndex
     | SetRetention

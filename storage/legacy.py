@@ -117,13 +117,16 @@ def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
 def version_of_block(block: ImportedBlock) -> int:
     """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
 
-    Also 6 if it lacks contents: earlier versions do not check that a later block has erased them.
+    Also 6 if it lacks contents: earlier versions do not check that a later block has erased them. 12 for a
+    table with a declaration.
     """
     nonce, found = b'"nonce":', 0
     if nonce in block.information:
         found = 5
     for each in block.revisions:
         is_entry = b'"table":"$tables@0"' in each.leaf
+        if is_entry and (b'"declaration":' in each.payload or b'"write_once_seq":' in each.payload):
+            return SHARED_RULES_VERSION
         if each.erased_by is not None or (is_entry and b'"released_in":' in each.payload):
             return 6
         if nonce in each.leaf or (is_entry and (nonce in each.payload or b'"released_by":' in each.payload)):

@@ -79,7 +79,7 @@ class Committed(msgspec.Struct, array_like=True, frozen=True, tag="committed"):
 
     Operations of a bulk stream may be left out, and `versions` has those of the others. `duplicates` were
     committed before; for `overtaken`, a later line has written the document; `missing` are deletes of
-    documents that do not exist; `forbidden` are not allowed by an index or an approval rule.
+    documents that do not exist; `forbidden` are not allowed by an index or a rule of the table.
     """
 
     seq: int
@@ -104,6 +104,13 @@ class Refused(msgspec.Struct, array_like=True, frozen=True, tag="refused"):
     detail: str
     condition: int | None = None
     current_version: int | None = None
+
+
+class Violated(Refused, array_like=True, frozen=True, tag="violated"):
+    """A document does not obey its table's declaration (stele.rules.errors.ConstraintViolated)."""
+
+    field: str = ""
+    rule: str = ""
 
 
 class LedgerChanged(msgspec.Struct, array_like=True, frozen=True, tag="ledger"):

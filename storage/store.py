@@ -10,8 +10,10 @@ from typing import NamedTuple
 from stele.format.erasure import Erasure, parse_erasure
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import StateProof, key_hash
+from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
 from stele.rules.names import ProtectedTable, check_name_free, name_protection
+from stele.rules.table import IndexDefinition
 from storage import directory, keys, limits, rows
 from storage.apply.forgetting import expired_key, key_forgotten
 from storage.apply.machine import LedgerMachine
@@ -269,6 +271,19 @@ class Store:
             state.row.id, table_id, retention, holds, state.size - 1, approvals, state.row.copy_id
         )
 
+    def declaration(self, ledger: str, table: str) -> Declaration | None:
+        """The newest declaration of a table; None also if there is no such ledger or table."""
+        state = self.machine.ledgers.get(ledger)
+        found = None if state is None else state.tables.get(table)
+        return None if found is None else found.entry.declaration
+
+    def indexes_at_drop(self, ledger: str, table: str) -> tuple[IndexDefinition, ...]:
+        """The indexes that the newest table with this name had when it was last active."""
+        stem = keys.revisions_of_table(self._state(ledger).number, CATALOGUE_NUMBER) + table.encode() + b"\0"
+        changes = self.engine.scan(stem, keys.end_of(stem))
+        entries = (decode_entry(rows.decode_revision(row).payload) for _, row in changes)
+        return next((each.indexes for each in entries if each.state == "active"), ())
+
     def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
         """The refusal of a table that would hide a protected one from reads. Raises LedgerUnknown."""
         found = self.protected_tables(command.ledger, command.table)
@@ -285,7 +300,7 @@ class Store:
         return None
 
     def protected_tables(self, ledger: str, name: str) -> dict[str, ProtectedTable]:
-        """The tables with this name, in any case, that have a retention, holds or approval rules, by name.
+        """The tables with this name, in any case, that a rule protects, by name.
 
         Raises LedgerUnknown.
         """

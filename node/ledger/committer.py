@@ -146,7 +146,7 @@ class OwnClock:
 class _Pending:
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("deadline_s", "encoded", "future", "key", "streamed", "tx")
+    __slots__ = ("command", "deadline_s", "encoded", "future", "key", "streamed", "tx")
 
     def __init__(
         self,
@@ -158,6 +158,8 @@ class _Pending:
         streamed: bool,
         key: str | None,
     ) -> None:
+        self.command: Command | None = None
+        """Kept while it waits for a lock."""
         self.key = key
         self.encoded = encoded
         self.tx = tx
@@ -169,9 +171,10 @@ class _Pending:
 class Committer:
     """Commits commands on the leader, and returns their outcomes.
 
-    `admit(command)` is called for every command, and may raise CommitError to refuse it. `on_group(commands,
-    size_bytes)` is called for every entry proposed, and `on_queued` with the future outcome of every command.
-    Belongs to one event loop.
+    `admit(command)` is called for every command, and may raise CommitError to refuse it. So may
+    `convert(command)`, whose result is queued; it is called again after a wait for a lock.
+    `on_group(commands, size_bytes)` is called for every entry proposed, and `on_queued` with the future outcome
+    of every command. Belongs to one event loop.
     """
 
     def __init__(
@@ -185,6 +188,7 @@ class Committer:
         delay_s: float = limits.COMMIT_DELAY_S,
         clock: EntryClock | None = None,
         admit: Callable[[Command], None] = lambda command: None,
+        convert: Callable[[Command], Command] = lambda command: command,
         on_group: Callable[[int, int], None] = lambda commands, size_bytes: None,
         on_queued: Callable[[asyncio.Future[Any]], None] | None = None,
     ) -> None:
@@ -196,6 +200,7 @@ class Committer:
         self._delay_s = delay_s
         self._clock = clock or OwnClock()
         self._admit = admit
+        self._convert = convert
         self._on_group = on_group
         self._on_queued = on_queued
         self._loop = asyncio.get_running_loop()
@@ -248,15 +253,22 @@ class Committer:
         waiting = self.pending_commands + len(self._blocked)
         if waiting >= self._pending_commands_max:
             raise Overloaded(f"{waiting} commands wait for their commit")
-        encoded = encode_command(command)
+        encoded = self._encoded(command)
+        if self._pending_size_bytes + len(encoded) > self._pending_size_bytes_max:
+            raise Overloaded(f"{self._pending_size_bytes} bytes wait for their commit")
+        key = command.idempotency_key if isinstance(command, Transact) else None
+        future = self._enqueue(encoded, getattr(command, "tx", None), queue, key)
+        if queue is self._blocked:
+            queue[-1].command = command
+        return future
+
+    def _encoded(self, command: Command) -> bytes:
+        encoded = encode_command(self._convert(command))
         if len(encoded) > limits.COMMAND_SIZE_BYTES_MAX:
             raise CommandTooLarge(
                 f"the command has {len(encoded)} bytes, and {limits.COMMAND_SIZE_BYTES_MAX} is the limit"
             )
-        if self._pending_size_bytes + len(encoded) > self._pending_size_bytes_max:
-            raise Overloaded(f"{self._pending_size_bytes} bytes wait for their commit")
-        key = command.idempotency_key if isinstance(command, Transact) else None
-        return self._enqueue(encoded, getattr(command, "tx", None), queue, key)
+        return encoded
 
     def submit_ahead(self, command: Command) -> asyncio.Future[Outcome]:
         """As `submit`, but ahead of all other commands, and even when the queue is full.
@@ -297,6 +309,8 @@ class Committer:
                 self._let_in()
                 raise
         try:
+            if waited and self._is_blocked(command):
+                await self._unlocked.wait()
             if after is not None and after.done() and after.exception() is not None:
                 raise StreamInterrupted("the lines before these were not committed")
             check()
@@ -349,9 +363,22 @@ class Committer:
         self._locked = frozenset()
         self._unlocked.set()
         if self._blocked:
-            self._single.extend(self._blocked)
+            for item in self._blocked:
+                self._release(item)
             self._blocked.clear()
             self._schedule()
+
+    def _release(self, item: _Pending) -> None:
+        """Queue a command that has waited for a lock, under which its table may have been declared."""
+        command, item.command = item.command, None
+        self._pending_size_bytes -= len(item.encoded)
+        try:
+            item.encoded = item.encoded if command is None else self._encoded(command)
+        except CommitError as error:
+            self._fail([item], error)
+            return
+        self._pending_size_bytes += len(item.encoded)
+        self._single.append(item)
 
     def _is_blocked(self, command: Command) -> bool:
         if not self._locked or not isinstance(command, Transact):

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from node.access.roles import Principal, require
 from node.ledger.committer import Committer, CommitUnknown
@@ -27,9 +27,10 @@ from storage.commands import (
     SignedOperation,
     Transact,
     UndropTable,
+    UndropWithIndexes,
 )
 from storage.errors import LedgerImporting, LedgerUnknown
-from storage.outcomes import Committed, Outcome, Refused
+from storage.outcomes import Committed, Outcome, Refused, Violated
 from storage.store import Store
 from storage.view import View
 
@@ -174,7 +175,26 @@ class Writer:
             refused = self.store.name_refusal(command, self.stamps.now_us())
             if refused is not None:
                 return refused
+            if isinstance(command, UndropTable):
+                command = self._with_unique_indexes(command)
         return await self.committer.submit(command)
+
+    def _with_unique_indexes(self, command: UndropTable) -> UndropTable:
+        """A command that also restores the unique indexes which ended with the table, if it had any."""
+        ledger, table, _, _, at_us, by, _, ledger_id = fields = astuple(command)
+        indexes = [
+            CreateIndex(
+                ledger,
+                table,
+                each.name,
+                each.fields,
+                True,
+                *self.origin(self.stamps.transaction_id(at_us), at_us, by, ledger_id),
+            )
+            for each in self.store.indexes_at_drop(ledger, table)
+            if each.unique
+        ]
+        return replace(UndropWithIndexes(*fields), indexes=tuple(indexes)) if indexes else command
 
     async def erase(self, command: Erase) -> Outcome:
         """Commit an erasure that ignores deletions; return its outcome, also if it was refused.
@@ -263,6 +283,8 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         tx=UNSET if tx is None else tx.hex(),
         condition=UNSET if refused.condition is None else refused.condition,
         current_version=UNSET if refused.current_version is None else refused.current_version,
+        field=refused.field if isinstance(refused, Violated) else UNSET,
+        rule=refused.rule if isinstance(refused, Violated) else UNSET,
     )
 
 

@@ -25,6 +25,7 @@ from storage.commands import (
     CorrectTime,
     CreateIndex,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropTable,
     Erase,
@@ -44,7 +45,9 @@ _log = structlog.get_logger("node.disk_space")
 
 _ADDING = CreateTable | CreateIndex | BuildIndex | Transact | Import | Replay
 # Each change of a table writes all of its holds and rules again, up to 1 MiB.
-_CHANGING_RULES = SetRetention | PlaceHold | SetApprovals | DropTable | UndropTable | CorrectTime
+_CHANGING_RULES = (
+    SetRetention | DeclareTable | PlaceHold | SetApprovals | DropTable | UndropTable | CorrectTime
+)
 _FREEING = Erase | ReleaseHold | DropIndex
 
 _CHANGING_RULES_SIZE_BYTES = 256 << 20

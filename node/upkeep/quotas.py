@@ -15,6 +15,7 @@ from storage.commands import (
     Command,
     CreateIndex,
     CreateTable,
+    DeclareTable,
     ReleaseHold,
     RequestApproval,
     SetApprovals,
@@ -30,7 +31,9 @@ QUOTA_MARGIN_SIZE_BYTES_MIN = 64 << 20
 """Changes of tables and DELETE statements may exceed a ledger's quota by the quota, or by this if larger."""
 
 # Erasures, holds and drops are always admitted: writes, releases and creations bound their number.
-_CHANGING_TABLES = CreateTable | UndropTable | CreateIndex | SetRetention | SetApprovals | ReleaseHold
+_CHANGING_TABLES = (
+    CreateTable | DeclareTable | UndropTable | CreateIndex | SetRetention | SetApprovals | ReleaseHold
+)
 
 
 class QuotaExceeded(CommitError):

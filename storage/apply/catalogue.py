@@ -15,6 +15,7 @@ from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_release, release_key
 from stele.format.signed_write import Signature, SignerKey
 from stele.rules.changes import check_change, is_former
+from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
@@ -26,8 +27,10 @@ from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
 from storage.commands import (
     BuildIndex,
+    CreateDeclaredTable,
     CreateIndex,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropTable,
     Operation,
@@ -37,17 +40,17 @@ from storage.commands import (
     SetApprovals,
     SetRetention,
     UndropTable,
+    UndropWithIndexes,
 )
 from storage.errors import TableDropped
 from storage.index.change_log import NO_LOG
-from storage.index.definition import Progress
+from storage.index.definition import BEGUN, RESTORING, Progress
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, table_id
 from storage.legacy import is_twin, waived_for
 from storage.outcomes import LedgerChanged, Outcome, Refused
 
-_OfTable = (
-    DropTable | UndropTable | CreateIndex | DropIndex | SetRetention | PlaceHold | ReleaseHold | SetApprovals
-)
+_OfRules = SetRetention | PlaceHold | ReleaseHold | SetApprovals | DeclareTable
+_OfTable = DropTable | UndropTable | CreateIndex | DropIndex | _OfRules
 CatalogueChange = CreateTable | _OfTable
 _UNCHANGED = LedgerChanged(created=False)
 
@@ -58,6 +61,18 @@ def change_catalogue(
     """Applies a change of a table, its indexes or its rules, or refuses it."""
     if isinstance(command, BuildIndex):
         return _build_index(state, transition, command)
+    outcome = _change(state, transition, command)
+    if isinstance(command, UndropWithIndexes) and not isinstance(outcome, Refused):
+        for each in command.indexes:
+            if not transition.has_committed(state, each.tx):
+                _change(state, transition, each, RESTORING)
+    return outcome
+
+
+def _change(
+    state: LedgerState, transition: Transition, command: CatalogueChange, begun: Progress = BEGUN
+) -> Outcome:
+    """`begun` is the first progress of a new index."""
     table = state.tables.get(command.table)
     try:
         entry = _next_entry(state, transition, table, command)
@@ -66,6 +81,8 @@ def change_catalogue(
         before = None if table is None else table.definition
         after = Table(table_id(entry.name, entry.created_seq or state.size), entry)
         at_us = state.next_at(transition.at)
+        if entry.declaration is not None:
+            rules_of(entry.declaration)
         check_change(state.row.id.hex(), before, after, state.size, at_us, waived_for(command))
     except RuleBroken as error:
         return Refused(error.code, str(error))
@@ -77,7 +94,7 @@ def change_catalogue(
     if isinstance(command, SetApprovals) and command.signed is not None:
         signers = [SignerKey.parse(each.key) for each in command.signed.signatures]
         refused = refused or misnamed(transition, table, signers)
-    return refused or _write(state, transition, command, entry)
+    return refused or _write(state, transition, command, entry, begun)
 
 
 def _next_entry(
@@ -86,7 +103,8 @@ def _next_entry(
     """The entry that a command asks for, which the rules may yet forbid. Raises InvalidSignedWrite."""
     if isinstance(command, CreateTable):
         # Holds on former tables with this name pass to the new one.
-        return TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
+        entry = TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
+        return _declared(state, entry, command) if isinstance(command, CreateDeclaredTable) else entry
     if table is None:
         named = command.table_id if isinstance(command, UndropTable) else command.table
         return Refused("table-unknown", f"there is no table {named!r}")
@@ -99,6 +117,9 @@ def _next_entry(
             return replace(entry, state="dropped")
         case UndropTable():
             return replace(entry, state="active", undropped_seq=state.size)
+        case DeclareTable():
+            declared = _declared(state, entry, command)
+            return _UNCHANGED if declared == entry else _outdated(table, command) or declared
         case CreateIndex():
             index = IndexDefinition(command.index, state.size, command.fields, command.unique)
             return replace(entry, indexes=(*indexes, index))
@@ -133,6 +154,20 @@ def _wrong_table(table: TableState, command: _OfTable) -> Refused | None:
         return Refused("table-dropped", str(TableDropped(table.name, replaced=True)))
     if not table.active and not isinstance(command, SetRetention | PlaceHold | ReleaseHold):
         return Refused("table-dropped", f"table {command.table!r} was dropped before")
+    return None
+
+
+def _declared(
+    state: LedgerState, entry: TableEntry, command: CreateDeclaredTable | DeclareTable
+) -> TableEntry:
+    since_seq = (entry.write_once_seq or state.size) if command.write_once else None
+    return replace(entry, declaration=command.declaration, write_once_seq=since_seq)
+
+
+def _outdated(table: TableState, command: DeclareTable) -> Refused | None:
+    is_written = command.checked_seq is not None and table.last_seq > command.checked_seq
+    if is_written or table.entry.declaration != command.replaced:
+        return Refused("condition-failed", f"table {table.name!r} has changed meanwhile: try again")
     return None
 
 
@@ -179,11 +214,12 @@ def _without_hold(state: LedgerState, table: Table, command: ReleaseHold) -> Tab
 
 
 def _write(
-    state: LedgerState, transition: Transition, command: CatalogueChange, entry: TableEntry
+    state: LedgerState, transition: Transition, command: CatalogueChange, entry: TableEntry, begun: Progress
 ) -> Outcome:
     """Commits a checked entry, and begins or ends indexes as it says."""
     before = state.tables.get(entry.name)
     indexes = [] if before is None else list(before.indexes.values())
+    declared = None if before is None else before.entry.declaration
     if before is not None and before.entry.is_creation and entry.state == "dropped":
         entry = replace(entry, created_seq=None)  # See `TableEntry.number`.
     payload = entry.encode()
@@ -203,7 +239,10 @@ def _write(
             give_up(state, transition, table, index, Progress("dropped"))
     if isinstance(command, CreateIndex) and state.phase == "live":  # The end of an import begins all indexes.
         begin_indexes(state, transition, table)
+        table.indexes[command.index].progress = begun
         build(state, transition, table, table.indexes[command.index])  # A small table is done at once.
+    if isinstance(command, DeclareTable) and entry.declaration != declared:
+        redeclare(state, transition, table, declared)
     return outcome
 
 

@@ -26,6 +26,7 @@ from stele.format.signed_write import (
 from stele.format.times import format_time
 from storage import keys, limits, rows
 from storage.apply.approved import misnamed, rules_replaced
+from storage.apply.declared import violations
 from storage.apply.erasure import chosen_revisions, find_table
 from storage.apply.transition import Transition
 from storage.approval_requests import (
@@ -181,6 +182,8 @@ def _stated(
         statement = erasure_statement(ledger, table.id, wanted.key, ranges, wanted.reason, expires, nonce)
     else:
         (operation,) = wanted.operations
+        for _, violated in violations(state, transition, wanted.operations):
+            return violated
         current = transition.current(table, table.current_prefix + operation.key.encode())
         version = 0 if current is None else current.version + 1
         committed = commitment(operation.salt, operation.payload).hex()

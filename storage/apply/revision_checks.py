@@ -15,10 +15,10 @@ from stele.format.block import Header, leaf_bytes
 from stele.format.errors import FormatError
 from stele.format.names import check_document_key, check_table_name
 from stele.format.signed_write import Signature, SignerKey, encode_signed, signers_of, write_statement
+from stele.rules import writes
 from stele.rules.changes import check_change, differences, table_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken
 from stele.rules.table import TableEntry
-from stele.rules.writes import check_write
 from storage import rows
 from storage.capacity import table_refusal
 from storage.commands import ImportedRevision
@@ -67,7 +67,7 @@ def check_revision(
     legacy: Legacy,
     spend: Spend,
 ) -> None:
-    """Check a revision's content and approvals, and the change if it is of the catalogue.
+    """Check a revision's content against its table's rules, and the change if it is of the catalogue.
 
     `table` and `leaf` are from `checked_leaf`. The caller checks the version. Raises one of INVALID.
     """
@@ -95,9 +95,12 @@ def check_revision(
         statement = statement_of(state.row.id.hex(), leaf, signed.expires, signed.nonce)
         signers = signers_of(statement, signed, header.at_us)
     try:
-        check_write(table.entry, leaf.op, leaf.key, signers)
+        writes.check_write(table.entry, leaf.op, leaf.key, signers)
+        writes.check_revision(table.entry, leaf.op, leaf.key, revision.payload, is_first=leaf.version == 0)
     except ApprovalsMissing as error:
         raise BlockInvalid(f"{what}: it lacks approvals that its table required at that time") from error
+    except RuleBroken as error:
+        raise BlockInvalid(f"block {header.seq}: {error.fact}") from error
 
 
 def statement_of(ledger: str, leaf: Leaf, expires: str | None, nonce: str | None) -> bytes:

@@ -19,10 +19,11 @@ from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.merkle import EMPTY_ROOT, leaf_hash, root_of_leaves
 from stele.format.signed_write import encode_signed
 from stele.format.times import format_time
-from stele.rules.writes import restricts_writes
+from stele.rules.writes import restricts_revisions, restricts_writes
 from storage import keys, limits, rows
 from storage.apply.approved import lines_refused, write_refusal
 from storage.apply.changes import TooManyChanges
+from storage.apply.declared import violations
 from storage.apply.forgetting import key_forgotten
 from storage.apply.index_writes import changes_of, forbidden_lines, write_changes
 from storage.apply.transition import Transition
@@ -36,7 +37,7 @@ from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
 _sha256 = hashlib.sha256
-_op_of = attrgetter("op")
+_op_of, _table_of = attrgetter("op"), attrgetter("table")
 
 
 def transact(state: LedgerState, transition: Transition, command: Transact) -> Committed | Refused:
@@ -103,6 +104,8 @@ def commit(
         lines = lines_refused(state, transition, operations, signed)
         if isinstance(lines, Refused):
             return lines
+        if any(restricts_revisions(state.tables[name].entry) for name in set(map(_table_of, operations))):
+            lines |= dict(violations(state, transition, operations, lines))
         if lines:
             forbidden = tuple([(indexes[at], each) for at, each in lines.items()])
             operations = [operation for at, operation in enumerate(operations) if at not in lines]
@@ -164,14 +167,16 @@ def refusal(
         found = state.tables.get(name)
         if found is not None and found.id != table_id:
             return Refused("table-dropped", str(TableDropped(name, replaced=True)))
-    checked, deletes, has_rules = None, False, bool(command.signed)
+    checked, deletes, has_rules, is_declared = None, False, bool(command.signed), False
     for operation in operations:
         if operation.table != checked:
             checked = operation.table
             refused = _table_refusal(state, checked) or _restoring_refusal(state.tables[checked])
             if refused is not None:
                 return refused
-            has_rules = has_rules or restricts_writes(state.tables[checked].entry)
+            entry = state.tables[checked].entry
+            has_rules = has_rules or restricts_writes(entry)
+            is_declared = is_declared or restricts_revisions(entry)
         if operation.op == "delete":
             deletes = True
     if state.row.quota_size_bytes:
@@ -191,6 +196,9 @@ def refusal(
         refused = _check_condition(state, transition, command.read_seq, index, condition)
         if refused is not None:
             return refused
+    if is_declared and not isinstance(command, Load):
+        for _, violated in violations(state, transition, operations):
+            return violated
     missing = None
     if deletes and not isinstance(command, Load):
         missing = next(iter(missing_documents(state, transition, operations).values()), None)

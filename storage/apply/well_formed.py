@@ -37,6 +37,7 @@ from storage.commands import (
     RequestApproval,
     Seal,
     Transact,
+    UndropWithIndexes,
 )
 from storage.outcomes import Refused
 from storage.rows import SALT_SIZE_BYTES
@@ -76,6 +77,8 @@ def _check(command: Command) -> None:
         check_table_name(command.table)
         if len(command.salt) != SALT_SIZE_BYTES:
             raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
+        if isinstance(command, UndropWithIndexes):
+            _check_restored(command)
     elif isinstance(command, Erase):
         _check_ids(command.tx)
         check_document_key(command.key)  # `find_table` checks the table.
@@ -100,6 +103,15 @@ def _check(command: Command) -> None:
         _check_ids(command.tx)
     elif isinstance(command, BuildIndex):
         check_table_name(command.table)
+
+
+def _check_restored(command: UndropWithIndexes) -> None:
+    if len(command.indexes) > limits.INDEXES_PER_TABLE_MAX:
+        raise _Malformed(f"a table has at most {limits.INDEXES_PER_TABLE_MAX} indexes")
+    for each in command.indexes:
+        _check(each)
+        if each.table != command.table:
+            raise _Malformed("it restores an index of another table")
 
 
 def _check_ids(*ids: bytes) -> None:

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from stele.rules.declaration import Check, Condition, Declaration, Field
 from stele.rules.erasure import DAY_US
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
@@ -92,6 +93,31 @@ def index(driver):
     return driver.one(driver.create_index("cars", "by_n", "n"))
 
 
+AT_LEAST_0 = Check(
+    "n_check", Condition(">=", (Condition("field", path=("n",)), Condition("number", value="0")))
+)
+DECLARED = Declaration(
+    (Field("INT", "n", True), Field("DECIMAL", "price", precision=5, scale=2)), (AT_LEAST_0,), True
+)
+
+
+def declare(declaration=DECLARED, **settings):
+    return lambda d: d.one(d.declare("cars", declaration, **settings))
+
+
+def store(key, **document):
+    return lambda d: d.one(d.transact(d.put("cars", key, document)))
+
+
+def store_twice(driver):
+    return driver.one(driver.transact(driver.put("cars", "b", {}), driver.put("cars", "b", {})))
+
+
+def delete(driver):
+    return driver.one(driver.transact(driver.delete("cars", "a")))
+
+
+ONCE = declare(None, write_once=True)
 GUARDED = [retain(0, 100), require("erase")]
 CASES = {
     "later expiry": (GUARDED, retain(0, 200), None),
@@ -122,6 +148,24 @@ CASES = {
     "unapproved erasure": ([require("erase")], erase, "approval-required"),
     "erasure before expiry": (GUARDED, erase_after(99), "approval-required"),
     "erasure after expiry": (GUARDED, erase_after(100), None),
+    "declaration": ([], declare(), None),
+    "removed declaration": ([declare()], declare(None), None),
+    "declared put": ([declare()], store("b", n=0, price="9.50"), None),
+    "wrong type": ([declare()], store("b", n="1"), "constraint-violation"),
+    "unconverted decimal": ([declare()], store("b", n=1, price=9.5), "constraint-violation"),
+    "missing field": ([declare()], store("b"), "constraint-violation"),
+    "undeclared field": ([declare()], store("b", n=1, m=1), "constraint-violation"),
+    "failed check": ([declare()], store("b", n=-1), "constraint-violation"),
+    "first write": ([ONCE], store("b"), None),
+    "second write": ([ONCE], store("a"), "write-once"),
+    "two first writes": ([ONCE], store_twice, "write-once"),
+    "write-once delete": ([ONCE], delete, "write-once"),
+    "write after a delete": ([delete, ONCE], store("a"), "write-once"),
+    "write-once erasure": ([ONCE], erase, None),
+    "write after an erasure": ([ONCE, erase], store("a"), "write-once"),
+    "write-once switched off": ([ONCE], declare(None), "write-once"),
+    "write-once drop": ([ONCE], drop_table, None),
+    "write-once name": ([ONCE, drop_table], create, "write-once"),
 }
 """Earlier steps, the step in question, and the reason for which apply refuses it."""
 
@@ -129,6 +173,7 @@ CHECKS = (
     "catalogue.check_change",
     "catalogue.check_release",
     "approved.check_write",
+    "declared.check_revision",
     "erasure.contents_kept",
     "erasure.erasure_refusal",
 )
@@ -145,7 +190,7 @@ def prepared(folder, steps, act, version=LATEST_VERSION):
     lax = leader_of(honest, folder)
     with pytest.MonkeyPatch.context() as patch:
         for name in CHECKS:
-            patch.setattr(f"storage.apply.{name}", lambda *_: None)
+            patch.setattr(f"storage.apply.{name}", lambda *_, **__: None)
         patch.setattr("storage.apply.catalogue.is_former", lambda *_: True)
         committed(act(lax))
     return honest, lax

@@ -15,6 +15,7 @@ from storage.commands import (
     CreateIndex,
     CreateLedger,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropTable,
     Operation,
@@ -61,6 +62,11 @@ class Driver:
 
     def create_table(self, table: str) -> CreateTable:
         return CreateTable(LEDGER, table, self.random_bytes(16), self.tick(), "tester", self.random_bytes(32))
+
+    def declare(self, table, declaration, *, write_once=False, checked_seq=None):
+        present = self.store.declaration(LEDGER, table)
+        origin = self.random_bytes(16), self.tick(), "tester", self.random_bytes(32)
+        return DeclareTable(LEDGER, table, *origin, b"", "", declaration, write_once, present, checked_seq)
 
     def drop_table(self, table: str) -> DropTable:
         return DropTable(LEDGER, table, self.random_bytes(16), self.tick(), "tester", self.random_bytes(32))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -16,10 +17,12 @@ from aiohttp.http_exceptions import HttpProcessingError
 from node import limits
 from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.connection import check_client
+from node.api.edge.long_numbers import NUMBER_ERRORS, Declared, tables_named
 from node.api.edge.parameters import field_problem
 from node.api.edge.route import Call
 from node.problems import Problem
 from stele.format.errors import CanonicalError
+from stele.rules.declaration import Declaration
 
 BODY_TIMEOUT_S = 30.0
 """The longest pause within a request body. Nothing of an incomplete body is written."""
@@ -57,7 +60,13 @@ class Bodies:
     is dropped.
     """
 
-    def __init__(self, canonicalizer: Canonicalizer, check_sender: Callable[[Call], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        canonicalizer: Canonicalizer,
+        check_sender: Callable[[Call], Awaitable[None]],
+        declaration_of: Callable[[str, str], Declaration | None] = lambda ledger, table: None,
+    ) -> None:
+        self._declaration_of = declaration_of
         self._check_sender = check_sender
         """Called after a wait for a body, or for its canonical form. May raise Problem."""
 
@@ -67,21 +76,31 @@ class Bodies:
         self._arriving: dict[Call, asyncio.Timeout] = {}
         """Bodies that wait for their next bytes, the longest wait first."""
 
-    async def parse(self, call: Call, kind: type[StructType]) -> tuple[StructType, bytes]:
+    async def parse(
+        self, call: Call, kind: type[StructType], *, writes: bool = False
+    ) -> tuple[StructType, bytes]:
         """Return the decoded body and its canonical bytes. Raises Problem.
 
         The canonical parser refuses what msgspec accepts (duplicate members, numbers that would be rounded);
-        msgspec then checks the structure. An optional body may be missing.
+        msgspec then checks the structure. An optional body may be missing. `writes`: it may have a
+        document for a table that it names.
         """
         body = await self.read(call)
         if not body and not call.route.body_required:
             body = b"{}"
-        canonical = await self.canonical(call, body, call.route.body_size_bytes_max)
+        (canonical,) = await self._parts(call, body, call.route.body_size_bytes_max, "" if writes else None)
         return _decoded(canonical, kind), canonical
 
     async def document(self, call: Call) -> bytes:
         """The document in the body, in canonical form. Raises Problem."""
-        return await self.canonical(call, await self.read(call), call.route.body_size_bytes_max)
+        text, size_bytes_max = await self.read(call), call.route.body_size_bytes_max
+        (canonical,) = await self._parts(call, text, size_bytes_max, call.named("table"), is_document=True)
+        return canonical
+
+    async def operation(self, call: Call, text: bytes, size_bytes_max: int, table: str) -> bytes:
+        """The canonical form of a write, which is to `table` unless it names one. Raises Problem."""
+        (canonical,) = await self._parts(call, text, size_bytes_max, table)
+        return canonical
 
     async def transaction(self, call: Call, kind: type[StructType]) -> tuple[StructType, list[bytes], bytes]:
         """Decode a transaction: its structure, its documents, and the whole body.
@@ -90,7 +109,7 @@ class Bodies:
         Raises Problem.
         """
         size_bytes_max = call.route.body_size_bytes_max
-        parts = await self._parts(call, await self.read(call), size_bytes_max, is_transaction=True)
+        parts = await self._parts(call, await self.read(call), size_bytes_max, "", is_transaction=True)
         canonical, outline, *documents = parts
         return _decoded(outline, kind), documents, canonical
 
@@ -100,11 +119,28 @@ class Bodies:
         return canonical
 
     async def _parts(
-        self, call: Call, text: bytes, size_bytes_max: int, *, is_transaction: bool = False
+        self,
+        call: Call,
+        text: bytes,
+        size_bytes_max: int,
+        table: str | None = None,
+        *,
+        is_transaction: bool = False,
+        is_document: bool = False,
     ) -> list[bytes]:
-        """As `canonical_parts`. Raises Problem."""
+        """As `canonical_parts`. `table` is as in `Declared`; None if nothing is written. Raises Problem."""
+        read = partial(self._canonicalizer.parts, call, text, size_bytes_max, is_transaction=is_transaction)
         try:
-            parts = await self._canonicalizer.parts(call, text, size_bytes_max, is_transaction=is_transaction)
+            try:
+                parts = await read()
+            except CanonicalError as error:
+                if table is None or error.code not in NUMBER_ERRORS:
+                    raise
+                names = {table} if is_document else tables_named(text, table)
+                found = {name: each for name in names if (each := self._declaration_of(call.names[0], name))}
+                if not found:
+                    raise
+                parts = await read(declared=Declared(found, table, is_document))
         except CanonicalError as error:
             raise document_problem(error, size_bytes_max) from error
         if len(text) > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:  # It has waited for its turn.

@@ -14,11 +14,12 @@ from typing import BinaryIO
 import msgspec
 
 from node import limits
+from node.api.edge.long_numbers import Declared, converted_body
 from stele.format.canonical import canonicalize, parse_object
 from stele.format.errors import CanonicalError
 
-_REQUEST_HEAD = struct.Struct(">?QQ")
-"""Whether the body is a transaction, the size limit, and the size."""
+_REQUEST_HEAD = struct.Struct(">?QQQ")
+"""Whether the body is a transaction, the size limit, the size, and that of the declarations after it."""
 
 _ANSWER_HEAD = struct.Struct(">?Q")
 """Whether the body is refused, and the size of the rest of the answer."""
@@ -35,15 +36,20 @@ class _Transaction(msgspec.Struct):
 _decode_transaction = msgspec.json.Decoder(_Transaction).decode
 _encode = msgspec.msgpack.encode
 _decode_parts = msgspec.msgpack.Decoder(list[bytes]).decode
+_decode_declared = msgspec.msgpack.Decoder(Declared | None).decode
 _decode_refusal = msgspec.msgpack.Decoder(tuple[str, str, str]).decode
 
 
-def canonical_parts(body: bytes, size_bytes_max: int, *, is_transaction: bool) -> list[bytes]:
+def canonical_parts(
+    body: bytes, size_bytes_max: int, *, is_transaction: bool, declared: Declared | None = None
+) -> list[bytes]:
     """The canonical form of a JSON object. Raises CanonicalError.
 
     For a transaction, two items follow: the same JSON with an empty object for each document, which is quick
-    to decode, and each document.
+    to decode, and each document. `declared` is for a body that was refused for a number.
     """
+    if declared is not None:
+        body = converted_body(body, declared)
     value, canonical = parse_object(body, size_bytes_max)
     if not is_transaction:
         return [canonical]
@@ -60,14 +66,22 @@ def canonical_parts(body: bytes, size_bytes_max: int, *, is_transaction: bool) -
 
 
 def ask(
-    requests: BinaryIO, answers: BinaryIO, body: bytes, size_bytes_max: int, *, is_transaction: bool
+    requests: BinaryIO,
+    answers: BinaryIO,
+    body: bytes,
+    size_bytes_max: int,
+    *,
+    is_transaction: bool,
+    declared: Declared | None = None,
 ) -> list[bytes]:
     """Run `canonical_parts` in the process behind these pipes. Blocks.
 
     Raises CanonicalError, and OSError or EOFError when the process has ended.
     """
-    requests.write(_REQUEST_HEAD.pack(is_transaction, size_bytes_max, len(body)))
+    declarations = _encode(declared)
+    requests.write(_REQUEST_HEAD.pack(is_transaction, size_bytes_max, len(body), len(declarations)))
     requests.write(body)
+    requests.write(declarations)
     requests.flush()
     is_refused, size_bytes = _ANSWER_HEAD.unpack(_read(answers, _ANSWER_HEAD.size))
     answer = _read(answers, size_bytes)
@@ -80,14 +94,16 @@ def serve(requests: BinaryIO, answers: BinaryIO) -> None:
     """Answer requests of `ask` until the pipe is closed."""
     while True:
         try:
-            is_transaction, size_bytes_max, size_bytes = _REQUEST_HEAD.unpack(
+            is_transaction, size_bytes_max, size_bytes, declared_size_bytes = _REQUEST_HEAD.unpack(
                 _read(requests, _REQUEST_HEAD.size)
             )
             body = _read(requests, size_bytes)
+            declared = _decode_declared(_read(requests, declared_size_bytes))
         except EOFError:
             return
         try:
-            answer = _encode(canonical_parts(body, size_bytes_max, is_transaction=is_transaction))
+            parts = canonical_parts(body, size_bytes_max, is_transaction=is_transaction, declared=declared)
+            answer = _encode(parts)
             is_refused = False
         except CanonicalError as error:
             answer = _encode((error.path, error.code, error.message))

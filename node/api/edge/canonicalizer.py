@@ -15,6 +15,7 @@ from typing import BinaryIO, cast
 from node import limits
 from node.api.edge.canonical_process import ask, canonical_parts
 from node.api.edge.connection import check_client
+from node.api.edge.long_numbers import Declared
 from node.api.edge.route import Call
 from node.background import on_thread
 from node.problems import Problem
@@ -40,7 +41,13 @@ class Canonicalizer:
         """The size of small bodies since other tasks could last run."""
 
     async def parts(
-        self, call: Call, text: bytes, size_bytes_max: int, *, is_transaction: bool = False
+        self,
+        call: Call,
+        text: bytes,
+        size_bytes_max: int,
+        *,
+        is_transaction: bool = False,
+        declared: Declared | None = None,
     ) -> list[bytes]:
         """As `canonical_parts`.
 
@@ -52,9 +59,9 @@ class Canonicalizer:
                 # Yield to other tasks, because one request may have thousands of documents.
                 self._read_size_bytes = 0
                 await asyncio.sleep(0)
-            return canonical_parts(text, size_bytes_max, is_transaction=is_transaction)
+            return canonical_parts(text, size_bytes_max, is_transaction=is_transaction, declared=declared)
         process = self._medium if len(text) <= CANONICAL_MEDIUM_SIZE_BYTES_MAX else self._large
-        parts = await process.parts(text, size_bytes_max, is_transaction=is_transaction)
+        parts = await process.parts(text, size_bytes_max, is_transaction=is_transaction, declared=declared)
         check_client(call)
         return parts
 
@@ -68,14 +75,18 @@ class _Process:
         self._turn = asyncio.Lock()
         self._process: subprocess.Popen[bytes] | None = None
 
-    async def parts(self, text: bytes, size_bytes_max: int, *, is_transaction: bool) -> list[bytes]:
+    async def parts(
+        self, text: bytes, size_bytes_max: int, *, is_transaction: bool, declared: Declared | None
+    ) -> list[bytes]:
         try:
             async with asyncio.timeout(CANONICAL_TURN_TIMEOUT_S):
                 await self._turn.acquire()
         except TimeoutError:
             raise Problem("overloaded", "too many large requests at once; nothing was written") from None
         try:
-            return await on_thread(partial(self._ask, text, size_bytes_max, is_transaction=is_transaction))
+            return await on_thread(
+                partial(self._ask, text, size_bytes_max, is_transaction=is_transaction, declared=declared)
+            )
         finally:
             self._turn.release()
 
@@ -83,12 +94,16 @@ class _Process:
         async with self._turn:
             await on_thread(self._end)
 
-    def _ask(self, text: bytes, size_bytes_max: int, *, is_transaction: bool) -> list[bytes]:
+    def _ask(
+        self, text: bytes, size_bytes_max: int, *, is_transaction: bool, declared: Declared | None
+    ) -> list[bytes]:
         for _ in range(2):  # Replace a process that has ended since the last request.
             try:
                 process = self._process = self._process or _start()
                 requests, answers = cast(BinaryIO, process.stdin), cast(BinaryIO, process.stdout)
-                return ask(requests, answers, text, size_bytes_max, is_transaction=is_transaction)
+                return ask(
+                    requests, answers, text, size_bytes_max, is_transaction=is_transaction, declared=declared
+                )
             except (OSError, EOFError):
                 self._end()
         raise Problem("overloaded", "the process that reads large requests was ended; nothing was written")

@@ -150,6 +150,8 @@ class Approvals(msgspec.Struct, kw_only=True, frozen=True):
         "table-dropped",
         "not-found",
         "already-erased",
+        "constraint-violation",
+        "write-once",
         "approval-not-needed",
         "approval-limit",
         "condition-failed",
@@ -164,7 +166,7 @@ async def post_approval(
     The change is executed with the last required signature.
     """
     (ledger,) = call.names
-    body, _ = await bodies.parse(call, ApprovalBody)
+    body, _ = await bodies.parse(call, ApprovalBody, writes=True)
     tx, at = stamp(call, writer)
     command = _command(call, writer, body.wanted, tx, at)
     expires_at = at + body.wanted.expires_in_s * 1_000_000

@@ -150,6 +150,7 @@ class _Load:
         self._call = call
         self._ledger = call.names[0]
         self._ledger_id = ledger_id
+        self._table = table
         try:
             check_table_name(table)
         except InvalidName as error:
@@ -239,7 +240,9 @@ class _Load:
 
     async def _canonical(self, line: bytes) -> bytes:
         """Canonicalize a line. Raises Problem."""
-        return await self._loads.bodies.canonical(self._call, line, limits.BULK_LINE_SIZE_BYTES_MAX)
+        return await self._loads.bodies.operation(
+            self._call, line, limits.BULK_LINE_SIZE_BYTES_MAX, self._table
+        )
 
     async def _refuse(self, problem: Problem) -> None:
         """Refuse the next line. The load ends if its sender has lost access."""

@@ -47,6 +47,8 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
         "gone",
         "condition-failed",
         "read-too-old",
+        "constraint-violation",
+        "write-once",
         "unique-violation",
         "index-value-too-large",
         "approval-required",

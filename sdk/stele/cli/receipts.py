@@ -241,6 +241,8 @@ def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
         item |= {"seq": header.seq, "at": header.at, "tx": header.tx, "revisions": header.revision_count}
     if report.proven is not None:
         item |= {"table": receipt.table, "key": receipt.key}
+        if report.proven.write_once_seq is not None:
+            item["write_once"] = f"since block {report.proven.write_once_seq}"
         for name in ("as_of_seq", "as_of"):
             if (value := getattr(receipt, name)) is not None and isinstance(value, int | str):
                 item[name] = value

@@ -34,6 +34,7 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     server_time: str | None = None
     permission: str | None = None
     kept_seq: int | None = None
+    rule: str | None = None
 
     @property
     def slug(self) -> str:
@@ -70,6 +71,18 @@ class SteleError(Exception):
 
 class Invalid(SteleError):
     """A malformed name, document or parameter, or a size over its limit. Do not retry."""
+
+
+class ConstraintViolation(Invalid):
+    """A document does not obey the declaration of its table. Nothing was written.
+
+    `field` is a path such as `legs[1].amount`. `rule` is "type", "not-null", "closed" or the name of a check.
+    """
+
+    def __init__(self, message: str, *, problem: Problem | None = None) -> None:
+        super().__init__(message, problem=problem)
+        self.field = None if problem is None else problem.field
+        self.rule = None if problem is None else problem.rule
 
 
 class Unauthenticated(SteleError):
@@ -112,6 +125,14 @@ class ConditionFailed(Conflict):
 
     `problem.condition` is the condition's index. Read again and repeat the transaction.
     """
+
+
+class UniqueViolation(Conflict):
+    """Another document has the same values in a unique index."""
+
+
+class WriteOnceViolation(Conflict):
+    """The table is write-once: its keys get no second revision, and it stays so."""
 
 
 class TransactionEnded(Conflict):
@@ -244,6 +265,9 @@ _CLASS_OF_SLUG: dict[str, type[SteleError]] = {
     "erasure-not-allowed": Conflict,
     "version-mismatch": VersionMismatch,
     "condition-failed": ConditionFailed,
+    "constraint-violation": ConstraintViolation,
+    "unique-violation": UniqueViolation,
+    "write-once": WriteOnceViolation,
     "read-too-old": ConditionFailed,
     "session-unknown": TransactionEnded,
     "session-expired": TransactionEnded,

@@ -296,7 +296,13 @@ class _Members(tuple[tuple[str, object], ...]):
     __slots__ = ()
 
 
-class _LongInteger(str):
+class LongNumber(str):
+    """The digits of a number that has no canonical form."""
+
+    __slots__ = ()
+
+
+class _LongInteger(LongNumber):
     """Digits of an integer too long to be worth converting."""
 
     __slots__ = ()
@@ -307,7 +313,7 @@ def _read_integer(text: str) -> int | _LongInteger:
     return int(text) if len(text) <= _INTEGER_TEXT_LENGTH_MAX else _LongInteger(text)
 
 
-class _RoundedNumber(str):
+class _RoundedNumber(LongNumber):
     """A number that conversion to a double would change."""
 
     __slots__ = ()
@@ -340,6 +346,32 @@ _careful_decode = json.JSONDecoder(
     parse_float=_read_fraction_carefully,
     parse_constant=_refuse_constant,
 ).decode
+
+
+def _read_all_digits(text: str) -> float | _RoundedNumber:
+    number = float(text)
+    return number if _settled_float(number) is not None and gives_back(number, text) else _RoundedNumber(text)
+
+
+def _read_object(members: list[tuple[str, object]]) -> dict[str, object] | _Members:
+    found = dict(members)
+    return found if len(found) == len(members) else _Members(members)
+
+
+_digits_decode = json.JSONDecoder(
+    object_pairs_hook=_read_object,
+    parse_int=_read_integer,
+    parse_float=_read_all_digits,
+    parse_constant=_refuse_constant,
+).decode
+
+
+def read_digits(data: bytes) -> object:
+    """Parse JSON whose numbers may have no canonical form. `canonicalize` refuses each LongNumber left.
+
+    The text must have passed `parse`, apart from its values.
+    """
+    return _digits_decode(data.decode())
 
 
 def _read(data: bytes) -> object:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.signed_write import ApprovalRule, disagreeing
+from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
 from stele.rules.table import Table, TableEntry
 
@@ -23,11 +26,15 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
         raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
     number = entry.number(seq, prev_seq)
     if entry.is_creation:
-        if entry != TableEntry(name, "active", holds=entry.holds) or entry.has_own_holds:
+        bare = replace(entry, holds=(), declaration=None, write_once_seq=None)
+        if bare != TableEntry(name, "active") or entry.has_own_holds:
             raise RuleBroken("malformed", "a new table must have no indexes, retention, holds or rules")
+        _check_write_once(bare, entry, seq)
     elif not 0 < (number or 0) <= (prev_seq or 0):
         raise RuleBroken("malformed", "no earlier revision has created the table")
     _check_rules_stay(entry)
+    if entry.declaration is not None:
+        rules_of(entry.declaration)
     return Table(f"{name}@{number}", entry)
 
 
@@ -68,11 +75,12 @@ def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> 
         raise RuleBroken("malformed", f"undropped_seq is {new.undropped_seq}, not {undropped_seq}")
     _check_holds(old, new, seq)
     _check_indexes(old, new, seq)
+    _check_write_once(old, new, seq)
     if len(changed := differences(old, new)) > 1:
         raise RuleBroken("malformed", f"a revision makes one change, not several: {', '.join(changed)}")
     if old.state == "dropped":
-        if new.approvals != old.approvals or new.indexes:
-            raise RuleBroken("malformed", "a dropped table gets no indexes or approval rules")
+        if new.approvals != old.approvals or new.indexes or "declaration" in changed:
+            raise RuleBroken("malformed", "a dropped table gets no indexes, declaration or approval rules")
     elif new.state == "dropped" and old.has_own_holds and Waiver.DROP_ON_HOLD not in waived:
         fact = f"table {old.name!r} cannot be dropped with its holds, such as {old.holds_on()[0].id}"
         raise RuleBroken("held", fact, "release them first")
@@ -87,6 +95,7 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
         *["state"] * (new.state != old.state),
         *["retention"] * (new.retention != old.retention),
         *["approval rules"] * (new.approvals != old.approvals),
+        *["declaration"] * ((new.declaration, new.write_once_seq) != (old.declaration, old.write_once_seq)),
         *sorted(f"hold {each.id}" for each in {*old.holds} ^ {*new.holds}),
         *sorted(f"index {each.name}" for each in {*old.live_indexes} ^ {*new.indexes}),
     ]
@@ -120,10 +129,20 @@ def _check_creation(before: Table | None, new: TableEntry, waived: Waiver) -> No
     if old.state == "active":
         fact = f"table {new.name!r} exists already, and cannot be replaced without being dropped"
         raise RuleBroken("table-exists", fact)
+    if old.write_once_seq is not None:
+        fact = f"the dropped table {new.name!r} is write-once, so its name cannot be used again"
+        raise RuleBroken("write-once", fact, "choose another name, or restore it with UNDROP TABLE")
     if old.has_own_holds and Waiver.DROP_ON_HOLD not in waived:
         raise RuleBroken("held", f"a dropped table {new.name!r} has holds", "release them, or undrop it")
     if list(new.holds) != [each for each in old.holds if each.table_id is not None]:
         raise RuleBroken("held", "a new table must have the same holds on former tables as the last one")
+
+
+def _check_write_once(old: TableEntry, new: TableEntry, seq: int) -> None:
+    if old.write_once_seq not in (None, new.write_once_seq):
+        raise RuleBroken("write-once", f"table {old.name!r} is write-once, which cannot be switched off")
+    if new.write_once_seq not in (old.write_once_seq, seq):
+        raise RuleBroken("malformed", "a table becomes write-once with the number of that block")
 
 
 def _check_rules_stay(entry: TableEntry) -> None:

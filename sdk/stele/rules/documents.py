@@ -17,7 +17,7 @@ from stele.rules.values import Unfit, is_stored, kind_of, stored_value, typed_va
 Document = dict[str, Any]
 Convert = Callable[[Field, Any], Any]
 
-_DECLARATIONS_CACHED = 1_024
+DECLARATIONS_CACHED = 1_024
 _BUILT_IN_RULES = ("type", "not-null", "closed")
 _decode = msgspec.json.Decoder(Document).decode
 
@@ -96,7 +96,7 @@ class DocumentRules:
         return ConstraintViolated(paths[0], check.name, f"check {quoted(check.name)} fails: {shown}")
 
 
-@lru_cache(_DECLARATIONS_CACHED)
+@lru_cache(DECLARATIONS_CACHED)
 def rules_of(declaration: Declaration) -> DocumentRules:
     """Prepare a declaration. Raises DeclarationInvalid if no table can have it."""
     return DocumentRules(declaration)
@@ -199,7 +199,7 @@ def _fault(field: Field, value: Any) -> _Violation:
         stored_value(field, value)
     except Unfit as error:
         return _unfit(field, str(error))
-    return _unfit(field, "is not in the stored form: convert a document before signing or importing it")
+    return _unfit(field, "is not in the stored form, which signed, imported and very large ones must have")
 
 
 def _check_fields(fields: Sequence[Field]) -> None:
@@ -210,8 +210,8 @@ def _check_fields(fields: Sequence[Field]) -> None:
             1 <= field.precision <= bounds.PRECISION_MAX and 0 <= field.scale <= field.precision
         ):
             raise DeclarationInvalid(
-                f"{type_text(field)} needs a precision from 1 to {bounds.PRECISION_MAX}, and a scale from 0 to "
-                "the precision"
+                f"{type_text(field)} needs a precision from 1 to {bounds.PRECISION_MAX}, and a scale from 0 "
+                "to the precision"
             )
         if (
             (field.type != "DECIMAL" and (field.precision or field.scale))

@@ -21,7 +21,8 @@ class ProtectedTable(NamedTuple):
 def name_protection(table: Table, changed_us: int, has_revisions: bool) -> ProtectedTable | None:
     """How long a table keeps its name, if at all. `changed_us` is the time of its entry."""
     entry = table.entry
-    if entry.rules or entry.has_own_holds or (entry.keep_days and entry.state == "active"):
+    is_kept = entry.keep_days and entry.state == "active"
+    if entry.rules or entry.has_own_holds or entry.write_once_seq or is_kept:
         return ProtectedTable(table.id, None)
     until_us = min(changed_us + entry.keep_days * erasure.DAY_US, erasure.END_OF_TIME_US)
     return ProtectedTable(table.id, until_us) if entry.keep_days and has_revisions else None
@@ -36,7 +37,7 @@ def check_name_free(name: str, namesakes: Mapping[str, ProtectedTable], at_us: i
     for other, (_, until_us) in namesakes.items():
         if other != name and (until_us is None or until_us > at_us):
             fact = (
-                f"table {other!r} has a retention, holds or approval rules, and queries could take "
-                f"{name!r} for it, because they ignore case"
+                f"table {other!r} is write-once or has a retention, holds or approval rules, and queries "
+                f"could take {name!r} for it, because they ignore case"
             )
             raise RuleBroken("retained", fact, "choose another name")

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import SignerKey, lacking
-from stele.rules.errors import ApprovalsMissing
+from stele.rules.documents import rules_of
+from stele.rules.errors import ApprovalsMissing, ConstraintViolated, RuleBroken
 from stele.rules.table import TableEntry
 
 
@@ -20,6 +21,27 @@ def check_write(entry: TableEntry, op: str, key: str, signers: Iterable[SignerKe
     rule = entry.rule(op)
     if rule is not None and (missing := lacking(rule, signers)):
         raise ApprovalsMissing(rule, missing, f"{op} of document {key!r} in table {entry.name!r}", op)
+
+
+def restricts_revisions(entry: TableEntry) -> bool:
+    """Whether `check_revision` can refuse anything."""
+    return entry.declaration is not None or entry.write_once_seq is not None
+
+
+def check_revision(entry: TableEntry, op: str, key: str, payload: bytes, *, is_first: bool) -> None:
+    """Check a put or delete against the table's declaration. Raises RuleBroken.
+
+    `is_first`: the key has no earlier revision. `payload` is empty if the content is erased or withheld.
+    """
+    if entry.write_once_seq is not None and not (is_first and op == "put"):
+        what = "cannot be deleted" if op != "put" else "was written before"
+        fact = f"table {entry.name!r} is write-once, and document {key!r} {what}"
+        raise RuleBroken("write-once", fact, "write a correction under a new key")
+    if entry.declaration is not None and payload:
+        try:
+            rules_of(entry.declaration).check_payload(payload)
+        except ConstraintViolated as error:
+            raise error.within(entry.name, key) from None
 
 
 def check_names(entry: TableEntry, signers: Iterable[SignerKey]) -> None:

@@ -24,7 +24,7 @@ from stele.rules.changes import check_change, is_former, released_holds
 from stele.rules.erasure import Protection
 from stele.rules.errors import Waiver
 from stele.rules.table import Retention, Table
-from stele.rules.writes import check_write, restricts_writes
+from stele.rules.writes import check_revision, check_write, restricts_revisions, restricts_writes
 from stele.verify import shape
 from stele.verify.catalogue import parse_table, rules_checked
 from stele.verify.corrections import EndedRetentions
@@ -134,7 +134,7 @@ def _check(rule: ApprovalRule, what: str, signers: Iterable[str]) -> None:
 
 
 class ApprovalHistory:
-    """Tracks the approval rules, holds and retention of all tables, and checks blocks against them."""
+    """Tracks the rules and declarations of all tables, and checks blocks against them."""
 
     def __init__(self, ledger: str, signers: Sequence[RequiredSigners] = (), first_seq: int = 0) -> None:
         """`signers`: signatures that the reader demands in addition to the tables' rules.
@@ -175,6 +175,9 @@ class ApprovalHistory:
             if restricts_writes(table.entry):
                 with rules_checked(f"signatures of version {leaf.version} of {leaf.key!r} in {leaf.table!r}"):
                     check_write(table.entry, leaf.op, leaf.key, map(SignerKey.parse, signers))
+            if restricts_revisions(table.entry):
+                with rules_checked(f"block {seq}"):
+                    check_revision(table.entry, leaf.op, leaf.key, payload, is_first=leaf.version == 0)
         for wanted in self._signers:
             wanted.check(name, leaf.key, leaf.version, seq, signers)
 

@@ -15,6 +15,7 @@ from msgspec import UNSET, UnsetType
 
 from stele.format.hold import Hold
 from stele.format.signed_write import Approvals
+from stele.rules.declaration import Declaration
 from stele.rules.table import Retention, TableEntry
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, check_approved, signers_of_leaf
@@ -30,7 +31,7 @@ from stele.verify.entry import (
     older_facts,
     revision_fact,
 )
-from stele.verify.errors import Malformed, Mismatch, UnknownForm
+from stele.verify.errors import Malformed, Mismatch, NewerFormat, UnknownForm
 from stele.verify.evidence import Evidence
 from stele.verify.history import CATALOGUE
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, TABLES_CACHED_MAX
@@ -50,7 +51,8 @@ class Proven:
     `table` is the id of the table with this name, None if there was none. `revision` is the revision in
     question, possibly a delete; None if there was none, or if a dropped table hides it. For a history,
     `older` has the revisions before `revision`, down to version 0. `approvals`, `holds` and `retention` are
-    the table's present ones, if the current revision was in question.
+    the table's present ones, if the current revision was in question. `declaration` and `write_once_seq` are
+    the table's at the moment in question.
     """
 
     checkpoint: Checkpoint
@@ -61,6 +63,8 @@ class Proven:
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
     retention: Retention | None = None
+    declaration: Declaration | None = None
+    write_once_seq: int | None = None
 
 
 class _Table(NamedTuple):
@@ -71,6 +75,21 @@ class _Table(NamedTuple):
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
     retention: Retention | None = None
+    declaration: Declaration | None = None
+    write_once_seq: int | None = None
+
+    def proven(
+        self,
+        checkpoint: Checkpoint,
+        revision: Fact | None = None,
+        older: tuple[Fact, ...] = (),
+        *,
+        is_now: bool = False,
+    ) -> Proven:
+        rules = (self.approvals, self.holds, self.retention) if is_now else (None, (), None)
+        return Proven(
+            checkpoint, self.id, self.state, revision, older, *rules, self.declaration, self.write_once_seq
+        )
 
 
 class _Known:
@@ -137,25 +156,10 @@ class ProofVerifier:
         table_id, state, *_ = found_table
         if table_id is None or state == "dropped":
             _expect_nothing(parsed.document, f"table {table!r} is {state}")
-            return Proven(
-                evidence.checkpoint,
-                table_id,
-                state,
-                None,
-                holds=found_table.holds,
-                retention=found_table.retention,
-            )
+            return found_table.proven(evidence.checkpoint, is_now=True)
         found = current_fact(evidence, parsed.document, Subject(table_id, key))
         self._check_signers(found_table, key, found)
-        return Proven(
-            evidence.checkpoint,
-            table_id,
-            state,
-            found,
-            approvals=found_table.approvals,
-            holds=found_table.holds,
-            retention=found_table.retention,
-        )
+        return found_table.proven(evidence.checkpoint, found, is_now=True)
 
     def revision(
         self, proof: object, table: str, key: str, version: int, moment: Moment | None = None
@@ -167,14 +171,14 @@ class ProofVerifier:
         """
         evidence, parsed = self._open(proof)
         found_table = self._table(evidence, parsed, table, moment)
-        table_id, state, *_ = found_table
+        table_id = found_table.id
         if table_id is None:
             _expect_nothing(parsed.document, f"there is no table {table!r}")
-            return Proven(evidence.checkpoint, None, state, None)
+            return found_table.proven(evidence.checkpoint)
         subject = Subject(table_id, key)
         found = revision_fact(evidence, parsed.document, subject, version, moment)
         self._check_signers(found_table, key, found)
-        return Proven(evidence.checkpoint, table_id, state, found)
+        return found_table.proven(evidence.checkpoint, found)
 
     def as_of(self, proof: object, table: str, key: str, moment: Moment) -> Proven:
         """The document at a moment: a revision, a delete, or nothing."""
@@ -183,10 +187,10 @@ class ProofVerifier:
         table_id, state, *_ = found_table
         if table_id is None or state == "dropped":
             _expect_nothing(parsed.document, f"table {table!r} is {state} as of {moment}")
-            return Proven(evidence.checkpoint, table_id, state, None)
+            return found_table.proven(evidence.checkpoint)
         found = fact_as_of(evidence, parsed.document, Subject(table_id, key), moment)
         self._check_signers(found_table, key, found)
-        return Proven(evidence.checkpoint, table_id, state, found)
+        return found_table.proven(evidence.checkpoint, found)
 
     def history(self, proof: object, table: str, key: str) -> Proven:
         """The newest revision of the key, and the earlier ones shown, without gaps.
@@ -195,13 +199,13 @@ class ProofVerifier:
         """
         evidence, parsed = self._open(proof)
         found_table = self._table(evidence, parsed, table, None)
-        table_id, state, *_ = found_table
+        table_id = found_table.id
         if table_id is None:
             _expect_nothing(parsed.document, f"there is no table {table!r}")
-            return Proven(evidence.checkpoint, None, state, None)
+            return found_table.proven(evidence.checkpoint)
         newest, older = history_facts(evidence, parsed.document, Subject(table_id, key))
         self._check_signers(found_table, key, newest, *older)
-        return Proven(evidence.checkpoint, table_id, state, newest, older)
+        return found_table.proven(evidence.checkpoint, newest, older)
 
     def older(
         self, proof: object, table_id: str, key: str, after: Fact
@@ -221,9 +225,9 @@ class ProofVerifier:
         Covers none of its documents.
         """
         evidence, parsed = self._open(proof)
-        table_id, state, *_ = self._table(evidence, parsed, name, None)
+        found_table = self._table(evidence, parsed, name, None)
         _expect_nothing(parsed.document, f"the proof is of table {name!r} alone")
-        return Proven(evidence.checkpoint, table_id, state, None)
+        return found_table.proven(evidence.checkpoint)
 
     def block(self, header: shape.Header, proof: BlockProof) -> Checkpoint:
         """Check that a block with this header is in the journal."""
@@ -288,11 +292,22 @@ class ProofVerifier:
         data = found.data
         if found.op != "put" or data is None or data.get("name") != name:
             raise Malformed(f"entry of table {name!r} in the catalogue", found=data)
-        shown = shape.convert(data, TableEntry, f"entry of table {name!r} in the catalogue")
+        try:
+            shown = shape.convert(data, TableEntry, f"entry of table {name!r} in the catalogue")
+        except UnknownForm as error:  # The entry is proved, so it is no forgery.
+            raise NewerFormat(error.what) from None
         table = table_of(name, shown, found.seq, found.prev_seq)
         # Signatures of rules cover the block of the previous rules, so they cannot be checked here.
         rules = None if shown.approvals is None else Approvals(shown.approvals.since, shown.approvals.rules)
-        return _Table(table.id, shown.state, rules, shown.holds, shown.retention)
+        return _Table(
+            table.id,
+            shown.state,
+            rules,
+            shown.holds,
+            shown.retention,
+            shown.declaration,
+            shown.write_once_seq,
+        )
 
     def _check_signers(self, table: _Table, key: str, *facts: Fact | None) -> None:
         """Check the signatures on revisions. Raises Unapproved."""

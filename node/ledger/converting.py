@@ -1,0 +1,54 @@
+"""Converts the unsigned documents of commands to the stored form of their tables, on the leader."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from node.ledger.committer import CommandTooLarge
+from stele.rules.conversion import stored_payload
+from storage.commands import Command, Operation, RequestApproval, Transact
+from storage.store import Store
+
+DECLARED_VALUES_MAX = 300_000
+"""Values in the documents that one command writes to declared tables, counted by their commas. Every replica
+checks each of them without a pause."""
+
+
+@dataclass
+class Converting:
+    """The last step before a command is queued, so that it follows the newest declaration."""
+
+    store: Store
+
+    def converted(self, command: Command) -> Command:
+        """The command with converted documents. Raises CommandTooLarge."""
+        if isinstance(command, Transact):
+            return self._transaction(command)
+        if isinstance(command, RequestApproval) and isinstance(command.wanted, Transact):
+            return replace(command, wanted=self._transaction(command.wanted))
+        return command
+
+    def _transaction(self, command: Transact) -> Transact:
+        changed: dict[int, Operation] = {}
+        table, declaration, values = None, None, 0
+        for index, operation in enumerate(command.operations):
+            if operation.table != table:
+                table, declaration = operation.table, self.store.declaration(command.ledger, operation.table)
+            if declaration is None or not operation.payload:
+                continue
+            values += operation.payload.count(b",")
+            if values > DECLARED_VALUES_MAX:
+                raise CommandTooLarge(
+                    f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
+                )
+            if command.signed and command.signed[index] is not None:
+                continue
+            if (payload := stored_payload(declaration, operation.payload)) is not operation.payload:
+                changed[index] = replace(operation, payload=payload)
+        if not changed:
+            return command
+        return replace(
+            command, operations=tuple([changed.get(*each) for each in enumerate(command.operations)])
+        )
