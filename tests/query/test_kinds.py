@@ -130,7 +130,6 @@ def test_functions(expression: str, expected: Any) -> None:
         ("SELECT id, year / (id - 1) AS n FROM cars", "column 17: division by zero; divide by NULLIF"),
         ("SELECT id FROM cars LIMIT NULL", "column 27: LIMIT takes a whole number from 0 on, and got NULL"),
         ("SELECT id FROM cars WHERE id = ANY (SELECT car FROM orders)", r"column 32: .* is IN \(SELECT"),
-        ("ALTER TABLE cars ADD price INT", "documents may have any fields"),
         ("""SELECT VALUE {"price": 1}""", "column 15: there is no table 'price'; a text is in single quotes"),
         ("SELECT * FROM history()", "column 15: history takes a table, and optionally a start and an end"),
         ("SELECT * FROM cars JOIN orders", "expected ON and a condition"),

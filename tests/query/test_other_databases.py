@@ -162,11 +162,6 @@ def test_a_query_before_a_query_changes_nothing() -> None:
             None,
         ),
         (
-            "ALTER TABLE cars DROP COLUMN year",
-            "UPDATE cars REMOVE year WHERE year IS NOT MISSING LIMIT 1000",
-            None,
-        ),
-        (
             "ALTER TABLE cars RENAME year TO built",
             "UPDATE cars SET built = year REMOVE year WHERE year IS NOT MISSING LIMIT 1000",
             None,
@@ -262,7 +257,6 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ('DELETE FROM cars WHERE make NOT IN ("Saab", "Volvo")', "write 'Saab' for the text"),
         ('UPDATE cars SET make = "It\'s"', "write 'It''s' for the text"),
         ("ALTER TABLE cars ADD UNIQUE (id)", "write CREATE UNIQUE INDEX ON cars (id)"),
-        ("ALTER TABLE cars ADD COLUMN owner TEXT", "documents may have any fields"),
         ("UPDATE cars SET a = 1 RETURNING old.a", "write RETURNING OLD and names without it"),
         (
             "INSERT INTO cars (id, n) VALUES ('c1', 1) ON CONFLICT (id) DO UPDATE SET n = cars.n + 1",

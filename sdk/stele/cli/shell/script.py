@@ -9,8 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stele.cli.exits import InputError
-from stele.query.syntax.parser import TEXT_SIZE_MAX
-from stele.query.syntax.tokens import spans
+from stele.query.syntax.tokens import TEXT_SIZE_MAX, spans
 
 
 class Step(NamedTuple):

@@ -259,19 +259,10 @@ _FORMS = (
     _form(
         "ALTER TABLE <t> ADD CONSTRAINT <i> UNIQUE (<fields…>)", "CREATE UNIQUE INDEX {i} ON {t} ({fields})"
     ),
-    _form("ALTER TABLE <t> ADD CONSTRAINT <rest…>", remark="the only constraints are unique indexes"),
     _form(
         "ALTER TABLE <t> ADD [COLUMN] <c> <type…> DEFAULT <value…>",
         "UPDATE {t} SET {c} = {value} WHERE {c} IS MISSING LIMIT 1000",
-        _REPEATED,
-    ),
-    _form(
-        "ALTER TABLE <t> ADD <rest…>", remark="documents may have any fields, without a change of the table"
-    ),
-    _form(
-        "ALTER TABLE <t> DROP [COLUMN] <c>",
-        "UPDATE {t} REMOVE {c} WHERE {c} IS NOT MISSING LIMIT 1000",
-        _REPEATED,
+        f"{_REPEATED}, and declare the field without DEFAULT",
     ),
     _form(
         "ALTER TABLE <t> RENAME [COLUMN] <c> TO <d>",
@@ -279,12 +270,11 @@ _FORMS = (
         _REPEATED,
     ),
     _form("ALTER TABLE <t> RENAME TO <u>", remark="a table keeps its name"),
-    _form("ALTER <rest…>", remark="a table has no columns, and its documents may have any fields"),
     _form("CREATE INDEX IF NOT EXISTS <i> ON <rest…>", "CREATE INDEX {i} ON {rest}"),
     _form("CREATE UNIQUE INDEX IF NOT EXISTS <i> ON <rest…>", "CREATE UNIQUE INDEX {i} ON {rest}"),
     _form("DROP INDEX <i>", "DROP INDEX {i} ON t", "with the name of its table"),
     _form("USE <t>", remark="name the ledger in the command: stele query LEDGER 'SELECT …'"),
-    _form("DESCRIBE <t>", "SELECT * FROM {t} LIMIT 10", "because documents may have any fields"),
+    _form("DESCRIBE <t>", "SELECT * FROM {t} LIMIT 10", "or `stele table show` for its declared fields"),
     *[_form(f"{word} <rest…>", remark=UPSERT) for word in ("MERGE", "REPLACE", "UPSERT")],
     _form("SHOW <rest…>", "SELECT * FROM information_schema.user_tables"),
     _form(

@@ -7,10 +7,11 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from stele.query.errors import QueryInvalid
+from stele.query.syntax.definitions import DefinitionParser
 from stele.query.syntax.other_databases import UPSERT, instead_of
-from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable, index_name
+from stele.query.syntax.schema import AlterTable, CreateIndex, DropIndex, DropTable, UndropTable, index_name
 from stele.query.syntax.statements import QueryParser
-from stele.query.syntax.tokens import behind_with
+from stele.query.syntax.tokens import TEXT_SIZE_MAX, behind_with
 from stele.query.syntax.tree import (
     Assign,
     Collection,
@@ -38,11 +39,8 @@ from stele.query.syntax.tree import (
     Update,
     column_names,
 )
-from stele.query.values.model import Literals, plain
+from stele.query.values.model import Literals
 from stele.query.values.names import words
-
-TEXT_SIZE_MAX = 1 << 20
-"""Maximum characters of a statement."""
 
 
 class Statement(NamedTuple):
@@ -108,7 +106,7 @@ def _parsed(text: str, literals: Literals | None) -> Statement:
     return Statement(found, parser.parameters, parser.past_tables)
 
 
-class _StatementParser(QueryParser):
+class _StatementParser(QueryParser, DefinitionParser):
     # INSERT, UPDATE, DELETE.
 
     def insert(self) -> Node:
@@ -325,18 +323,13 @@ class _StatementParser(QueryParser):
         if each is not None:
             raise QueryInvalid("* names no single field: change one at a time", self.text, each.at)
 
-    # CREATE, DROP, UNDROP.
+    # CREATE, ALTER, DROP, UNDROP.
 
     def create(self) -> Node:
         at = self.need("CREATE").at
         unique = self.take("UNIQUE") is not None
         if not unique and self.take("TABLE"):
-            is_optional = self.take_all("IF", "NOT", "EXISTS")
-            table = self.name("the name of a table")
-            if self.next_is("("):
-                detail = "a table has no columns: its documents may have any fields"
-                raise QueryInvalid(detail, self.text, self.token.at)
-            return Define(CreateTable(table.text, self.tags(), is_optional), at=at)
+            return Define(self.create_table(), at=at)
         self.need("INDEX")
         name = "" if self.next_is("ON") else self.name("ON, or a name for the index").text
         self.need("ON")
@@ -348,20 +341,10 @@ class _StatementParser(QueryParser):
         self.need(")")
         return Define(CreateIndex(table.text, name or index_name(fields), fields, unique), table, at=at)
 
-    def tags(self) -> dict[str, str]:
-        """Parse ``WITH (aws_tags = `{'team': 'a'}`)``, which QLDB's clients send."""
-        if not self.take("WITH"):
-            return {}
-        self.need("(")
-        self.need("AWS_TAGS")
-        self.need("=")
+    def alter(self) -> Node:
         at = self.token.at
-        node = self.operand()
-        given = plain(node.value) if isinstance(node, Literal_) else None
-        if not isinstance(given, dict) or not all(isinstance(plain(each), str) for each in given.values()):
-            raise QueryInvalid("tags are texts with names, such as `{'team': 'a'}`", self.text, at)
-        self.need(")")
-        return {name: str(plain(value)) for name, value in given.items()}
+        table, _, write_once = self.alter_table()
+        return Define(AlterTable(table.text, self.text[at:], write_once), table, at=at)
 
     def field_path(self) -> str:
         """Parse a path such as `address.city`.
@@ -414,6 +397,7 @@ _BEGINNINGS: dict[str, Callable[[_StatementParser], Node]] = {
     "FROM": _StatementParser.update_from,
     "DELETE": _StatementParser.delete,
     "CREATE": _StatementParser.create,
+    "ALTER": _StatementParser.alter,
     "DROP": _StatementParser.drop,
     "UNDROP": _StatementParser.undrop,
 }

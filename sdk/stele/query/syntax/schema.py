@@ -80,6 +80,17 @@ class CreateTable(msgspec.Struct, frozen=True, tag=True):
     write_once: bool = False
 
 
+class AlterTable(msgspec.Struct, frozen=True, tag=True):
+    """`declarations.altered` parses `statement` again, because its names depend on the table's declaration.
+
+    `write_once` is None if the statement does not set it.
+    """
+
+    table: str
+    statement: str
+    write_once: bool | None = None
+
+
 class DropTable(msgspec.Struct, frozen=True, tag=True):
     table: str
     is_optional: bool = False
@@ -107,4 +118,4 @@ class DropIndex(msgspec.Struct, frozen=True, tag=True):
     index: str
 
 
-SchemaChange = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
+SchemaChange = CreateTable | AlterTable | DropTable | UndropTable | CreateIndex | DropIndex

@@ -12,6 +12,9 @@ from typing import Literal, NamedTuple
 from stele.query.errors import QueryInvalid
 from stele.query.values.names import words
 
+TEXT_SIZE_MAX = 1 << 20
+"""Maximum characters of a statement."""
+
 Kind = Literal["name", "quoted", "text", "number", "operator", "ion", "end"]
 
 
@@ -144,12 +147,12 @@ RESERVED = words(
 """Reserved words, which are names only in quotes. After a dot, they are fields in any case."""
 
 KEYWORDS = RESERVED | words(
-    "BEGIN COMMIT CREATE DELETE DROP EXCLUDE EXPLAIN INDEX INSERT INTO LET OVER PARTITION REMOVE ROLLBACK "
-    "RETURNING SET TABLE UNDROP UNIQUE UPDATE VALUE"
+    "ADD ALTER BEGIN CHECK COMMIT CONSTRAINT CREATE DELETE DROP EXCLUDE EXPLAIN INDEX INSERT INTO LET OVER "
+    "PARTITION REMOVE ROLLBACK RETURNING SET TABLE UNDROP UNIQUE UPDATE VALUE"
 )
 """Keywords that can also be used as names."""
 
-DEFINING = words("CREATE DROP UNDROP")
+DEFINING = words("CREATE ALTER DROP UNDROP")
 """First words of statements that change tables and indexes."""
 
 _CHANGING = DEFINING | words("INSERT UPDATE FROM DELETE")

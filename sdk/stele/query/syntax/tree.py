@@ -427,7 +427,7 @@ class Delete(Node):
 
 @dataclass(frozen=True, slots=True)
 class Define(Node):
-    """CREATE, DROP and UNDROP. `table` must exist if it is given."""
+    """CREATE, ALTER, DROP and UNDROP. `table` must exist if it is given."""
 
     change: SchemaChange
     table: Name | None = None

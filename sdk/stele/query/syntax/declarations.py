@@ -1,0 +1,61 @@
+"""Declarations of tables from SQL, and as SQL. All functions raise QueryInvalid."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from stele.query.syntax.alterations import Action, SetClosed, applied
+from stele.query.syntax.checks import Place
+from stele.query.syntax.definitions import DefinitionParser
+from stele.query.syntax.schema import AlterTable, quoted
+from stele.query.syntax.tokens import TEXT_SIZE_MAX
+from stele.rules.conditions import condition_text
+from stele.rules.declaration import CHECKS_MAX, FIELDS_MAX, Declaration, field_text
+
+
+def parse_declaration(definitions: Sequence[str], *, closed: bool = False) -> Declaration | None:
+    """The declaration with these fields and checks, as in CREATE TABLE. None if it declares nothing.
+
+    Each text has one or more definitions, and nothing else.
+    """
+    texts = [definitions] if isinstance(definitions, str) else definitions
+    whole = Place(", ".join(texts), 0)
+    if len(whole.text) > TEXT_SIZE_MAX:
+        raise whole.invalid(f"the definitions of a table have at most {TEXT_SIZE_MAX} characters")
+    actions: list[Action] = []
+    for text in texts:
+        parser = DefinitionParser(text)
+        actions += parser.definitions()
+        if parser.token.kind != "end":
+            raise parser.wrong("NOT NULL, CHECK (…) or the end of the definition")
+        if len(actions) > FIELDS_MAX + CHECKS_MAX:
+            raise whole.invalid(f"a table has at most {FIELDS_MAX} declared fields and {CHECKS_MAX} checks")
+    return applied(None, [*actions, SetClosed(closed)], whole)
+
+
+def altered(declaration: Declaration | None, change: AlterTable) -> Declaration | None:
+    """A table's declaration after ALTER TABLE. None if it declares nothing."""
+    table, actions, _ = DefinitionParser(change.statement).alter_table()
+    return applied(declaration, actions, Place(change.statement, table.at))
+
+
+def definitions_of(declaration: Declaration | None) -> list[str]:
+    """The fields, and then the checks, as `parse_declaration` takes them."""
+    if declaration is None:
+        return []
+    fields = declaration.fields
+    return [field_text(each, quoted) for each in fields] + [
+        f"CONSTRAINT {quoted(each.name)} CHECK ({condition_text(each.condition, fields, quoted)})"
+        for each in declaration.checks
+    ]
+
+
+def create_table_text(name: str, declaration: Declaration | None, write_once: bool) -> str:
+    """The statement that creates such a table, on one line."""
+    options = {"write_once": write_once, "closed": declaration is not None and declaration.closed}
+    text = f"CREATE TABLE {quoted(name)}"
+    if definitions := definitions_of(declaration):
+        text += f" ({', '.join(definitions)})"
+    if chosen := [f"{option} = TRUE" for option, is_set in options.items() if is_set]:
+        text += f" WITH ({', '.join(chosen)})"
+    return text

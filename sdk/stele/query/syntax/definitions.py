@@ -1,0 +1,292 @@
+"""Parse CREATE TABLE and ALTER TABLE: definitions of fields and checks, and a table's options."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any
+
+from msgspec.structs import replace
+
+from stele.query.syntax.alterations import (
+    Action,
+    AddCheck,
+    AddField,
+    ChangeField,
+    DropCheck,
+    SetClosed,
+    applied,
+)
+from stele.query.syntax.checks import CheckParser
+from stele.query.syntax.schema import CreateTable
+from stele.query.syntax.tokens import Token
+from stele.query.syntax.tree import Literal_, Name
+from stele.query.values.model import plain
+from stele.query.values.names import words
+from stele.rules.declaration import CHECKS_MAX, FIELDS_MAX, PRECISION_MAX, Field, Type
+
+ACTIONS_MAX = 2 * FIELDS_MAX
+"""Of one ALTER TABLE."""
+
+_SYNONYMS: dict[Type, str] = {
+    "STRING": "TEXT VARCHAR",
+    "INT": "INTEGER BIGINT INT8 INTEGER8",
+    "FLOAT": "REAL DOUBLE",
+    "BOOL": "BOOLEAN",
+    "DECIMAL": "NUMERIC",
+    "DATE": "",
+    "TIMESTAMP": "",
+    "OBJECT": "STRUCT TUPLE",
+    "ARRAY": "LIST",
+}
+_TYPES = {word: kind for kind, others in _SYNONYMS.items() for word in (kind, *others.split())}
+
+_LIMITED_TEXT = "write STRING, and for a length CHECK (LENGTH(name) <= 80)"
+_AMOUNT = f"write DECIMAL({PRECISION_MAX}, 2) for up to {PRECISION_MAX} digits, of which 2 are decimals"
+_KEYED = "every document has a key; for unique values in a field, write CREATE UNIQUE INDEX ON t (field)"
+_GENERATED = "INSERT generates a key for each document, and no other values"
+
+
+def _each(names: str, instead: str) -> dict[str, str]:
+    return dict.fromkeys(words(names), instead)
+
+
+_INSTEAD_OF_TYPE = {
+    **_each("CHAR CHARACTER NCHAR NVARCHAR VARCHAR2", _LIMITED_TEXT),
+    **_each(
+        "TINYINT SMALLINT INT2 INTEGER2 INT4 INTEGER4",
+        "write INT, and for a range CHECK (name BETWEEN -32768 AND 32767)",
+    ),
+    **_each("SERIAL BIGSERIAL", f"write INT; {_GENERATED}"),
+    **_each("MONEY NUMBER", _AMOUNT),
+    **_each("DATETIME TIMESTAMPTZ", "write TIMESTAMP"),
+    **_each("TIME UUID SYMBOL CLOB BLOB BYTEA", "write STRING"),
+    **_each("ENUM", "write STRING CHECK (name IN ('a', 'b'))"),
+    **_each("BAG SEXP", "write ARRAY"),
+    **_each("ANY JSON JSONB", "write OBJECT or ARRAY, or leave the field undeclared"),
+}
+_INSTEAD_OF_CONSTRAINT = {
+    "PRIMARY": f"there is no PRIMARY KEY: {_KEYED}",
+    "UNIQUE": "UNIQUE is no part of a declaration: write CREATE UNIQUE INDEX ON t (field)",
+    **_each("KEY INDEX", "an index is no part of a declaration: write CREATE INDEX ON t (field)"),
+    **_each(
+        "FOREIGN REFERENCES", "there are no foreign keys: read the other document in the writing transaction"
+    ),
+    "DEFAULT": "there is no DEFAULT: write the value in each document, or read COALESCE(field, value)",
+    **_each("GENERATED AUTO_INCREMENT AUTOINCREMENT IDENTITY", f"{_GENERATED}: write them in each document"),
+    "COLLATE": "there is no COLLATE: texts compare by code point",
+}
+
+
+class DefinitionParser(CheckParser):
+    @cached_property
+    def _counts(self) -> Counter[str]:
+        return Counter()
+
+    def _count(self, what: str, limit: int) -> None:
+        self._counts[what] += 1
+        if self._counts[what] > limit:
+            raise self.here().invalid(f"a table or statement has at most {limit} {what}")
+
+    def create_table(self) -> CreateTable:
+        """Parse what follows CREATE TABLE."""
+        is_optional = self.take_all("IF", "NOT", "EXISTS")
+        table = self.name("the name of a table")
+        place = self.here()
+        actions: list[Action] = []
+        if self.take("(") and not self.take(")"):
+            actions += self.definitions()
+            self.need(")")
+        options = self._options("WRITE_ONCE", "CLOSED", "AWS_TAGS") if self.take("WITH") else {}
+        declaration = applied(None, [*actions, SetClosed(options.get("CLOSED", False))], place)
+        tags, write_once = options.get("AWS_TAGS", {}), options.get("WRITE_ONCE", False)
+        return CreateTable(table.text, tags, is_optional, declaration, write_once)
+
+    def alter_table(self) -> tuple[Name, list[Action], bool | None]:
+        """Parse ALTER TABLE: the table, the changes of its declaration, and `write_once` if it is set."""
+        self.need("ALTER")
+        self.need("TABLE")
+        table = self.name("the name of a table")
+        actions: list[Action] = []
+        write_once = None
+        while True:
+            self._count("actions", ACTIONS_MAX)
+            word = self.need("ADD", "ALTER", "DROP", "SET").word
+            if word == "SET":
+                options = self._options("WRITE_ONCE", "CLOSED")
+                write_once = options.get("WRITE_ONCE", write_once)
+                actions += [SetClosed(options["CLOSED"])] if "CLOSED" in options else []
+            else:
+                actions.append({"ADD": self._add, "ALTER": self._alter, "DROP": self._drop}[word]())
+            if not self.take(","):
+                return table, actions, write_once
+
+    def _add(self) -> Action:
+        # A field may be named `column`: `ADD column STRING`.
+        if self.next_is(*_TYPES, ahead=1) and not self.next_is(*_TYPES, *_INSTEAD_OF_TYPE, ".", ahead=2):
+            return self._definition()
+        self.take("COLUMN")
+        return self._definition(is_optional=self.take_all("IF", "NOT", "EXISTS"))
+
+    def _alter(self) -> Action:
+        self.take("COLUMN")
+        place, path = self.here(), self.declared_path()
+        change: Callable[[Field], Field]
+        if self.take_all("SET", "DATA", "TYPE") or self.take("TYPE"):
+            new = self._type()
+            change = lambda old: replace(new, name=old.name, not_null=old.not_null)  # noqa: E731
+        elif (word := self.take("SET", "DROP")) is not None:
+            self._refuse_constraint()
+            self.need("NOT")
+            self.need("NULL")
+            change = lambda old: replace(old, not_null=word.word == "SET")  # noqa: E731
+        else:
+            raise self.wrong("SET NOT NULL, DROP NOT NULL or TYPE")
+        return ChangeField(place, path, change)
+
+    def _drop(self) -> Action:
+        has_name = self._is_name(ahead=1)
+        kind = self.take("CONSTRAINT", "COLUMN") if has_name else None
+        if has_name and kind is None:
+            self._refuse_constraint()
+        is_optional = self.take_all("IF", "EXISTS")
+        place = self.here()
+        if kind is not None and kind.word == "CONSTRAINT":
+            return DropCheck(place, self.field_name(), is_optional)
+        return ChangeField(place, self.declared_path(), lambda old: None, is_optional)
+
+    def _is_name(self, ahead: int) -> bool:
+        return self.tokens[min(self.place + ahead, len(self.tokens) - 1)].kind in ("name", "quoted")
+
+    def _options(self, *names: str) -> dict[str, Any]:
+        """Parse `(closed = TRUE, …)`."""
+        found: dict[str, Any] = {}
+        self.need("(")
+        while not found or self.take(","):
+            place = self.here()
+            name = self.need(*names).word
+            if name in found:
+                raise place.invalid(f"{name.lower()} is given twice")
+            self.need("=")
+            found[name] = self._tags() if name == "AWS_TAGS" else self.need("TRUE", "FALSE").word == "TRUE"
+        self.need(")")
+        return found
+
+    def _tags(self) -> dict[str, str]:
+        """Parse the value in ``aws_tags = `{'team': 'a'}` ``, which QLDB's clients send."""
+        place = self.here()
+        node = self.operand()
+        given = plain(node.value) if isinstance(node, Literal_) else None
+        if not isinstance(given, dict) or not all(isinstance(plain(each), str) for each in given.values()):
+            raise place.invalid("tags are texts with names, such as `{'team': 'a'}`")
+        return {name: str(plain(value)) for name, value in given.items()}
+
+    # Fields and checks.
+
+    def definitions(self) -> list[Action]:
+        """Parse one or more definitions with commas between them."""
+        found = [self._definition()]
+        while self.take(","):
+            found.append(self._definition())
+        return found
+
+    def _definition(self, *, is_optional: bool = False) -> Action:
+        if (check := self._check()) is not None:
+            return check
+        if not self.next_is(*_TYPES, *_INSTEAD_OF_TYPE, ".", ":", ahead=1):
+            self._refuse_constraint()
+        place, path = self.here(), self.declared_path()
+        self.take(":")
+        checks: list[AddCheck] = []
+        return AddField(place, path, self._field(checks), checks, is_optional)
+
+    def _check(self) -> AddCheck | None:
+        """Parse an optional `[CONSTRAINT name] CHECK (…)`. Fields may be named like these keywords."""
+        name = None
+        if self.next_is("CONSTRAINT") and self.next_is("CHECK", *_INSTEAD_OF_CONSTRAINT, ahead=2):
+            self.place += 1
+            name = self.field_name().text
+            self._refuse_constraint()
+        elif not (self.next_is("CHECK") and self.next_is("(", ahead=1)):
+            return None
+        self._count("checks", CHECKS_MAX)
+        self.need("CHECK")
+        return AddCheck(name, self.check_condition())
+
+    def _refuse_constraint(self) -> None:
+        if (instead := _INSTEAD_OF_CONSTRAINT.get(self.token.word)) is not None:
+            raise self.here().invalid(instead)
+
+    def _field(self, checks: list[AddCheck] | None) -> Field:
+        """Parse a type and its constraints. `checks` receives the checks; a nested field has none."""
+        self._count("declared fields", FIELDS_MAX)
+        field = self._type()
+        not_null = None
+        while True:
+            place = self.here()
+            self._refuse_constraint()
+            if (check := self._check()) is not None:
+                if checks is None:
+                    raise place.invalid("write the check after the outermost type, as in CHECK (a.b > 0)")
+                checks.append(check)
+            elif (word := self.take("NOT", "NULL")) is not None:
+                if word.word == "NOT":
+                    self.need("NULL")
+                if not_null is not None:
+                    raise place.invalid("a field has either NULL or NOT NULL, once")
+                not_null = word.word == "NOT"
+            else:
+                return replace(field, not_null=bool(not_null))
+
+    def _type(self) -> Field:
+        place, word = self.here(), self.token.word
+        if self.next_is("CHAR", "CHARACTER") and self.next_is("VARYING", ahead=1):
+            self.place, word = self.place + 1, "VARCHAR"
+        if word in _INSTEAD_OF_TYPE:
+            raise place.invalid(f"a field cannot be declared {word}: {_INSTEAD_OF_TYPE[word]}")
+        if word not in _TYPES:
+            raise self.wrong(f"a type ({', '.join(_SYNONYMS)})")
+        self.place += 1
+        field = Field(_TYPES[word])
+        if word == "DOUBLE":
+            self.take("PRECISION")
+        if field.type == "DECIMAL":
+            if not self.take("("):
+                raise place.invalid(f"{word} needs a precision and a scale: {_AMOUNT}")
+            precision, scale = self.whole_number(), self.whole_number() if self.take(",") else 0
+            if not 1 <= precision <= PRECISION_MAX or scale > precision:
+                raise place.invalid(
+                    f"{word} needs a precision from 1 to {PRECISION_MAX}, and a scale from 0 to the precision"
+                )
+            self.need(")")
+            field = replace(field, precision=precision, scale=scale)
+        elif field.type == "TIMESTAMP":
+            if [each.value for each in self.tokens[self.place : self.place + 3]] == ["(", "6", ")"]:
+                self.place += 3
+            if not self.take_all("WITH", "TIME", "ZONE") and self.next_is("(", "WITHOUT"):
+                raise place.invalid("write TIMESTAMP, which is stored in UTC with six decimals")
+        elif field.type in ("OBJECT", "ARRAY") and self.take("<"):
+            field = self._members(field)
+        if self.next_is("("):
+            instead = {"STRING": _LIMITED_TEXT, "OBJECT": "write OBJECT<a INT>", "ARRAY": "write ARRAY<INT>"}
+            raise place.invalid(f"{word} takes no (…): {instead.get(field.type, f'write {field.type}')}")
+        if self.next_is("[", "ARRAY"):
+            raise place.invalid(f"for an array, write ARRAY<{word}>")
+        return field
+
+    def _members(self, field: Field) -> Field:
+        """Parse what follows `OBJECT<` or `ARRAY<`."""
+        self.enter()
+        if field.type == "ARRAY":
+            field = replace(field, items=self._field(None))
+        while field.type == "OBJECT" and (not field.fields or self.take(",")):
+            name = self.field_name().text
+            self.take(":")
+            field = replace(field, fields=(*field.fields, replace(self._field(None), name=name)))
+        self.depth -= 1
+        if self.next_is(">>"):  # The end of a bag elsewhere, and of two types here.
+            self.tokens[self.place] = Token("operator", ">", self.token.at + 1, ">")
+        else:
+            self.need(">")
+        return field
