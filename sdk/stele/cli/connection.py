@@ -222,7 +222,8 @@ class Output:
     """The output format."""
 
     format: Annotated[Format, Parameter(name=["--output", "-o"], env_var="STELE_OUTPUT")] = "table"
-    """table (plain when piped), json or csv."""
+    """table (plain when piped), json or csv. csv puts ' before a text that a spreadsheet would take for a
+    formula; raw-csv does not."""
 
     def printer(self, *, signed: bool = False) -> Printer:
         return Printer(self.format, signed=signed)

@@ -6,10 +6,11 @@ markup, and characters that hide or reorder others are escaped, because the data
 
 from __future__ import annotations
 
-import csv
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from functools import cache
 from itertools import chain
 from time import monotonic
@@ -19,14 +20,21 @@ import msgspec
 
 from stele.format.visible import escape, make_visible
 
-Format = Literal["table", "json", "csv"]
+Format = Literal["table", "json", "csv", "raw-csv"]
 Item = Mapping[str, Any]
 
 _TABLE_ROWS_AT_ONCE = 200
 _TABLE_WAIT_S = 1.0
 """Rows and time to buffer before a part of a table is aligned and printed."""
 
+_PLAIN_EXPONENT_MAX = 10_000
+"""A Decimal beyond this keeps its exponent: its zeros could fill the memory."""
+
+_CSV = ("csv", "raw-csv")
 _encoder = msgspec.json.Encoder()
+_begins_formula = re.compile(r"\s*[=+\-@]").match
+_is_plain_number = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?").fullmatch
+_needs_quotes = re.compile(r'[",\r\n]|\A\Z').search
 
 
 def item_of(value: msgspec.Struct) -> dict[str, Any]:
@@ -40,7 +48,7 @@ def item_of(value: msgspec.Struct) -> dict[str, Any]:
         if member is None and optional:
             continue
         if isinstance(member, datetime):
-            member = member.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+            member = _typed_text(member)
         members[encoded_name] = member
     return members
 
@@ -49,13 +57,6 @@ def item_of(value: msgspec.Struct) -> dict[str, Any]:
 def _members_of(kind: type[msgspec.Struct]) -> tuple[tuple[str, str, bool], ...]:
     fields = msgspec.structs.fields(kind)
     return tuple((field.name, field.encode_name, field.default is None) for field in fields)
-
-
-class _Lines:
-    """Replaces the line ends of csv.writer. That quotes carriage returns only if lines end with one."""
-
-    def write(self, line: str) -> int:
-        return sys.stdout.write(line.removesuffix("\r\n") + "\n")
 
 
 class Printer:
@@ -75,10 +76,10 @@ class Printer:
         items = (item_of(each) if isinstance(each, msgspec.Struct) else each for each in found)
         if self._format == "json":
             self._json_array(items)
-        elif self._format == "csv":
-            writer = csv.writer(_Lines())
-            writer.writerow(columns)
-            writer.writerows([_raw(item.get(column)) for column in columns] for item in items)
+        elif self._format in _CSV:
+            marks = self._format == "csv"
+            for row in chain([columns], ([item.get(column) for column in columns] for item in items)):
+                sys.stdout.write(",".join([_csv_cell(value, marks) for value in row]) + "\n")
         else:
             self._tables(items, columns)
 
@@ -91,7 +92,7 @@ class Printer:
             self._json_array(found)
             return
         items: Iterable[Item] = (row if isinstance(row, dict) else {"_1": row} for row in found)
-        if self._format == "csv" and not columns:
+        if self._format in _CSV and not columns:
             items = list(items)  # The CSV header needs the names in all rows.
             columns = _names_in(items)
         self.items(items, columns)
@@ -101,7 +102,7 @@ class Printer:
         item = item_of(item) if isinstance(item, msgspec.Struct) else item
         if self._format == "json":
             sys.stdout.write(self._json(item) + "\n")
-        elif self._format == "csv":
+        elif self._format in _CSV:
             self.items([item], list(item))
         else:
             names = [self._shown(name) for name in item]
@@ -117,10 +118,10 @@ class Printer:
     def _shown(self, value: Any) -> str:
         if value is None:
             return "-"
-        return escaped(value if isinstance(value, str) else _compact(value), signed=self._signed)
+        return escaped(_text(value), signed=self._signed)
 
     def _json(self, value: Any) -> str:
-        text = _encoder.encode(value)
+        text = _encoder.encode(_exact(value))
         shown = (msgspec.json.format(text, indent=2) if self._terminal else text).decode()
         return make_visible(shown, signed=self._signed)
 
@@ -189,15 +190,46 @@ def _portions(items: Iterable[Item]) -> Iterator[list[Item]]:
         yield portion
 
 
-def _raw(value: Any) -> Any:
-    """A CSV cell: strings and numbers unchanged, anything else as JSON."""
+def _csv_cell(value: Any, marks_formulas: bool) -> str:
+    """A CSV cell. As in PostgreSQL, null is an empty cell and the empty text is `""`.
+
+    Python 3.11's csv.writer cannot tell them apart.
+    """
     if value is None:
         return ""
-    return value if isinstance(value, str | int | float) and not isinstance(value, bool) else _compact(value)
+    text = str(value) if isinstance(value, float) else _text(value)
+    if marks_formulas and isinstance(value, str) and _begins_formula(text) and not _is_plain_number(text):
+        text = "'" + text
+    return '"' + text.replace('"', '""') + '"' if _needs_quotes(text) else text
 
 
-def _compact(value: Any) -> str:
-    return _encoder.encode(value).decode()
+def _text(value: Any) -> str:
+    """A text, number or time without quotes; anything else as JSON."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, Decimal | date):
+        return _typed_text(value)
+    return _encoder.encode(_exact(value)).decode()
+
+
+def _typed_text(value: Decimal | date) -> str:
+    """A number with all its digits, or a date or time in the stored form."""
+    if isinstance(value, Decimal):
+        return f"{value:f}" if abs(value.adjusted()) <= _PLAIN_EXPONENT_MAX else str(value)
+    if isinstance(value, datetime):
+        return value.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+    return value.isoformat()
+
+
+def _exact(value: Any) -> Any:
+    """Prepare a value for JSON, in which a Decimal is a number."""
+    if isinstance(value, dict):
+        return {name: _exact(member) for name, member in value.items()}
+    if isinstance(value, list | tuple):
+        return [_exact(each) for each in value]
+    if isinstance(value, Decimal) and value.is_finite():
+        return msgspec.Raw(_typed_text(value).encode())
+    return _typed_text(value) if isinstance(value, Decimal | date) else value
 
 
 def escaped(text: str, *, signed: bool = False) -> str:
