@@ -17,7 +17,6 @@ from stele.query.values.answers import document_of, json_of
 from stele.query.values.model import Literals, Value
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
-from stele.rules.declaration import Declaration
 
 CodecName = Literal["json", "ion"]
 
@@ -28,13 +27,11 @@ class Codec(Protocol):
     @property
     def literals(self) -> Literals | None: ...
 
-    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+    def document(self, payload: bytes) -> Value:
         """Decode a document from its canonical JSON."""
         ...
 
-    def revision(
-        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
-    ) -> Value:
+    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
         """Decode a revision with its metadata. `outlines` come with its page."""
         ...
 
@@ -85,20 +82,16 @@ _decode_revision = msgspec.json.Decoder(_Revision).decode
 class JsonCodec:
     literals = None
 
-    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+    def document(self, payload: bytes) -> Value:
         return _decode(payload)
 
-    def revision(
-        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
-    ) -> Value:
+    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
         found = _decode_revision(payload)
         metadata = {**found.metadata, "txTime": Timestamp.parse(found.metadata["txTime"])}
         value = {"blockAddress": found.blockAddress, "hash": found.hash, "metadata": metadata}
         if found.erased is not UNSET:
             return value | {"erased": found.erased}
-        return (
-            value if found.data is UNSET else value | {"data": self.document(bytes(found.data), declaration)}
-        )
+        return value if found.data is UNSET else value | {"data": self.document(bytes(found.data))}
 
     def parameters(self, given: list[Any]) -> list[Value]:
         return given

@@ -28,19 +28,16 @@ from stele.query.errors import EvaluationFailed
 from stele.query.values.model import MISSING, Double, Exact, Fields, Literals, Value, plain
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
-from stele.rules.declaration import Declaration
 
 
 class IonCodec:
     def __init__(self) -> None:
         self.literals = Literals(_decimal, _literal, are_exact=True, edited=_edited)
 
-    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+    def document(self, payload: bytes) -> Value:
         return from_ion(from_json(payload))
 
-    def revision(
-        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
-    ) -> Value:
+    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
         return from_ion(decode_revision(payload).ion(outlines))
 
     def parameters(self, given: list[Any]) -> list[Value]:
