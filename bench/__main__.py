@@ -17,6 +17,7 @@ from bench import (
     backup,
     catch_up,
     cost,
+    declared,
     disk,
     etcd,
     flights,
@@ -160,6 +161,24 @@ def security_command(*, seconds: Seconds = limits.SECONDS_A_MEASUREMENT, data: P
     data: folder for the clusters' data; by default a temporary one under var/
     """
     _with_stele(lambda stele: security.run(stele, seconds, _show), data)
+
+
+@app.command(name="declared")
+def declared_command(
+    *,
+    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
+    documents: Documents = limits.DECLARED_DOCUMENTS,
+    data: Path | None = None,
+) -> None:
+    """Measure what a declaration costs puts and bulk loads.
+
+    Parameters
+    ----------
+    seconds: duration of each measurement of puts
+    documents: documents of each bulk load
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: declared.run(stele, seconds, documents, _show), data)
 
 
 @app.command(name="cost")

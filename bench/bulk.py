@@ -17,10 +17,10 @@ _DONE = re.compile(rb'\{[^{}]*"done":true[^{}]*\}')
 _ACCEPTED = re.compile(rb'"accepted":(\d+)')
 
 
-def chunk(first: int, lines: int) -> bytes:
+def chunk(first: int, lines: int, document: bytes = DOCUMENT_BYTES) -> bytes:
     """One HTTP chunk (RFC 9112 section 7.1) of documents, with keys from ``first`` on."""
     body = b"".join(
-        b'{"key":"%b","data":%b}\n' % (key(number).encode(), DOCUMENT_BYTES)
+        b'{"key":"%b","data":%b}\n' % (key(number).encode(), document)
         for number in range(first, first + lines)
     )
     return b"%x\r\n%b\r\n" % (len(body), body)
@@ -41,12 +41,14 @@ def _cause(errors: ExceptionGroup[Exception]) -> Exception:
     return errors
 
 
-async def load_stream(address: Address, path: str, load_id: str, first: int, documents: int) -> None:
+async def load_stream(
+    address: Address, path: str, load_id: str, first: int, documents: int, document: bytes = DOCUMENT_BYTES
+) -> None:
     """Load documents over one stream; raises BenchmarkError unless every one was acknowledged."""
     reader, writer = await asyncio.open_connection(address.host, address.port)
     try:
         async with asyncio.timeout(limits.BULK_TIMEOUT_S), asyncio.TaskGroup() as both:
-            both.create_task(_send(writer, path, load_id, first, documents))
+            both.create_task(_send(writer, path, load_id, first, documents, document))
             both.create_task(_count(reader, documents))
     # No except*: before Python 3.11.4 an exception raised inside it is wrapped in another group.
     except TimeoutError:
@@ -57,12 +59,14 @@ async def load_stream(address: Address, path: str, load_id: str, first: int, doc
         writer.close()
 
 
-async def _send(writer: asyncio.StreamWriter, path: str, load_id: str, first: int, documents: int) -> None:
+async def _send(
+    writer: asyncio.StreamWriter, path: str, load_id: str, first: int, documents: int, document: bytes
+) -> None:
     head = f"POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/x-ndjson\r\n"
     head += f"Idempotency-Key: {load_id}\r\nTransfer-Encoding: chunked\r\n\r\n"
     writer.write(head.encode())
     for offset in range(0, documents, limits.BULK_CHUNK_LINES):
-        writer.write(chunk(first + offset, min(limits.BULK_CHUNK_LINES, documents - offset)))
+        writer.write(chunk(first + offset, min(limits.BULK_CHUNK_LINES, documents - offset), document))
         await writer.drain()
     writer.write(b"0\r\n\r\n")
     await writer.drain()
@@ -98,22 +102,33 @@ class Loaded:
     resumed: int = 0
 
 
-async def load(leader: FindLeader, path: str, *, streams: int, documents: int, first: int = 0) -> Loaded:
+async def load(
+    leader: FindLeader,
+    path: str,
+    *,
+    streams: int,
+    documents: int,
+    first: int = 0,
+    document: bytes = DOCUMENT_BYTES,
+) -> Loaded:
     """Load ``documents`` over parallel streams; timed from the first byte to the last response."""
     share = documents // streams
     began_s = perf_counter()
     resumed = await asyncio.gather(
-        *(_load_until_done(leader, path, first + number * share, share) for number in range(streams))
+        *(
+            _load_until_done(leader, path, first + number * share, share, document)
+            for number in range(streams)
+        )
     )
     return Loaded(share * streams, perf_counter() - began_s, sum(resumed))
 
 
-async def _load_until_done(leader: FindLeader, path: str, first: int, documents: int) -> int:
+async def _load_until_done(leader: FindLeader, path: str, first: int, documents: int, document: bytes) -> int:
     """Repeat a stream with the same Idempotency-Key until it is complete; returns the number of repeats."""
     load_id = uuid4().hex
     for attempt in range(limits.BULK_ATTEMPTS_MAX):
         try:
-            await load_stream(await leader(), path, load_id, first, documents)
+            await load_stream(await leader(), path, load_id, first, documents, document)
         except StreamBroken:
             if attempt + 1 == limits.BULK_ATTEMPTS_MAX:
                 raise
