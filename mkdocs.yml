@@ -31,6 +31,7 @@ nav:
   - Build:
       - develop/python.md
       - develop/http.md
+      - develop/tables.md
       - develop/queries.md
       - develop/indexes.md
       - develop/shell.md

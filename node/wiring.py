@@ -61,6 +61,7 @@ from node.qldb.session_api import SessionCommands
 from node.qldb.sessions import DriverSessions
 from node.qldb.statements import DriverStatements
 from node.qldb.strand import Strands
+from node.service.declaring import Declaring
 from node.service.proofs import Proofs
 from node.service.query_workers import QueryWorkers
 from node.service.statements import Statements
@@ -236,7 +237,8 @@ class Services:
         self.views = Views(store, self.reads, self.past, self.sealing)
         self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
         self.workers = QueryWorkers()
-        self.statements = Statements(self.views, self.writer, self.workers)
+        self.declaring = Declaring(self.writer)
+        self.statements = Statements(self.views, self.writer, self.workers, self.declaring)
 
     def _wire_api(self, config: Config, store: Store, replica: Replica) -> None:
         self.forwarder = forwarder = Forwarder(

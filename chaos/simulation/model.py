@@ -25,6 +25,7 @@ from storage.commands import (
     CreateIndex,
     CreateLedger,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropLedger,
     DropTable,
@@ -145,6 +146,8 @@ class Model:
                 return self._forget_requests(ledger, command)
             case Import() | Replay() | SeparateCopies():
                 raise ValueError("no simulated history imports a ledger or recovers a cluster")
+            case DeclareTable():
+                raise ValueError("no simulated history declares a table")
 
     def _correct_time(self, ledger: Ledger) -> Answer:
         """Forgets times that are more than a minute ahead."""

@@ -173,8 +173,8 @@ class Committer:
 
     `admit(command)` is called for every command, and may raise CommitError to refuse it. So may
     `convert(command)`, whose result is queued; it is called again after a wait for a lock.
-    `on_group(commands, size_bytes)` is called for every entry proposed, and `on_queued` with the future outcome
-    of every command. Belongs to one event loop.
+    `on_group(commands, size_bytes)` is called for every entry proposed, and `on_queued` with the future
+    outcome of every command. Belongs to one event loop.
     """
 
     def __init__(

@@ -15,6 +15,8 @@ DECLARED_VALUES_MAX = 300_000
 """Values in the documents that one command writes to declared tables, counted by their commas. Every replica
 checks each of them without a pause."""
 
+TOO_MANY_VALUES = f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
+
 
 @dataclass
 class Converting:
@@ -40,9 +42,7 @@ class Converting:
                 continue
             values += operation.payload.count(b",")
             if values > DECLARED_VALUES_MAX:
-                raise CommandTooLarge(
-                    f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
-                )
+                raise CommandTooLarge(TOO_MANY_VALUES)
             if command.signed and command.signed[index] is not None:
                 continue
             if (payload := stored_payload(declaration, operation.payload)) is not operation.payload:

@@ -12,9 +12,12 @@ from types import MappingProxyType
 from typing import Literal, NamedTuple
 
 from node import limits
+from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.stamps import Stamps
 from stele.format.block import statements_information
+from stele.rules.conversion import stored_payload
+from stele.rules.declaration import Declaration
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
 from storage.index.definition import key_of
@@ -73,6 +76,7 @@ class Transaction:
         """By table and key; None deletes a document of the snapshot."""
         self._table_ids: dict[str, str] = {}
         """Ids of the tables that it writes; empty for one that it creates."""
+        self._declarations: dict[str, Declaration | None] = {}
         self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
         self._operations = 0
@@ -233,13 +237,17 @@ class Transaction:
         Deleting a missing document does nothing.
         """
         if table not in self._table_ids:
-            self._table_ids[table] = "" if table in self._created else self._active_id(table)
+            self._table_ids[table] = "" if table in self._created else self._open_table(table)
         written = self._writes.setdefault(table, {})
         if key in written:
             self._operations -= 1
             self._size_bytes -= len(key) + len(written.pop(key) or b"")
         if document is None and self._read(table, key) is None:
             return
+        if document is not None and (declaration := self._declarations.get(table)) is not None:
+            if document.count(b",") > DECLARED_VALUES_MAX:
+                raise TransactionTooLarge(TOO_MANY_VALUES)
+            document = stored_payload(declaration, document)
         written[key] = document
         self._operations += 1
         self.grow(len(key) + len(document or b""))
@@ -311,12 +319,14 @@ class Transaction:
         self._reads.add_key(table, key)
         return found if found is not None and found.op == "put" and found.erased_by is None else None
 
-    def _active_id(self, table: str) -> str:
+    def _open_table(self, table: str) -> str:
+        """Note the declaration of a table that is written, and return its id."""
         found = self._view.table(table)
         if found is None:
             raise TableUnknown(table)
         if found.state == "dropped":
             raise TableDropped(table)
+        self._declarations[table] = found.declaration
         return found.id
 
 

@@ -26,7 +26,15 @@ from node.service.writer import Definition as SchemaCommand
 from node.service.writer import Writer
 from stele.format.names import check_table_name
 from stele.qldb.ids import id_text
-from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, SchemaChange, Table, UndropTable
+from stele.query.syntax.schema import (
+    AlterTable,
+    CreateIndex,
+    CreateTable,
+    DropIndex,
+    SchemaChange,
+    Table,
+    UndropTable,
+)
 from storage import commands
 from storage.index.definition import check as check_index
 from storage.journal.blocks import decode_leaf
@@ -151,6 +159,10 @@ class DriverStatements:
 
         Returns a row with the table's id.
         """
+        if isinstance(change, AlterTable):
+            raise QldbError(
+                "BadRequestException", "ALTER TABLE cannot be in a transaction: use `stele query`"
+            )
         tx = self.writer.stamps.transaction_id(self.writer.stamps.now_us())
         if isinstance(change, UndropTable):
             found_id = self.strands.table_of(view.ledger, change.table_id)

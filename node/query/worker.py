@@ -40,6 +40,7 @@ from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.tokens import without_literals
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
+from stele.rules.conversion import stored_payload
 
 HEAD = struct.Struct(">Q")
 """The header of each message: its size."""
@@ -372,6 +373,8 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
             unnamed.append(len(writes))
         key = values.new_key() if given_key is None else given_key
         document = None if value is MISSING else _canonical(value, table, given_key, values)
+        if document is not None and ask.codec == "ion":
+            _check_stored_form(document, table, ask.tables)
         writes.append(Write(table, key, document, b"" if value is MISSING else values.hash(value)))
         lines.append(values.row(returned[0] if returned else {"documentId": key}) + b"\n")
         size_bytes += len(key) + len(document or b"") + (len(lines[-1]) if returned else 0)
@@ -386,6 +389,16 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
         lines[place] = lines[place].replace(writes[place].key.encode(), key.encode())
         writes[place] = replace(writes[place], key=key)
     return Answer(b"".join(lines), writes)
+
+
+def _check_stored_form(document: bytes, table: str, tables: Sequence[Table]) -> None:
+    """Raises EvaluationFailed. QLDB's hash of a document that the leader converts would be wrong."""
+    declaration = next((each.declaration for each in tables if each.name == table), None)
+    if declaration is not None and stored_payload(declaration, document) is not document:
+        raise EvaluationFailed(
+            f"QLDB's drivers must write the DECIMAL and TIMESTAMP fields of table {table!r} as texts in "
+            "their stored form, such as '9.50' and '2026-03-29T09:00:00.000000Z'"
+        )
 
 
 def _canonical(value: Value, table: str, key: str | None, values: Codec) -> bytes:

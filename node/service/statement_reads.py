@@ -21,6 +21,7 @@ from stele.format.block import commitment, leaf_bytes
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
 from stele.query.plan.past import USER_TABLES, History, Moment, Past
+from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Index, Table
 from storage.errors import TableUnknown
 from storage.index.reading import IndexRange
@@ -361,4 +362,14 @@ def _described(view: View, table: TableInfo) -> bytes:
         for each in (view.indexes(table.name) if is_active else ())
     ]
     status = "ACTIVE" if is_active else "INACTIVE"
-    return encode({"tableId": table.id, "name": table.name, "indexes": indexes, "status": status})
+    described: dict[str, object] = {
+        "tableId": table.id,
+        "name": table.name,
+        "indexes": indexes,
+        "status": status,
+    }
+    if table.declaration is not None:
+        described |= {"definitions": definitions_of(table.declaration), "closed": table.declaration.closed}
+    if table.write_once_seq is not None:
+        described["writeOnceSeq"] = table.write_once_seq
+    return encode(described)

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple, assert_never
 
 from msgspec.json import encode
@@ -18,6 +19,7 @@ from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.worker import Answer, Ask
+from node.service.declaring import Declaring
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
@@ -30,14 +32,17 @@ from node.service.writer import (
     Writer,
     check_permissions,
     committed,
+    creation,
     explained,
     refusal,
 )
 from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name
+from stele.query.syntax.declarations import altered
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
+    AlterTable,
     CreateIndex,
     CreateTable,
     DropIndex,
@@ -119,6 +124,7 @@ class Statements:
     views: Views
     writer: Writer
     workers: QueryWorkers
+    declaring: Declaring
 
     async def query(self, sender: Sender, view: View, ask: Ask, *, names_reads: bool = False) -> Done:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
@@ -155,7 +161,9 @@ class Statements:
         """
         found = await self._run(sender, transaction, ask)
         if found.schema_change is not None:
-            raise Problem("query-invalid", "CREATE and DROP cannot be part of a transaction: send them alone")
+            raise Problem(
+                "query-invalid", "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
+            )
         return Done(found.lines, transaction.read_seq)
 
     async def evaluate(self, reads: StatementReads, tables: list[Table], ask: Ask) -> Answer:
@@ -277,6 +285,8 @@ class Statements:
             change = change if dropped is None else UndropTable(dropped.id)
         table = changed_table(change)
         require(sender.principal, "define", ledger, table)
+        if isinstance(change, AlterTable):
+            return await self.alter(sender, ledger, ledger_id, change)
         origin = self.writer.origin(*sender.stamp(), sender.principal.name, ledger_id)
         match change:
             case CreateTable(tags=tags):
@@ -300,6 +310,13 @@ class Statements:
         view = self._shown(sender, read, block)
         info = None if view is None else view.table(table)
         return Done(b"" if info is None else _row("tableId", info.id), block.seq)
+
+    async def alter(self, sender: Sender, ledger: str, ledger_id: bytes, change: AlterTable) -> Done:
+        """Execute an ALTER TABLE, which checks the table's documents first. Raises Problem."""
+        alter = partial(altered, change=change)
+        seq = await self.declaring.declare(sender, ledger, ledger_id, change.table, alter, change.write_once)
+        info = self.views.store.view(ledger, seq).table(change.table)
+        return Done(b"" if info is None else _row("tableId", info.id), seq)
 
     async def _build(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
         """Wait until a new unique index is ready.
@@ -368,10 +385,12 @@ def changed_table(change: SchemaChange) -> str:
 
 
 def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
-    """The command for a schema change."""
+    """The command for a schema change. Raises Problem for ALTER TABLE, which `Statements.alter` executes."""
     match change:
+        case AlterTable():
+            raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
         case CreateTable(table=table):
-            return commands.CreateTable(ledger, table, *origin)
+            return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
         case DropTable(table=table):
             return commands.DropTable(ledger, table, *origin)
         case CreateIndex(table=table, fields=fields, unique=unique, name=name):

@@ -17,8 +17,10 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
+from stele.rules.declaration import Declaration
 from storage.commands import (
     Command,
+    CreateDeclaredTable,
     CreateIndex,
     CreateTable,
     DropIndex,
@@ -244,6 +246,15 @@ class Writer:
         """The ledger as of a committed block; None if it was deleted meanwhile."""
         info = self.store.ledger(ledger)
         return None if info is None or info.size <= block.seq else self.store.view(ledger, block.seq)
+
+
+def creation(
+    ledger: str, table: str, origin: Origin, declaration: Declaration | None, *, write_once: bool
+) -> CreateTable:
+    """The command that creates a table. Without a declaration, nodes of every version know it."""
+    if declaration is None and not write_once:
+        return CreateTable(ledger, table, *origin)
+    return CreateDeclaredTable(ledger, table, *origin, declaration, write_once)
 
 
 def check_permissions(principal: Principal, transaction: Transaction) -> None:

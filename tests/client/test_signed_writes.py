@@ -702,3 +702,16 @@ async def test_an_interactive_transaction_is_signed_when_it_commits(client: Clie
     assert (deleted.op, deleted.signers) == ("delete", (ADA.verifier_key(),))
     with pytest.raises(Conflict, match="needs the signatures"):
         await here.transact(lambda transaction: transaction.put("cars", "a", {}))
+
+
+async def test_a_signing_client_converts_before_it_signs(client, ledger):
+    signed = client.ledger(ledger, signer=ADA)
+    await signed.create_table("books", ["n DECIMAL(5, 2)"], write_once=True)
+    await signed.put("books", "a", {"n": 9.5})
+    await signed.query("INSERT INTO books VALUE {'n': 9.5} AT 'b'")
+    await signed.transact(lambda transaction: transaction.put("books", "c", {"n": 9.5}))
+    for key in "abc":
+        found = await signed.get("books", key)
+        assert (found.data, found.signers) == ({"n": "9.50"}, (ADA.verifier_key(),))
+    with pytest.raises(Conflict):
+        await signed.put("books", "a", {"n": 1})

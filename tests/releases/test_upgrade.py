@@ -38,6 +38,28 @@ def test_a_program_of_the_first_release_works(client, nodes, tmp_path):
         )
 
 
+def test_the_previous_client_verifies_declared_and_restored_tables(tmp_path):
+    with cluster_of(None, tmp_path) as members:
+        members.create(members.settled())
+        url, policy = members.url(members.settled()), tmp_path / "policy"
+        with BlockingClient(url) as client:
+            ledger = client.ledger(LEDGER)
+            ledger.create_table("books", ["n DECIMAL(5, 2) CHECK (n > 0)"])
+            ledger.put("books", "a", {"n": 9.5})
+            ledger.create_index("books", "by_n", ["n"], unique=True)
+            ledger.declare_table("books", write_once=True)
+            ledger.drop_table("books")
+            ledger.query("UNDROP TABLE books")
+        for tree in (tree_of(PREVIOUS), None):
+            stele, where = ("-m", "stele.cli"), ("--endpoints", url)
+            if not policy.exists():
+                python(tree, *stele, "policy", "make", LEDGER, "-o", policy, *where)
+            python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
+            assert "9.50" in python(
+                tree, *stele, "document", "get", LEDGER, "books", "a", "--policy", policy, *where
+            )
+
+
 def one_by_one(members):
     for node_id in members.http:
         members.stop(node_id)

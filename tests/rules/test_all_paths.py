@@ -207,7 +207,7 @@ def line_of(block):
         | (
             {"erased": each.erased_by}
             if each.erased_by
-            else {"salt": each.salt.hex(), "data": json.loads(each.payload)}
+            else {"salt": each.salt.hex()} | ({"data": json.loads(each.payload)} if each.payload else {})
         )
         for each in block.revisions
     ]

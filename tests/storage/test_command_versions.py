@@ -60,6 +60,8 @@ ADDED = {
     "Erase.ignores_deletions": 6,
     "Import.copy_nonce": 6,
     "SetRetention.keeps_expiry": 6,
+    "CatalogueEntry.declaration": 12,
+    "CatalogueEntry.write_once_seq": 12,
 }
 """The version of each field that a released command, or a part of one, has got later."""
 
@@ -138,6 +140,8 @@ def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import
         (imported("$tables@0", b'{"approvals":{"signed":{"nonce":""}}}'), 5),
         (imported("cars@1", b'{"nonce":0,"released_by":[]}'), 4),
         (imported("cars@1", b"", erased_by=9), 6),
+        (imported("$tables@0", b'{"declaration":{"closed":true}}'), 12),
+        (msgspec.structs.replace(imported("$tables@0", b'{"write_once_seq":1}'), copy_nonce=b"n"), 12),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b""), 4),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b"", created_seq=2), 5),
         (SetLedger("books", True), 3),

@@ -17,10 +17,11 @@ from aiohttp.http_exceptions import HttpProcessingError
 from node import limits
 from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.connection import check_client
-from node.api.edge.long_numbers import NUMBER_ERRORS, Declared, tables_named
+from node.api.edge.long_numbers import Declared, tables_named
 from node.api.edge.parameters import field_problem
 from node.api.edge.route import Call
 from node.problems import Problem
+from stele.format.canonical import NUMBER_ERRORS
 from stele.format.errors import CanonicalError
 from stele.rules.declaration import Declaration
 

@@ -11,8 +11,6 @@ from stele.format.canonical import canonicalize, read_digits
 from stele.rules.conversion import with_long_numbers
 from stele.rules.declaration import Declaration
 
-NUMBER_ERRORS = ("number-rounded", "number-out-of-range")
-
 
 class Declared(msgspec.Struct, frozen=True):
     """The declarations for the documents in a body.

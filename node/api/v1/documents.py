@@ -128,7 +128,13 @@ ROUTES = Routes("documents", "/v1/ledgers/{ledger}/tables/{table}/documents")
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
-    problems=("unique-violation", "index-value-too-large", "approval-required"),
+    problems=(
+        "constraint-violation",
+        "write-once",
+        "unique-violation",
+        "index-value-too-large",
+        "approval-required",
+    ),
 )
 async def put_document(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
@@ -178,7 +184,15 @@ async def get_document(
     permission="write",
     headers=(IF_MATCH, IDEMPOTENCY_KEY),
     answer_headers=_ETAG,
-    problems=("unique-violation", "index-value-too-large", "approval-required", "not-found", "gone"),
+    problems=(
+        "constraint-violation",
+        "write-once",
+        "unique-violation",
+        "index-value-too-large",
+        "approval-required",
+        "not-found",
+        "gone",
+    ),
 )
 async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> WholeAnswer[schemas.Written]:
     """Delete a document.
@@ -197,7 +211,13 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
-    problems=("unique-violation", "index-value-too-large", "approval-required"),
+    problems=(
+        "constraint-violation",
+        "write-once",
+        "unique-violation",
+        "index-value-too-large",
+        "approval-required",
+    ),
 )
 async def post_document(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer

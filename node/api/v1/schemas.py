@@ -139,7 +139,25 @@ class Index(IndexInfo, frozen=True):
     read_seq: Omitted[ReadSeq] = -1
 
 
-class TableSettings(Strict, kw_only=True, frozen=True):
+class DeclarationSettings(Strict, kw_only=True, frozen=True):
+    fields: (
+        Annotated[
+            list[str],
+            Meta(
+                description="Fields and checks as in CREATE TABLE: `balance DECIMAL(38, 2) NOT NULL CHECK "
+                "(balance >= 0)`. They must include those that the table has."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    closed: Annotated[bool, Meta(description="Refuse fields that are not declared.")] | UnsetType = UNSET
+    write_once: (
+        Annotated[bool, Meta(description="Never update or delete a document. This cannot be undone.")]
+        | UnsetType
+    ) = UNSET
+
+
+class TableSettings(DeclarationSettings, kw_only=True, frozen=True):
     indexes: Annotated[
         list[IndexSettings],
         Meta(

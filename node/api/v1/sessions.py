@@ -222,6 +222,8 @@ async def delete_session_document(
         "table-dropped",
         "condition-failed",
         "read-too-old",
+        "constraint-violation",
+        "write-once",
         "unique-violation",
         "index-value-too-large",
         "approval-required",

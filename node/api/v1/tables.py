@@ -1,26 +1,34 @@
-"""Tables of a ledger: create, list, describe, drop."""
+"""Tables of a ledger: create, declare, list, describe, drop."""
 
 from __future__ import annotations
 
+import asyncio
 from itertools import islice
 from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery, Limit, TableId, ViewQuery
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
-from node.api.edge.sender import origin_of
+from node.api.edge.sender import HttpSender, origin_of
 from node.api.v1 import schemas
 from node.api.v1.indexes import check_settings, create_index, described_indexes
+from node.problems import Problem
+from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring
 from node.service.statement_reads import tables_of
 from node.service.views import Views
-from node.service.writer import Writer
+from node.service.writer import Writer, creation
+from stele.query.errors import QueryError
+from stele.query.syntax.declarations import definitions_of, parse_declaration
+from stele.rules.declaration import Declaration
 from stele.wire import ledgers as wire
-from storage.commands import CreateTable, DropTable
+from storage.commands import DropTable
 from storage.errors import TableUnknown
 from storage.outcomes import Refused
 from storage.store import Store
@@ -62,26 +70,96 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
     body=schemas.TableSettings,
     body_required=False,
     headers=(IMPORT,),
-    problems=("table-limit", "index-exists", "index-limit", "held", "retained"),
+    problems=(
+        "table-limit",
+        "index-exists",
+        "index-limit",
+        "held",
+        "retained",
+        "write-once",
+        "condition-failed",
+    ),
 )
 async def put_table(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
 ) -> WholeAnswer[wire.TableInfo]:
-    """Create a table, and the given indexes if they are missing."""
+    """Create a table, and the given indexes if they are missing.
+
+    If a declaration is given and the table exists with another one, the answer is 409 condition-failed.
+    """
     ledger, name = call.names
     settings, _ = await bodies.parse(call, schemas.TableSettings)
     for wanted in settings.indexes:
         check_settings(wanted)
     _, at, by, _, ledger_id = origin = origin_of(call, query, writer)
-    command = CreateTable(ledger, name, *origin)
+    declaration, write_once = (await _alteration(settings))(None), settings.write_once is True
+    command = creation(ledger, name, origin, declaration, write_once=write_once)
     outcome = await writer.define(command, call.principal, import_named(call))
     existed = isinstance(outcome, Refused) and outcome.reason == "table-exists"
     if not existed:
         writer.accepted(command, outcome)
+    elif declaration is not None or write_once:
+        found = _changed(call, writer.store)
+        if found.declaration != declaration or (write_once and found.write_once_seq is None):
+            detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
+            raise Problem("condition-failed", detail)
     for wanted in settings.indexes:
         tx = writer.stamps.transaction_id(at)
         await create_index(call, writer, wanted, writer.origin(tx, at, by, ledger_id))
     return answer_struct(_changed(call, writer.store), status=200 if existed else 201)
+
+
+@ROUTES(
+    "PATCH",
+    "/{table}",
+    "The table is declared as requested.",
+    permission="define",
+    body=schemas.DeclarationSettings,
+    work_timeout_s=CHECK_TIMEOUT_S,
+    problems=("constraint-violation", "write-once", "rule-refused", "check-incomplete"),
+)
+async def patch_table(
+    call: Call, query: LedgerQuery, bodies: Bodies, declaring: Declaring, gate: Gate
+) -> WholeAnswer[wire.TableInfo]:
+    """Change the given parts of a table's declaration, if all its documents fit.
+
+    The table stays writable. After 503 check-incomplete, repeat the request to continue the check.
+    """
+    ledger, name = call.names
+    settings, _ = await bodies.parse(call, schemas.DeclarationSettings)
+    write_once = None if settings.write_once is UNSET else settings.write_once
+    sender = HttpSender(call, declaring.writer, gate.check)
+    await declaring.declare(
+        sender, ledger, query.wanted_ledger, name, await _alteration(settings), write_once
+    )
+    return answer_struct(_changed(call, declaring.writer.store))
+
+
+async def _alteration(settings: schemas.DeclarationSettings) -> Alter:
+    """How the settings change a declaration. Raises Problem."""
+    given = None
+    if settings.fields is not UNSET:
+        try:
+            # In a thread, because definitions may be long.
+            given = await asyncio.to_thread(parse_declaration, settings.fields) or Declaration()
+        except QueryError as error:
+            raise Problem("invalid-field", f"fields: {error}", field="fields") from error
+
+    def alter(current: Declaration | None) -> Declaration | None:
+        current = current or Declaration()
+        closed = current.closed if settings.closed is UNSET else settings.closed
+        wanted = replace(given or current, closed=closed)
+        if omitted := _names(current) - _names(wanted):
+            detail = f"fields lacks the table's {min(omitted)}: list it, or remove it with ALTER TABLE"
+            raise Problem("invalid-field", detail, field="fields")
+        return None if wanted == Declaration() else wanted
+
+    return alter
+
+
+def _names(declaration: Declaration) -> set[str]:
+    fields = {f"field {each.name!r}" for each in declaration.fields}
+    return fields | {f"check {each.name!r}" for each in declaration.checks}
 
 
 @ROUTES(
@@ -159,4 +237,7 @@ def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> w
         created_seq=info.created_seq,
         indexes=[] if info.state == "dropped" else described_indexes(call, view, info.name),
         read_seq=read_seq,
+        declaration=info.declaration,
+        definitions=None if info.declaration is None else definitions_of(info.declaration),
+        write_once_seq=info.write_once_seq,
     )

@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
-from cyclopts import App
+from typing import Annotated, Any
+
+from cyclopts import App, Parameter
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.exits import complain
-from stele.client import LedgerInfo
+from stele.cli.output import item_of
+from stele.client import LedgerInfo, TableInfo
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
 
 ledger_app = App(name="ledger", help="Create, list and delete ledgers.")
-table_app = App(name="table", help="Create, list and drop tables.")
+table_app = App(name="table", help="Create, declare, list and drop tables.")
+
+Fields = Annotated[list[str] | None, Parameter(negative=(), json_list=False)]
+
+
+def table_item(info: TableInfo) -> dict[str, Any]:
+    """A table for printing, with its declaration as text only, and only if it has one."""
+    item = item_of(info) | {"declaration": None, "closed": info.declaration and info.declaration.closed}
+    optional = ("declaration", "definitions", "closed", "write_once_seq")
+    return {name: value for name, value in item.items() if value is not None or name not in optional}
 
 
 def warn_if_importing(info: LedgerInfo) -> None:
@@ -95,10 +107,57 @@ def correct_time(ledger: str, /, *, reason: str, session: Session = SESSION) -> 
 
 
 @table_app.command(name="create")
-def create_table(ledger: str, table: str, /, *, session: Session = SESSION) -> None:
-    """Create a table. Idempotent."""
+def create_table(
+    ledger: str,
+    table: str,
+    /,
+    *,
+    field: Fields = None,
+    closed: bool = False,
+    write_once: bool = False,
+    session: Session = SESSION,
+) -> None:
+    """Create a table. Idempotent.
+
+    Parameters
+    ----------
+    field
+        A declared field or a check, as in CREATE TABLE: 'balance DECIMAL(38, 2) CHECK (balance >= 0)'.
+    closed
+        Refuse fields that are not declared.
+    write_once
+        Never update or delete a document. This cannot be undone.
+    """
     with session.open() as client:
-        session.printer().item(client.ledger(ledger).create_table(table))
+        created = client.ledger(ledger).create_table(table, field or (), closed=closed, write_once=write_once)
+    session.printer().item(table_item(created))
+
+
+@table_app.command(name="declare")
+def declare_table(
+    ledger: str,
+    table: str,
+    /,
+    *,
+    field: Fields = None,
+    closed: bool | None = None,
+    write_once: bool | None = None,
+    session: Session = SESSION,
+) -> None:
+    """Change the given parts of a table's declaration, if all its documents fit.
+
+    Parameters
+    ----------
+    field
+        As for `stele table create`. Give the present fields and checks, too: ALTER TABLE removes them.
+    closed
+        Refuse fields that are not declared.
+    write_once
+        Never update or delete a document after this. This cannot be undone.
+    """
+    with session.open() as client:
+        declared = client.ledger(ledger).declare_table(table, field, closed=closed, write_once=write_once)
+    session.printer().item(table_item(declared))
 
 
 @table_app.command(name="list")
@@ -108,7 +167,7 @@ def list_tables(ledger: str, /, *, unverified: Unverified = False, session: Sess
     Dropped tables whose name is in use again are only in information_schema.user_tables (stele query).
     """
     with session.open_unproved("a list of tables", unverified=unverified) as client:
-        session.printer().items(client.ledger(ledger).tables(), TABLE_COLUMNS)
+        session.printer().items(map(table_item, client.ledger(ledger).tables()), TABLE_COLUMNS)
 
 
 @table_app.command(name="show")
@@ -117,11 +176,11 @@ def show_table(
 ) -> None:
     """Show one table."""
     with session.open_unproved("the state of a table", unverified=unverified) as client:
-        session.printer().item(client.ledger(ledger).table(table))
+        session.printer().item(table_item(client.ledger(ledger).table(table)))
 
 
 @table_app.command(name="drop")
 def drop_table(ledger: str, table: str, /, *, session: Session = SESSION) -> None:
     """Drop a table. Its history stays readable."""
     with session.open() as client:
-        session.printer().item(client.ledger(ledger).drop_table(table))
+        session.printer().item(table_item(client.ledger(ledger).drop_table(table)))

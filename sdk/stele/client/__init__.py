@@ -17,6 +17,7 @@ from stele.client.errors import (
     ClientOutdated,
     ConditionFailed,
     Conflict,
+    ConstraintViolation,
     DeletionProtected,
     Forbidden,
     Gone,
@@ -37,8 +38,10 @@ from stele.client.errors import (
     TransactionEnded,
     Unauthenticated,
     Unavailable,
+    UniqueViolation,
     VerificationFailed,
     VersionMismatch,
+    WriteOnceViolation,
 )
 from stele.client.ledger import Ledger
 from stele.client.memory import CheckpointFile, CheckpointMemory, InProcessMemory
@@ -137,6 +140,9 @@ __all__ = [
     "Conflict",
     "VersionMismatch",
     "ConditionFailed",
+    "ConstraintViolation",
+    "UniqueViolation",
+    "WriteOnceViolation",
     "TransactionEnded",
     "IdempotencyKeyExpired",
     "IdempotencyKeyReused",

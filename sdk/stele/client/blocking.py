@@ -96,6 +96,7 @@ class BlockingLedger(Bridged):
 
     info = blocking(Ledger.info)
     create_table = blocking(Ledger.create_table)
+    declare_table = blocking(Ledger.declare_table, stepwise=True)
     table = blocking(Ledger.table)
     tables = blocking(Ledger.tables)
     usage = blocking(Ledger.usage)

@@ -1,4 +1,4 @@
-"""Documents and tables of a ledger."""
+"""Documents of a ledger."""
 
 from __future__ import annotations
 
@@ -11,70 +11,23 @@ from typing import Literal
 from msgspec.structs import replace
 
 from stele.client.encoding import encode_json
-from stele.client.errors import Gone, Invalid
+from stele.client.errors import Invalid
 from stele.client.ledger_base import idempotency_key_of, name_and_id
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from stele.client.models import Delete, Document, DocumentPage, Json, Put, Revision, RevisionPage
 from stele.client.proved import ProvedReads, Question
 from stele.client.signed_writes import SignedWrites
+from stele.client.tables import Tables
 from stele.client.times import moment_of
 from stele.client.transport import Request
 from stele.verify.entry import Moment
-from stele.wire.ledgers import TableInfo, TableList, Usage
 from stele.wire.transactions import Written
 
 ReadConsistency = Literal["strong", "snapshot"]
 
 
-class Documents(SignedWrites, ProvedReads):
+class Documents(Tables, SignedWrites, ProvedReads):
     """Reading and writing single documents."""
-
-    async def create_table(self, table: str) -> TableInfo:
-        """Create a table. Idempotent."""
-        answer = await self._call(Request("PUT", self._table_path(table), body=b"{}"))
-        return answer.decode(TableInfo)
-
-    async def table(self, table: str) -> TableInfo:
-        """One table. Raises NotFound."""
-        return (await self._call(Request("GET", self._table_path(table)))).decode(TableInfo)
-
-    async def tables(self) -> list[TableInfo]:
-        """All tables, dropped ones included unless another table has their name now.
-
-        `SELECT * FROM information_schema.user_tables` also has those.
-        """
-        found: list[TableInfo] = []
-        query: dict[str, str] = {}
-        while True:
-            page = await self._get("/tables", TableList, query)
-            found += [replace(table, read_seq=page.read_seq) for table in page.tables]
-            if page.next is None:
-                return found
-            query = {"after": page.next, "as_of_seq": str(page.read_seq)}
-
-    async def usage(self) -> Usage:
-        """The storage used by the ledger and by each of its tables."""
-        return await self._get("/usage", Usage, {})
-
-    async def drop_table(self, table: str) -> TableInfo:
-        """Drop a table. It takes no more reads or writes; its history remains readable.
-
-        A new table that took the name meanwhile is not dropped. Raises NotFound, and Gone for a table that
-        was already dropped.
-        """
-        found = await self.table(table)
-        request = Request("DELETE", self._table_path(table), {"table_id": found.id})
-        try:
-            return (await self._call(request)).decode(TableInfo)
-        except Gone as error:
-            if not error.may_have_happened:
-                raise
-            return replace(found, state="dropped")
-        except Invalid as error:
-            if error.may_have_happened or error.slug != "unknown-parameter":
-                raise
-            # A node of the first release.
-            return (await self._call(Request("DELETE", request.path, once=True))).decode(TableInfo)
 
     async def put(
         self,

@@ -32,6 +32,8 @@ from stele.client.transaction import Reruns
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.format.limits import SALT_SIZE_BYTES
+from stele.rules.conversion import stored_payload
+from stele.rules.declaration import Declaration
 
 _Place: TypeAlias = tuple[str, str]
 """Table and key of a document."""
@@ -85,6 +87,7 @@ class SignedLoad:
         self._source_error: Exception | None = None
         self._ended = False
         self._table_ids: dict[str, str] = {}
+        self._declarations: dict[str, Declaration | None] = {}
         self._accepted = self._refused = self._duplicates = self._reconnections = 0
         self._refusals: list[Refusal] = []
 
@@ -199,7 +202,8 @@ class SignedLoad:
             signed_for[number] = following.get(place, 0)
             following[place] = signed_for[number] + 1
             if place[0] not in self._table_ids:
-                self._table_ids[place[0]] = (await self._ledger.next_version(*place)).table_id
+                found, self._declarations[place[0]] = await self._ledger.next_revision(*place)
+                self._table_ids[place[0]] = found.table_id
         copy = await self._ledger.copy()
 
         def sign() -> dict[int, bytes]:
@@ -210,6 +214,8 @@ class SignedLoad:
     def _signed_text(self, copy: LedgerCopy, line: _Line, version: int) -> bytes:
         table, key = _place(line)
         payload = b"" if isinstance(line.data, msgspec.UnsetType) else bytes(line.data)
+        if payload[:1] == b"{" and (declaration := self._declarations[table]) is not None:
+            payload = stored_payload(declaration, payload)
         signed = self._ledger.signatures(
             copy,
             self._table_ids[table],

@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress
 from typing import Any, Literal, NamedTuple
 
+from msgspec import Raw
+
 from stele.client.encoding import encode_json
 from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, Problem, VerificationFailed
 from stele.client.ledger_base import LedgerCopy, idempotency_key_of
@@ -18,13 +20,15 @@ from stele.client.proved import ProvedReads, checked, note_of, withhold
 from stele.client.transaction import Reruns
 from stele.client.transport import Request
 from stele.format.block import commitment
-from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.format.limits import SALT_SIZE_BYTES
 from stele.format.signed_write import transaction_nonce, write_statement
 from stele.format.signing import sign_statement
 from stele.format.times import format_time
+from stele.rules.conversion import stored_document
+from stele.rules.declaration import Declaration
 from stele.verify.proof import ProofVerifier, Proven
+from stele.wire.ledgers import TableInfo
 from stele.wire.transactions import Committed, Written
 
 
@@ -118,17 +122,19 @@ class SignedWrites(ProvedReads):
         signed = await asyncio.to_thread(lambda: [self.signatures(copy, *each[:-1]) for each in writes])
         made = []
         for (operation, _), write, signatures in zip(operations, writes, signed, strict=True):
-            data = {} if isinstance(operation, Delete) else {"data": operation.data}
+            data = {} if isinstance(operation, Delete) else {"data": Raw(write.payload)}
             place = {"op": write.op, "table": operation.table, "key": operation.key}
             made.append({**place, **data, "signed": signatures})
         return made
 
     async def _write_to_sign(self, operation: Operation, read_seq: int | None) -> _Write:
-        table_id, version, replaces = await self.next_version(operation.table, operation.key, read_seq)
+        following, declaration = await self.next_revision(operation.table, operation.key, read_seq)
+        table_id, version, replaces = following
         salt = secrets.token_bytes(SALT_SIZE_BYTES)
         if isinstance(operation, Delete):
             return _Write(table_id, operation.key, version, "delete", b"", salt, replaces)
-        return _Write(table_id, operation.key, version, "put", canonical(operation.data), salt, replaces)
+        payload = canonical(operation.data, declaration)
+        return _Write(table_id, operation.key, version, "put", payload, salt, replaces)
 
     async def signatures_of(self, operations: Sequence[tuple[Operation, int | None]]) -> list[dict[str, Any]]:
         """The signatures of an interactive transaction's writes, for the request that commits it.
@@ -166,12 +172,20 @@ class SignedWrites(ProvedReads):
         document has then changed since the block `read_seq`: a node could otherwise have an old state
         updated, and the result signed as the next version.
         """
+        return (await self.next_revision(table, key, read_seq))[0]
+
+    async def next_revision(
+        self, table: str, key: str, read_seq: int | None = None
+    ) -> tuple[NextVersion, Declaration | None]:
+        """As `next_version`, and the declaration by which a document is converted before it is signed."""
         changed_seq = -1
         if self._trust is None:
-            table_id, version, replaces = await self._reported_next_version(table, key)
+            info = (await self._call(Request("GET", self._table_path(table)))).decode(TableInfo)
+            declaration = info.declaration
+            table_id, version, replaces = await self._reported_next_version(info.id, table, key)
         else:
             proven = await self.proved_state(table, key)
-            table_id = proven.table or ""
+            table_id, declaration = proven.table or "", proven.declaration
             newest = proven.revision
             version = 0 if newest is None else newest.version + 1
             replaces = newest is not None and newest.op == "put" and newest.erased_by is None
@@ -181,11 +195,10 @@ class SignedWrites(ProvedReads):
             raise VerificationFailed(f"the server asks to sign for another table: {table_id}")
         if read_seq is not None and changed_seq > read_seq:
             raise ConditionFailed(f"{key!r} in table {table!r} has changed since the transaction began")
-        return NextVersion(table_id, version, replaces)
+        return NextVersion(table_id, version, replaces), declaration
 
-    async def _reported_next_version(self, table: str, key: str) -> NextVersion:
+    async def _reported_next_version(self, table_id: str, table: str, key: str) -> NextVersion:
         """As `next_version`, without proof."""
-        table_id = (await self._call(Request("GET", self._table_path(table)))).decode(dict[str, Any])["id"]
         try:
             found = (await self._call(Request("GET", self._document_path(table, key)))).decode(dict[str, Any])
         except NotFound as error:
@@ -233,9 +246,9 @@ class SignedWrites(ProvedReads):
         return proven
 
 
-def canonical(data: Json) -> bytes:
-    """The canonical JSON of a document. Raises Invalid."""
+def canonical(data: Json, declaration: Declaration | None = None) -> bytes:
+    """The canonical JSON of a document, in the stored form of its table. Raises Invalid."""
     try:
-        return parse_object(encode_json(data, "data"))[1]
+        return stored_document(declaration, encode_json(data, "data"))
     except CanonicalError as error:
         raise Invalid(f"data: {error}") from error

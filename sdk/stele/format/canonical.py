@@ -47,6 +47,9 @@ _Plain2 = dict[str, _Plain3] | list[_Plain3] | _Scalar
 PlainObject = dict[str, _Plain3]
 """A type for msgspec. An object decoded as one from ASCII text without points is plain (`plain_values`)."""
 
+NUMBER_ERRORS = ("number-rounded", "number-out-of-range")
+"""The codes of errors after which `read_digits` can parse the text."""
+
 
 class SpelledFloat(float):
     """A float that msgspec writes in another form than ECMA-262."""
@@ -369,7 +372,7 @@ _digits_decode = json.JSONDecoder(
 def read_digits(data: bytes) -> object:
     """Parse JSON whose numbers may have no canonical form. `canonicalize` refuses each LongNumber left.
 
-    The text must have passed `parse`, apart from its values.
+    `parse` must have refused the text with one of NUMBER_ERRORS.
     """
     return _digits_decode(data.decode())
 

@@ -11,6 +11,8 @@ from stele.format.canonical import parse_object
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS
 from stele.format.signed_write import ApprovalRule
+from stele.query.syntax.declarations import definitions_of
+from stele.rules.declaration import Declaration
 from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
 from stele.verify.catalogue import parse_table
@@ -67,6 +69,11 @@ class Changes:
     def dropped_tables(self) -> list[str]:
         """The ids of the tables that are dropped after the revisions so far."""
         return sorted(filter(self._is_dropped, self._ids))
+
+    @property
+    def write_once_tables(self) -> dict[str, int]:
+        """By id, the block since which each table is write-once."""
+        return {each.id: seq for each in self._tables.values() if (seq := each.entry.write_once_seq)}
 
     def _is_dropped(self, table_id: str) -> bool:
         table = self._tables.get(table_id.partition("@")[0])
@@ -147,6 +154,10 @@ class Changes:
             signed = None if now.approvals is None else now.approvals.signed
             signers = () if signed is None else tuple([each.key for each in signed.signatures])
             changes.append(Change(f"{named}: {_of_rules(before.rules, now.rules)}", "", signers))
+        if now.declaration != before.declaration:
+            changes.append(Change(f"{named}: {_of_declaration(now.declaration)}"))
+        if now.write_once_seq != before.write_once_seq:
+            changes.append(Change(f"{named}: write-once from this block on"))
         changes += self._of_holds(before, table)
         for verb, these, others in (
             ("dropped", before.live_indexes, now.indexes),
@@ -219,6 +230,12 @@ def _of_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> st
         f"{' and '.join(names)} {'needs' if len(names) == 1 else 'need'} {demanded}"
         for demanded, names in operations.items()
     )
+
+
+def _of_declaration(declaration: Declaration | None) -> str:
+    if declaration is None:
+        return "no longer declared"
+    return f"declared{' and closed' * declaration.closed}: {', '.join(definitions_of(declaration))}"
 
 
 def _of_retention(rules: Retention) -> str:

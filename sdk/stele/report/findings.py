@@ -130,6 +130,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     tables: list[TableChanges] = []
     dropped_tables: list[str] = []
     """The ids of all tables that are dropped at the end of the journal, also outside the period."""
+    write_once_tables: dict[str, int] = {}
+    """By id, the block since which a table is write-once, also outside the period."""
     timestamps: Timestamps | None = None
     """Only of the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
@@ -348,7 +350,7 @@ def examine(
         TableChanges(each.partition("@")[0], tables[each, "put"], tables[each, "delete"], each)
         for each in sorted({table for table, _ in tables})
     ]
-    found.dropped_tables = changes.dropped_tables
+    found.dropped_tables, found.write_once_tables = changes.dropped_tables, changes.write_once_tables
     return found
 
 

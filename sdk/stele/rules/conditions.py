@@ -161,9 +161,9 @@ def _declared(path: Sequence[str], fields: Sequence[Field]) -> tuple[Field, int]
         if field is None:
             raise DeclarationInvalid(f"field {'.'.join(map(quoted, path))} is not declared")
         if count == len(path) or field.type == "ARRAY":
-            break
+            return field, count
         fields = field.fields
-    return field, count
+    raise DeclarationInvalid("a field needs a name")
 
 
 def _at(path: Sequence[str], read: Callable[[Any], Any] | None) -> Evaluate:

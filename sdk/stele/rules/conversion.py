@@ -12,7 +12,8 @@ from typing import Any
 
 import msgspec
 
-from stele.format.canonical import LongNumber
+from stele.format.canonical import NUMBER_ERRORS, LongNumber, canonicalize, parse_object, read_digits
+from stele.format.errors import CanonicalError
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.rules.declaration import Declaration, Field
 from stele.rules.documents import DECLARATIONS_CACHED
@@ -47,6 +48,17 @@ def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
         return payload
     converted = _encode(convert(_decode_with_texts(payload)))
     return converted if len(converted) <= DOCUMENT_SIZE_BYTES_MAX else payload
+
+
+def stored_document(declaration: Declaration | None, text: bytes) -> bytes:
+    """Convert a document in any JSON to canonical JSON in the stored form. Raises CanonicalError."""
+    try:
+        payload = parse_object(text)[1]
+    except CanonicalError as error:
+        if declaration is None or error.code not in NUMBER_ERRORS:
+            raise
+        return parse_object(canonicalize(with_long_numbers(declaration, read_digits(text))))[1]
+    return payload if declaration is None else stored_payload(declaration, payload)
 
 
 def with_long_numbers(declaration: Declaration, document: Any) -> Any:

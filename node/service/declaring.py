@@ -1,0 +1,147 @@
+"""Changes the declaration of a table online: checks its documents first, and then commits one block."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from node.access.roles import require
+from node.problems import Problem
+from node.service.offenders import Offence, OffenderSearch
+from node.service.sender import Sender
+from node.service.writer import Writer
+from stele.query.errors import QueryError
+from stele.rules.declaration import Declaration
+from storage.commands import DeclareTable
+from storage.errors import LedgerImporting, TableDropped, TableUnknown
+from storage.outcomes import Committed, Outcome, Refused
+from storage.view import TableInfo, View
+
+CHECK_TIMEOUT_S = 20.0
+"""How long one request checks documents. The same request continues the check."""
+
+SEARCHES_KEPT_MAX = 2
+"""Unfinished checks that a leader remembers."""
+
+Alter = Callable[[Declaration | None], Declaration | None]
+"""Makes the new declaration from the current one. Raises QueryError and Problem."""
+
+
+@dataclass
+class Declaring:
+    writer: Writer
+
+    def __post_init__(self) -> None:
+        self._unfinished: dict[object, OffenderSearch] = {}
+
+    async def declare(
+        self, sender: Sender, ledger: str, ledger_id: bytes, table: str, alter: Alter, write_once: bool | None
+    ) -> int:
+        """Change a table, and return a block that shows it. `write_once` None: as it is.
+
+        Raises Problem, and what reading and committing raise.
+        """
+        require(sender.principal, "define", ledger, table)
+        await self.writer.reads.strong()
+        ledger_id = ledger_id or self.writer.store.id_of(ledger)
+        deadline_s = asyncio.get_running_loop().time() + CHECK_TIMEOUT_S
+        tx, at_us = sender.stamp()
+        while True:
+            view, info = self._table(ledger, ledger_id, table)
+            try:
+                wanted = alter(info.declaration)
+            except QueryError as error:
+                raise Problem("query-invalid", str(error)) from error
+            is_write_once = info.write_once_seq is not None if write_once is None else write_once
+            if (wanted, is_write_once) == (info.declaration, info.write_once_seq is not None):
+                return view.seq
+            origin = self.writer.origin(tx, at_us, sender.principal.name, ledger_id)
+            command = DeclareTable(
+                ledger, table, *origin, info.id, wanted, is_write_once, info.declaration, None
+            )
+            if wanted == info.declaration:
+                outcome = await self.writer.committer.submit(command)
+            else:
+                with _explained(sender, ledger, table):
+                    outcome = await self._check_and_commit(sender, command, deadline_s)
+            if not (isinstance(outcome, Refused) and outcome.reason == "condition-failed"):
+                done = self.writer.accepted(command, outcome)
+                return done.seq if isinstance(done, Committed) else self.writer.store.view(ledger).seq
+            _check_in_time(table, deadline_s)
+
+    def _table(self, ledger: str, ledger_id: bytes, table: str) -> tuple[View, TableInfo]:
+        store = self.writer.store
+        store.check_identity(ledger, ledger_id)
+        if (described := store.ledger(ledger)) is not None and described.importing:
+            raise LedgerImporting(ledger)
+        view = store.view(ledger)
+        info = view.table(table)
+        if info is None:
+            raise TableUnknown(table)
+        if info.state == "dropped":
+            raise TableDropped(table)
+        return view, info
+
+    async def _check_and_commit(self, sender: Sender, command: DeclareTable, deadline_s: float) -> Outcome:
+        ledger, table = command.ledger, command.table
+        view = self.writer.store.view(ledger)
+        subject = command.ledger_id, command.table_id, command.declaration
+        search = self._unfinished.pop(subject, None)
+        search = search or OffenderSearch(view, table, command.declaration)
+        try:
+            async with sender.unless_gone():
+                await self._search(search, command, deadline_s)
+            await sender.check()
+            require(sender.principal, "define", ledger, table)
+            async with self.writer.committer.locked(ledger, [table]) as submit:
+                await self._search(search, command, deadline_s)
+                outcome = await submit(replace(command, checked_seq=search.seq))
+        except Problem:
+            self._keep(subject, search)
+            raise
+        if isinstance(outcome, Refused):
+            self._keep(subject, search)
+        return outcome
+
+    async def _search(self, search: OffenderSearch, command: DeclareTable, deadline_s: float) -> None:
+        """Check documents up to the newest block."""
+        while True:
+            async with self.writer.reads.turn():
+                view, info = self._table(command.ledger, command.ledger_id, command.table)
+                if info.id != command.table_id:
+                    raise TableDropped(command.table, replaced=True)
+                search.step(view, self.writer.store.journal(command.ledger), info.id)
+            if search.is_done(view):
+                return
+            _check_in_time(command.table, deadline_s)
+
+    def _keep(self, subject: object, search: OffenderSearch) -> None:
+        self._unfinished[subject] = search
+        if len(self._unfinished) > SEARCHES_KEPT_MAX:
+            del self._unfinished[next(iter(self._unfinished))]
+
+
+def _check_in_time(table: str, deadline_s: float) -> None:
+    if asyncio.get_running_loop().time() > deadline_s:
+        detail = (
+            f"not all documents of table {table!r} are checked yet, and nothing was changed: repeat the "
+            "request, which continues the check"
+        )
+        raise Problem("check-incomplete", detail)
+
+
+@contextmanager
+def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
+    """Raise an Offence as Problem, which names its key only to a reader of the table."""
+    unchanged = f"table {table!r} was not changed"
+    try:
+        yield
+    except Offence as offence:
+        cause = offence.cause
+        what = f"document {offence.key!r}" if sender.principal.may("read", ledger, table) else "a document"
+        detail = f"{unchanged}, because {what} does not fit: {cause.fact}"
+        raise Problem("constraint-violation", detail, field=cause.field, rule=cause.rule) from offence
