@@ -105,7 +105,7 @@ class Binder:
 
     def resolve(self, node: Name, scope: Scope, role: Role) -> Meaning:
         """Raises QueryInvalid."""
-        table, variable = scope.table(node), scope.variable(node)
+        table, variable = scope.table(scope.unscoped(node)), scope.variable(node)
         if role is Role.COLLECTION and variable is None:
             self.check_table(node, scope.tables)
             if node.is_query and not node.scoped:
@@ -128,15 +128,19 @@ class Binder:
         for each in scope.columns:
             if each.name is not None and node.matches(each.name.text):
                 return Alias(each.expression, replace(scope, columns=()))
-        if node.scoped and table is None and not self.dialect.is_ion and not scope.in_from:
-            raise self.wrong(
-                f"there is no variable {quoted(node.text)}; a parameter is a question mark, ?", node
-            )
+        if node.scoped and not self.dialect.is_ion and not scope.in_from:
+            # In a statement that writes, a parameter of another database must not stand for a whole table.
+            if table is None or (
+                self.dialect.refuses_ambiguity and role not in (Role.COLLECTION, Role.PREFIX)
+            ):
+                raise self.wrong(no_variable(node), node)
+            self.check_table(node, scope.tables)
+            return WholeTable(table, is_collection=role is not Role.OPERAND)
         found = None if scope.in_from else self._field(node, scope, role)
         if found is not None:
             return found
         if table is not None:
-            return WholeTable(table, role is Role.COLLECTION)
+            return WholeTable(table, role is Role.COLLECTION or node.scoped)
         raise self.wrong(self._unknown(node, scope), node)
 
     def _unknown(self, node: Name, scope: Scope) -> str:
@@ -222,8 +226,8 @@ class Binder:
                 f"{quoted(node.text)} can mean two fields, because a document has none of this name: "
                 f"write {fields_of((*own, *others), node)}"
             )
-        if otherwise is None and outer is None and (table := scope.table(node)) is not None:
-            otherwise = WholeTable(table, role is Role.COLLECTION)
+        if otherwise is None and outer is None and (table := scope.table(scope.unscoped(node))) is not None:
+            otherwise = WholeTable(table, role is Role.COLLECTION or (node.scoped and is_column))
         if document is not None and document.is_exact:
             node = replace(node, is_quoted=True)
         return BareField(node, own, document, outer, otherwise, if_absent)
@@ -260,6 +264,10 @@ class Binder:
 def fields_of(variables: Sequence[Variable], name: Name) -> str:
     """The field of each variable, for errors."""
     return " or ".join(each.field(name) for each in variables)
+
+
+def no_variable(node: Name) -> str:
+    return f"there is no variable {quoted(node.text)}; a parameter is a question mark, ?"
 
 
 def _not_grouped(node: Name) -> str:

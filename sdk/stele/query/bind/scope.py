@@ -46,7 +46,7 @@ class Variable:
     `is_exact`: it has the name of a QLDB table, which is case-sensitive: `status` is a field of `Status`.
     `is_key`: BY binds it to the key of a document. `is_implied`: it has the name of its table, which is not
     given with AS. `table` is the name of that table as written. `key` is the name that BY gives to
-    the key of its documents, and `key_slot` is the slot of the key.
+    the key of its documents, and `key_slot` is the slot of the key. `source` binds it, in FROM.
     """
 
     name: str
@@ -61,6 +61,7 @@ class Variable:
     table: Name | None = None
     key: str = ""
     key_slot: int | None = None
+    source: Source | None = field(default=None, compare=False)
 
     @property
     def is_in_star(self) -> bool:
@@ -196,6 +197,12 @@ class Scope:
             return name.text
         return next((each for each in self.tables if name.matches(each)), None)
 
+    def unscoped(self, name: Node) -> Node:
+        """`name` for `@name` if no variable has that name: it may then be a table."""
+        if isinstance(name, Name) and name.scoped and not (self.variable(name) or self.is_hidden(name)):
+            return replace(name, scoped=False, is_query=False)
+        return name
+
 
 def with_fields(level: Sequence[Variable]) -> tuple[Variable, ...]:
     """The variables whose fields can be named alone."""
@@ -219,12 +226,15 @@ def variables(node: Source, width: int) -> list[Variable]:
             table=node.expression if isinstance(node.expression, Name) and not node.unpivot else None,
             key=node.key.text if node.key else "",
             key_slot=None if node.key is None else width + 1 + (node.place is not None),
+            source=node,
         )
     ]
     for extra in (node.place, node.key):
         if extra is not None:
             is_key = extra is node.key
-            found.append(Variable(extra.text, width + len(found), has_fields=False, is_key=is_key))
+            found.append(
+                Variable(extra.text, width + len(found), has_fields=False, is_key=is_key, source=node)
+            )
     return found
 
 

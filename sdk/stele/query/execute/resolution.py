@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from operator import itemgetter
 
-from stele.query.bind.binder import BareField, Binder, Contested, WholeTable, two_prefixes
+from stele.query.bind.binder import BareField, Binder, Contested, WholeTable, no_variable, two_prefixes
 from stele.query.bind.scope import Scope, Variable
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import UNBOUND, Evaluate, Row, Step, Table, Unbound
@@ -61,7 +61,7 @@ def table_value(binder: Binder, node: Name, meaning: WholeTable) -> Evaluate:
         # A value given by a test may also be a number.
         if not is_collection and isinstance(row[0].tables[table], Table):
             message = f"{quoted(table)} is a table, not a value: name a field, or write a subquery"
-            raise binder.failed(message, node)
+            raise binder.failed(no_variable(node) if node.scoped else message, node)
         return row[0].table(table)
 
     return compute

@@ -17,6 +17,7 @@ from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_r
 from stele.query.execute.sets import Grouping, alike_rows, combine
 from stele.query.execute.sorting import ROWS_MAX, ordered
 from stele.query.execute.windows import windowed
+from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
 from stele.query.plan.sources import SourcePlanner, table_of
 from stele.query.syntax.schema import Index
@@ -76,6 +77,9 @@ class QueryPlanner:
         self.compiler = Compiler(binder, self.subquery)
         self.sources = SourcePlanner(self.compiler, steps, indexes, past_tables)
         self._past_tables = past_tables
+        self._aliases = AliasCheck(
+            binder, lambda *query: QueryPlanner(binder, Steps(), indexes, past_tables).query(*query).values
+        )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
 
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
@@ -144,6 +148,9 @@ class QueryPlanner:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
             rows = _filtered(rows, self.compiler.condition(node.where, inner))
+        # After GROUP BY, a name that is not grouped is refused anyway.
+        sort_keys = tuple([each for each in numbered if with_column_name(each, node.columns) is each])
+        rows = self._aliases.checked(node, found if is_grouped else (sort_keys, windows), rows, inner)
         if is_grouped:
             if is_ordered and extreme:
                 rows = self._first_known(rows, node, scope, inner, extreme[0])

@@ -195,6 +195,7 @@ class SourcePlanner:
         )
 
     def _source(self, node: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        node = replace(node, expression=scope.unscoped(node.expression))
         table = table_of(node, scope)
         if table is not None:
             if isinstance(node.expression, Name):

@@ -281,7 +281,7 @@ class _StatementParser(QueryParser, DefinitionParser):
         if others is not None and self.next_is("ORDER"):
             detail = "ORDER BY takes no other tables here: read them in a subquery of WHERE"
             raise QueryInvalid(detail, self.text, self.token.at)
-        return where, self.order(), self.limit()
+        return where, self.order(has_columns=False), self.limit()
 
     def limit(self) -> Node | None:
         return self.expression() if self.take("LIMIT") else None

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from difflib import get_close_matches
+from itertools import accumulate
+from types import NoneType
 from typing import Literal, NamedTuple, TypeVar
 
 from stele.query.errors import QueryInvalid
@@ -27,6 +29,7 @@ from stele.query.syntax.tree import (
     Name,
     Node,
     OnlyValue,
+    Parameter,
     PastTable,
     Path,
     Pivot,
@@ -36,6 +39,7 @@ from stele.query.syntax.tree import (
     Source,
     Star,
     Window,
+    outermost,
 )
 from stele.query.values.model import Literals
 from stele.query.values.names import COMMITTED, fold, words
@@ -172,7 +176,22 @@ class QueryParser(Parser):
     def values(self) -> Node:
         """Parse `VALUES (1, 2), (3, 4)` as a bag of arrays."""
         at = self.need("VALUES").at
-        return Collection(self.listed(self.expression), is_bag=True, at=at)
+        return Collection(self.listed(self.row), is_bag=True, at=at)
+
+    def row(self) -> Node:
+        """Parse a row of VALUES, in which `(7)` is an array, too."""
+        begin, at = self.place, self.token.at
+        found = self.expression()
+        depths = accumulate(
+            (each.word == "(") - (each.word == ")") for each in self.tokens[begin : self.place - 1]
+        )
+        is_enclosed = self.tokens[begin].word == "(" and all(depths)
+        if is_enclosed and not (isinstance(found, Collection) and found.at == at):
+            return Collection((found,), is_row=True, at=at)
+        return found
+
+    def collection_operand(self) -> Node:
+        return _single_values(super().collection_operand())
 
     def select(self) -> Select:
         self.enter()
@@ -193,6 +212,9 @@ class QueryParser(Parser):
         let = self.listed(self.binding) if self.take("LET") else ()
         where = self.expression() if self.take("WHERE") else None
         group, group_name = self.group()
+        shown = [each.expression for each in columns] if isinstance(columns, tuple) else []
+        unnamed = [each.expression for each in group or () if each.name is None]
+        self.check_keys("GROUP BY", [each for each in unnamed if each not in shown])
         having = self.expression() if self.take("HAVING") else None
         order, (limit, offset) = self.order(), self.bounds()
         self.depth -= 1
@@ -246,7 +268,7 @@ class QueryParser(Parser):
         return self.listed(self.column)
 
     def begins_expression(self, token: Token) -> bool:
-        """Whether the preceding VALUE is the keyword rather than the name of a field."""
+        """Whether the preceding word, such as VALUE, is a keyword rather than a name."""
         if token.kind == "operator":
             return token.word in ("(", "[", "{", "<<", "-", "+", "?", "@")
         return token.kind != "end" and token.word not in ("FROM", "AS", "WHERE", *_CLAUSES - {"CASE", "NOT"})
@@ -277,6 +299,11 @@ class QueryParser(Parser):
         if self.take(word):
             return self.name()
         token = self.token
+        if token.word in ("RETURNING", "REMOVE", "INSERT"):
+            # They are names unless the rest of their clause follows.
+            following = self.tokens[self.place + 1]
+            if following.word == "*" or self.begins_expression(following):
+                return None
         is_name = token.kind == "quoted" or (token.kind == "name" and token.word not in _CLAUSES)
         return self.name() if is_name else None
 
@@ -304,7 +331,8 @@ class QueryParser(Parser):
         if self.take("PARTITION"):
             self.need("BY")
             partition = self.listed(self.expression)
-        order = self.order()
+            self.check_keys("PARTITION BY", partition)
+        order = self.order(has_columns=False)
         frame = self.frame() if self.next_is("ROWS", "RANGE", "GROUPS") else None
         self.need(")")
         return Window(call.function, arguments, partition, order, frame, at=call.at)
@@ -343,28 +371,20 @@ class QueryParser(Parser):
         left = self.source()
         while True:
             at = self.token.at
-            if self.take_all("CROSS", "JOIN"):
-                left = Join("inner", left, self.source(), at=at)
-                continue
             place = self.place
             found = self.take("INNER", "LEFT", "RIGHT", "FULL")
             kind = "inner" if found is None else found.word.lower()
-            is_outer = kind != "inner" and self.take("OUTER") is not None
-            if kind != "inner" and self.take("CROSS"):
-                if kind == "right" and not is_outer:
-                    raise self.wrong("JOIN")
-                self.need("JOIN")
-                left = Join(kind, left, self.source(), at=at)  # type: ignore[arg-type]
-                continue
-            if self.take("JOIN"):
-                right = self.source()
-                if not self.take("ON"):
-                    raise self.wrong("ON and a condition, as in ON a.id = b.id")
-                left = Join(kind, left, right, self.expression(), at=at)  # type: ignore[arg-type]
-                continue
-            if self.place != place:
-                raise self.wrong("JOIN")
-            return left
+            if (found is None and self.next_is("CROSS", "JOIN", ahead=1)) or kind != "inner":
+                # In PartiQL, OUTER alone is FULL OUTER.
+                kind = "full" if self.take("OUTER") and found is None else kind
+            is_cross = self.take("CROSS") is not None
+            if self.place == place and not self.next_is("JOIN"):
+                return left
+            self.need("JOIN")
+            right = self.source()
+            if not is_cross and not self.take("ON"):
+                raise self.wrong("ON and a condition, as in ON a.id = b.id")
+            left = Join(kind, left, right, None if is_cross else self.expression(), at=at)  # type: ignore[arg-type]
 
     def source(self) -> Source | Join:
         at = self.token.at
@@ -470,11 +490,33 @@ class QueryParser(Parser):
         expression = self.expression()
         return GroupKey(expression, self.name() if self.take("AS") else None, at=at)
 
-    def order(self) -> tuple[Sort, ...]:
+    def check_keys(self, clause: str, keys: Iterable[Node]) -> None:
+        """Refuse a parameter or text where the field of that name is likely meant."""
+        for each in keys:
+            if isinstance(each, Parameter) or (isinstance(each, Literal_) and isinstance(each.value, str)):
+                raise self.constant_key(clause, each)
+
+    def constant_key(self, clause: str, key: Node) -> QueryInvalid:
+        detail = (
+            f"{clause} takes a field, and this is the same for all rows: write the name without single "
+            "quotes, or t[?] for the field of t that a parameter names"
+        )
+        return QueryInvalid(detail, self.text, key.at)
+
+    def order(self, *, has_columns: bool = True) -> tuple[Sort, ...]:
+        """Parse an optional ORDER BY. `has_columns`: a number stands for a column."""
         if not self.take("ORDER"):
             return ()
         self.need("BY")
-        return self.listed(self.sort)
+        found = self.listed(self.sort)
+        for key in [each.expression for each in found]:
+            # TRUE, FALSE and NULL are the usual ways to ask for no order.
+            allowed = (bool, NoneType, int) if has_columns else (bool, NoneType)
+            if not (isinstance(key, Literal_) and type(key.value) in allowed) and not any(
+                outermost(key, (Name, Aggregate, Window, Select))
+            ):
+                raise self.constant_key("ORDER BY", key)
+        return found
 
     def sort(self) -> Sort:
         at = self.token.at
@@ -491,6 +533,19 @@ class QueryParser(Parser):
         if offset is not None and limit is None and self.next_is("LIMIT"):
             raise QueryInvalid("LIMIT stands before OFFSET", self.text, self.token.at)
         return limit, offset
+
+
+def _single_values(node: Node) -> Node:
+    """Behind IN, the rows of `VALUES (1), (2)` stand for their values, as in SQL."""
+    if isinstance(node, SetOperation):
+        return replace(node, left=_single_values(node.left), right=_single_values(node.right))
+    if not isinstance(node, Collection):
+        return node
+    items = [
+        each.items[0] if isinstance(each, Collection) and each.is_row and len(each.items) == 1 else each
+        for each in node.items
+    ]
+    return replace(node, items=tuple(items))
 
 
 _DEPTH_OF_WHOLE = 2

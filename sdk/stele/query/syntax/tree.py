@@ -39,7 +39,7 @@ class Parameter(Node):
 class Name(Node):
     """An unquoted name matches in any case of A to Z (stele.query.values.names).
 
-    `scoped` (`@name`): a variable, never a table. `is_query`: WITH gives this name to a query.
+    `scoped` (`@name`): a variable before a table. `is_query`: WITH gives this name to a query.
     """
 
     folded: str
