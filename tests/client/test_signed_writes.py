@@ -368,17 +368,17 @@ async def test_only_a_write_without_conditions_is_signed_again(
     """Each of the first ten signatures is for a version that another client takes."""
     here, signed = client.ledger(ledger), client.ledger(ledger, signer=ADA)
     await here.put("cars", "a", {})
-    next_version, lost = signed.next_version, 0
+    next_revision, lost = signed.next_revision, 0
 
-    async def outrun(table: str, key: str, read_seq: int | None) -> NextVersion:
+    async def outrun(table: str, key: str, read_seq: int | None) -> tuple[NextVersion, object]:
         nonlocal lost
-        found = await next_version(table, key, read_seq)
+        found = await next_revision(table, key, read_seq)
         if lost < 10:
             lost += 1
             await here.put("cars", "a", {})
         return found
 
-    monkeypatch.setattr(signed, "next_version", outrun)
+    monkeypatch.setattr(signed, "next_revision", outrun)
     if is_conditional:
         read = await here.get("cars", "a")
         with pytest.raises(ConditionFailed):
@@ -618,7 +618,7 @@ async def test_nobody_signs_for_another_table(
     signed = client.ledger(ledger, signer=ADA)
 
     async def of_another_table(table: str, key: str) -> SimpleNamespace:
-        return SimpleNamespace(table="default@2", revision=None)
+        return SimpleNamespace(declaration=None, table="default@2", revision=None)
 
     monkeypatch.setattr(signed, "proved_state", of_another_table)
     with pytest.raises(VerificationFailed, match="another table"):

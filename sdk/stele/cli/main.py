@@ -26,7 +26,7 @@ Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 refused by the state of the l
 
 COMMANDS = {
     "ledger": ("ledgers:ledger_app", "Create, list and delete ledgers."),
-    "table": ("ledgers:table_app", "Create, list and drop tables."),
+    "table": ("ledgers:table_app", "Create, declare, list and drop tables."),
     "index": ("indexes:index_app", "Create, list and drop indexes of tables, and get advice on them."),
     "document": ("documents:document_app", "Write and read documents."),
     "transaction": ("transactions:transaction_app", "Show transactions."),
