@@ -14,7 +14,8 @@ from node.query.reading import Page, Wanted
 from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Index
 from stele.query.syntax.schema import Table as Schema
-from storage.index.definition import key_of
+from storage.index.definition import Document, key_of, layout_of, surveyed
+from storage.index.survey import Survey
 
 PAGE_DOCUMENTS = 3
 
@@ -27,7 +28,11 @@ class Indexed:
         tables: Mapping[str, Any],
         indexes: Mapping[str, Sequence[Index]],
         codec_name: CodecName = "json",
+        declaration=None,
+        is_surveyed=True,
     ) -> None:
+        self._declaration = declaration
+        self._is_surveyed = is_surveyed
         self._values = codec(codec_name)
         self._tables = {name: dict(sorted(documents.items())) for name, documents in tables.items()}
         self.indexes = indexes
@@ -41,7 +46,15 @@ class Indexed:
 
     @property
     def tables(self) -> reading.Tables:
-        found = [Schema(name, documents=self.sizes[name]) for name in self._tables]
+        found = [
+            Schema(
+                name,
+                tuple(self.indexes.get(name, ())),
+                documents=self.sizes[name],
+                declaration=self._declaration,
+            )
+            for name in self._tables
+        ]
         return reading.Tables(found, lambda wanted: [*map(self._page, wanted)], self._values)
 
     def revisions(self, past: Past) -> list[tuple[str, Any]]:
@@ -89,8 +102,13 @@ class Indexed:
             keys = list(islice(behind, PAGE_DOCUMENTS))
             return self._answer(keys, wanted, after=keys[-1] if len(keys) == PAGE_DOCUMENTS else None)
         (index,) = (each for each in self.indexes[wanted.table] if each.name == wanted.index)
+        if wanted.is_survey:
+            survey, layout = Survey(len(index.fields)), layout_of(index.fields, self._declaration)
+            for document in documents.values():
+                surveyed(survey, layout, Document(msgspec.json.encode(document)))
+            return Page([], contents=survey.contents if self._is_surveyed else None)
         entries = sorted(
-            (key_of(index.fields, msgspec.json.encode(document)) + key.encode(), key)
+            (key_of(index.fields, msgspec.json.encode(document), self._declaration) + key.encode(), key)
             for key, document in documents.items()
         )
         inside = [

@@ -135,7 +135,7 @@ def test_functions(expression: str, expected: Any) -> None:
         ("SELECT * FROM cars JOIN orders", "expected ON and a condition"),
         ("SELECT * FROM cars, cars AS other", "column 8: two columns of . are named 'id'"),
         ("SQRT(-1)", "column 1: a function has no result for -1"),
-        (f"MOD(1{'0' * 400}, 0.5)", "a number is too large"),
+        (f"1{'0' * 400} * 0.5", "a number is too large"),
         (f"CAST(1 AS DECIMAL({'9' * 5000}))", "a number is too large"),
         (
             "SELECT SUM(id) OVER (ORDER BY id ROWS 1.5 PRECEDING) AS s FROM cars",

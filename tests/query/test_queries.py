@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Iterator
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -358,7 +359,7 @@ def test_errors_say_what_to_change(statement: str, message: str) -> None:
 )
 @pytest.mark.parametrize("value", [1002, True, ["a"]])
 def test_a_key_is_compared_with_text(condition: str, value: Any) -> None:
-    given = [["a", value]] if condition == "id IN ?" else [value] * condition.count("?")
+    given = [["a", value]] if condition in ("id IN ?", "id IN (?)") else [value] * condition.count("?")
     with pytest.raises(QueryError, match="keys are text"):
         rows(f"SELECT * FROM t BY id WHERE {condition}", {"t": []}, *given)  # noqa: S608
     for statement in ("UPDATE t BY id SET k = 2", "DELETE FROM t BY id"):
@@ -385,12 +386,11 @@ def test_other_values_are_compared_with_numbers() -> None:
     assert rows("SELECT VALUE id FROM t BY key WHERE ? = 1 OR key = ?", tables, 1, "a") == [1, "1"]
 
 
-def test_a_number_that_would_be_rounded_is_refused() -> None:
-    for written in ("99999999999999.99", "1e-400", "0.1000000000000000055", "`1.5e-324`", "`{a: 1e-400}`"):
-        with pytest.raises(QueryError, match="the nearest 64-bit float; write it as a text"):
-            rows(f"SELECT VALUE {written} FROM [1] AS t", {})  # noqa: S608
-    with pytest.raises(QueryError, match="would become"):
-        rows("SELECT VALUE CAST(? AS DECIMAL(16, 2)) FROM [1] AS t", {}, "99999999999999.99")
+def test_literals_and_casts_keep_their_digits() -> None:
+    for written in ("99999999999999.99", "1e-400", "0.1000000000000000055", "`1.5e-324`"):
+        assert rows(f"SELECT VALUE {written} FROM [1] AS t", {}) == [Decimal(written.strip("`"))]  # noqa: S608
+    cast = "SELECT VALUE CAST(? AS DECIMAL(16, 2)) FROM [1] AS t"
+    assert rows(cast, {}, "99999999999999.99") == [Decimal("99999999999999.99")]
     rounded = "SELECT VALUE [CAST(x AS DECIMAL(2, 1)), CAST(x AS DECIMAL(2))] FROM [2.5, 0.25, 3] AS x"
     assert rows(rounded, {}) == [[2.5, 3.0], [0.3, 0.0], [3, 3]]
     kept = "SELECT VALUE [1e5, .5, 5., 0.10, 0e-400, `1.5d0`] FROM [1] AS t"

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from stele.query.bind.binder import Binder, fields_of
 from stele.query.bind.scope import Scope, key_slot
+from stele.query.syntax.comparisons import is_one_parameter
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import (
     Case,
@@ -155,7 +156,9 @@ def check_keys(binder: Binder, operands: Sequence[Node], scope: Scope, *, has_li
     for operand in operands:
         for each in operand.items if isinstance(operand, Collection) else (operand,):
             if isinstance(each, Parameter):
-                binder.key_parameters[each.index] = has_list and each is operands[-1]
+                binder.key_parameters[each.index] = has_list and (
+                    each is operands[-1] or is_one_parameter(operand)
+                )
             elif isinstance(each, Literal_) and not may_equal_key(each.value):
                 raise binder.wrong(f"keys are text: write '{written(each.value)}' in quotes", each)
 

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from decimal import Decimal
 
 from stele.query.syntax.expressions import JSON_LITERALS
+from stele.query.values.decimals import digits_of
 from stele.query.values.model import Binary, Literals, Value, stored
 from stele.query.values.operators import BINARY, OF_JSON
-from stele.query.values.order import alike
+from stele.query.values.order import Key, alike, order_key, sort_key
 from stele.query.values.wrong_types import Members, check_one_type, numeric, typed
 
 
@@ -53,9 +54,14 @@ class Dialect:
         """The value as a document holds it."""
         return value if self.is_ion else stored(value)
 
+    @property
+    def sort_key(self) -> Key:
+        """The order of `<`, ORDER BY, MIN and MAX."""
+        return order_key if self.is_ion else sort_key
+
     def dividend(self, value: Value) -> Value:
         """A number to average. In Ion, the average of integers is a decimal."""
-        return Decimal(value) if self.is_ion and type(value) is int else value
+        return Decimal(digits_of(value)) if self.is_ion and type(value) in (int, float) else value
 
     def members(self, elements: list[Value]) -> Members:
         """The right side of IN."""

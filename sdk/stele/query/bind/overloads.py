@@ -14,14 +14,22 @@ from stele.query.syntax.comparisons import COMPARING, is_row
 from stele.query.syntax.expressions import AGGREGATES
 from stele.query.syntax.tree import Call, Cast, In, Like, Literal_, Node, Operation, Window
 from stele.query.values import like, operators, rows, types
-from stele.query.values.functions import FUNCTIONS, OPTIONED, Function, aggregate, aggregate_function
+from stele.query.values.arithmetic import SIGNS
+from stele.query.values.decimals import digits_of
+from stele.query.values.functions import (
+    FUNCTIONS,
+    JSON_FUNCTIONS,
+    OPTIONED,
+    Function,
+    aggregate,
+    aggregate_function,
+)
 from stele.query.values.model import MISSING, Binary, Value, as_text, as_time, as_whole, is_number, plain
 from stele.query.values.order import alike
 from stele.query.values.wrong_types import (
     Members,
     check_one_type,
     check_single,
-    ordering,
     refuse_numeric,
     typed,
 )
@@ -56,7 +64,7 @@ def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:
     """NOT, or a sign."""
     if node.operator == "NOT":
         return _operator(binder, operators.negate, node)
-    return partial(binder.dialect.numeric(_operator(binder, operators.BINARY[node.operator], node)), 0)
+    return partial(binder.dialect.numeric(_operator(binder, SIGNS[node.operator], node)), 0)
 
 
 def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value]:
@@ -82,28 +90,15 @@ def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value
         return binder.dialect.numeric(compute)
     if operator in ("=", "<>"):
         return binder.dialect.comparing(compute)
-    return _ordering(binder, compute, node.operands, scope) if operator in _ORDERING else compute
-
-
-def _ordering(
-    binder: Binder, compare: Callable[..., Value], sides: Sequence[Node], scope: Scope
-) -> Callable[..., Value]:
-    """If types are checked, refuse numbers that are stored as text, unless a side is known to be text."""
-    if binder.dialect.is_ion or not binder.dialect.refuses_wrong_types:
-        return compare
-    for each in sides:
-        if scope.is_key(each) or (isinstance(each, Cast) and type(types.example(each.type)) is str):
-            return compare
-    return ordering(compare)
+    return compute
 
 
 def _operator(binder: Binder, compute: Callable[..., Value], node: Operation) -> Callable[..., Value]:
     return binder.dialect.checked(compute, f"{node.operator} does not take values of these types")
 
 
-def bound_of_between(binder: Binder, operator: str, side: Node, node: Operation, scope: Scope) -> Binary:
-    compare = _operator(binder, binder.dialect.operators[operator], node)
-    return _ordering(binder, compare, (node.operands[0], side), scope)
+def bound_of_between(binder: Binder, operator: str, node: Operation) -> Binary:
+    return _operator(binder, binder.dialect.operators[operator], node)
 
 
 def membership(binder: Binder, node: In) -> tuple[Callable[[list[Value]], Any], Binary]:
@@ -174,7 +169,7 @@ def function_of(binder: Binder, node: Call) -> Function:
     if node.function in OPTIONED:
         return OPTIONED[node.function](node.option)
     if node.function in FUNCTIONS:
-        return FUNCTIONS[node.function]
+        return (FUNCTIONS if binder.dialect.is_ion else JSON_FUNCTIONS)[node.function]
     name = node.function.removeprefix("COLL_")
     if name in AGGREGATES and name != node.function:
         return aggregate_function(aggregating(binder, name, node, distinct=node.option == "DISTINCT"))
@@ -186,18 +181,13 @@ def aggregating(
     binder: Binder, function: str, node: Node, *, distinct: bool
 ) -> Callable[[list[Value]], Value]:
     """An aggregate of known values, whose types `aggregated` has checked."""
-    compute = partial(aggregate, function, distinct=distinct)
+    compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
     if binder.dialect.is_ion and function == "AVG":
         return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
+    if binder.dialect.is_ion and function == "SUM":
+        return lambda values: _checked_sum(binder, node, compute, [*map(digits_of, values)])
     if function in ("SUM", "AVG") and not binder.dialect.refuses_wrong_types:
-
-        def certain(values: list[Value]) -> Value:
-            found = compute(values)
-            if found is MISSING:  # It must not be so because numbers are stored as text.
-                check_at(binder, node, refuse_numeric, values)
-            return found
-
-        return certain
+        return partial(_checked_sum, binder, node, compute)
     if not binder.dialect.refuses_mixed_types or function not in ("MIN", "MAX"):
         return compute
 
@@ -206,6 +196,13 @@ def aggregating(
         return compute(values)
 
     return compare
+
+
+def _checked_sum(binder: Binder, node: Node, compute: Callable[..., Value], values: list[Value]) -> Value:
+    found = compute(values)
+    if found is MISSING:  # It must not be so because numbers are stored as text.
+        check_at(binder, node, refuse_numeric, values)
+    return found
 
 
 def check_at(binder: Binder, node: Node, check: Callable[[list[Value]], None], values: list[Value]) -> None:

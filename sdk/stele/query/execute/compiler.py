@@ -11,6 +11,7 @@ from stele.query.bind.binder import Alias, Binder, Contested, Meaning, Role, Who
 from stele.query.bind.checks import NO_CONDITION, has_one_column
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
+from stele.query.execute.doubts import Watch, doubt_of, watch_of
 from stele.query.execute.resolution import (
     FieldName,
     contested_value,
@@ -26,8 +27,9 @@ from stele.query.execute.resolution import (
     through,
 )
 from stele.query.execute.run import Evaluate, Holds, Row, Run, Step, once_a_run
+from stele.query.execute.sorting import SortKey
 from stele.query.execute.strict import Strict
-from stele.query.syntax.comparisons import is_row
+from stele.query.syntax.comparisons import is_one_parameter, is_row
 from stele.query.syntax.tree import (
     Aggregate,
     AsTime,
@@ -54,10 +56,11 @@ from stele.query.syntax.tree import (
     chain,
 )
 from stele.query.values import operators, types
-from stele.query.values.functions import aggregate
+from stele.query.values.functions import EXTREMES, aggregate
 from stele.query.values.model import (
     MISSING,
     Bag,
+    Binary,
     Value,
     as_time,
     is_known,
@@ -67,6 +70,8 @@ from stele.query.values.model import (
     shown,
     unknown,
 )
+from stele.query.values.number_texts import COMPARED, MISORDERED, are_mixed, is_wrong_extreme, samples
+from stele.query.values.order import equals
 from stele.query.values.wrong_types import check_single, typed
 
 _FAILING = (Call, Case, Cast, In, Like, Object)
@@ -195,6 +200,11 @@ class Compiler:
         checks.check_column(self.binder, node)
         return self.compile(node, scope, Role.OPERAND)
 
+    def sort_key(self, node: Node, scope: Scope) -> SortKey:
+        """As `compile`, for ORDER BY."""
+        doubt = doubt_of(self.binder, node, (node,), scope)
+        return SortKey(self.compile(node, scope), self.dialect.sort_key, doubt)
+
     def unwrapped(self, evaluate: Evaluate) -> Evaluate:
         return (lambda row: plain(evaluate(row))) if self.dialect.is_ion else evaluate
 
@@ -208,6 +218,8 @@ class Compiler:
         """As `collection`, for the right side of IN: a query with one column yields that column's values."""
         checks.check_candidates(self.binder, node, scope)
         found = self.collection(node, scope)
+        if is_one_parameter(node):
+            return converted(found, _members)
         if not checks.is_one_column(self.binder, node):
             return found
         return lambda row: [next(iter(each.values()), MISSING) for each in found(row)]
@@ -341,6 +353,9 @@ class Compiler:
             return self.located(self._between(node, scope, *operands), node, scope)
         left, right = operands
         compute = overloads.binary(self.binder, node, scope)
+        watch = watch_of(self.binder, node.operator, node, node.operands, scope)
+        if watch is not None:
+            return self._watched(node, scope, operands, compute, watch)
         if isinstance(node.operands[1], Literal_):
             constant = plain(node.operands[1].value)
 
@@ -360,13 +375,33 @@ class Compiler:
 
         return with_both
 
+    def _watched(
+        self, node: Operation, scope: Scope, operands: Sequence[Evaluate], compute: Binary, watch: Watch
+    ) -> Evaluate:
+        left, right = operands
+
+        def compare(row: Row) -> Value:
+            try:
+                first, second = left(row), right(row)
+                if type(first) is str or type(second) is str:
+                    watch(row, first, second)
+                return compute(first, second)
+            except EvaluationFailed as error:
+                raise self.placed(error, node, scope, row) from None
+
+        return compare
+
     def _between(
         self, node: Operation, scope: Scope, value: Evaluate, low: Evaluate, high: Evaluate
     ) -> Evaluate:
         """BETWEEN. As with AND, a bound that fails has no effect if the other one is not met."""
-        _, least, most = node.operands
+        operand, least, most = node.operands
         compare = [
-            (overloads.bound_of_between(self.binder, operator, side, node, scope), bound)
+            (
+                overloads.bound_of_between(self.binder, operator, node),
+                bound,
+                watch_of(self.binder, operator, node, (operand, side), scope),
+            )
             for operator, side, bound in ((">=", least, low), ("<=", most, high))
         ]
 
@@ -374,9 +409,12 @@ class Compiler:
             given = value(row)
             found: Value = True
             failed: EvaluationFailed | None = None
-            for is_within, bound in compare:
+            for is_within, bound, watch in compare:
                 try:
-                    found = operators.both(found, is_within(given, bound(row)))
+                    limit = bound(row)
+                    if watch is not None and (type(given) is str or type(limit) is str):
+                        watch(row, given, limit)
+                    found = operators.both(found, is_within(given, limit))
                 except EvaluationFailed as error:
                     failed = failed or error
             if failed is not None and found is True:
@@ -465,11 +503,21 @@ class Compiler:
         checks.check_comparison(self.binder, node, scope)
         members_of, has = overloads.membership(self.binder, node)
         operand = self.operand(node.operand, scope)
+        is_checked = self.dialect.refuses_wrong_types or is_row(node.operand)
+        doubt = None if is_checked else doubt_of(self.binder, node, (node.operand,), scope)
+
+        def look_up(members: Any, examples: Sequence[Value], value: Value, row: Row) -> Value:
+            found = has(members, value)
+            for each in examples:
+                if type(each) is not type(value) and doubt and found is not True and are_mixed(value, each):
+                    doubt(row, COMPARED)
+            return found
+
         if isinstance(node.collection, Collection) and not is_row(node.operand):
             values = [each.value for each in node.collection.items if isinstance(each, Literal_)]
             if len(values) == len(node.collection.items):
-                constant = members_of(values)
-                return lambda row: has(constant, operand(row))
+                constant, examples = members_of(values), samples(values)
+                return lambda row: look_up(constant, examples, operand(row), row)
         collection, uses = self.tracked(node.collection, scope, self.candidates)
         if scope.width > 1 and not any(0 < slot < scope.width for slot in uses.certain):
             collection = once_a_run(collection, scope.width)
@@ -484,18 +532,25 @@ class Compiler:
             else checks.instead_of_whole(self.binder, node.collection, scope, is_behind_in=True)
         )
         is_table = scope.table(node.collection) is not None
+        may_be_whole = is_one_parameter(node.collection) and not is_row(node.operand)
 
         def is_among(row: Row) -> Value:
             value, elements = operand(row), collection(row)
             if not isinstance(elements, list):
                 return of_no_collection(value, elements)
+            if (
+                may_be_whole
+                and isinstance(value, list)
+                and not any(isinstance(plain(each), list) for each in elements)
+            ):
+                return equals(value, elements)  # An array is compared with the list itself.
             if whole and (not is_table or type(elements) is Bag):  # A field has an array.
                 check_single(value, elements, whole)
             run: Run = row[0]
-            members: Any = run.built.get(is_among)
-            if members is None or members.elements is not elements:
-                members = run.built[is_among] = members_of(elements)
-            return has(members, value)
+            built: Any = run.built.get(is_among)
+            if built is None or built[0].elements is not elements:
+                built = run.built[is_among] = members_of(elements), samples(elements)
+            return look_up(built[0], built[1], value, row)
 
         return is_among
 
@@ -554,6 +609,21 @@ class Compiler:
 
         return self.located(compute, node, scope)
 
+    def aggregating(self, node: Aggregate, scope: Scope) -> Callable[[list[Value], Row], Value]:
+        """The aggregate of a group's known values."""
+        compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
+        doubt = None
+        if node.argument is not None and node.function in EXTREMES:
+            doubt = doubt_of(self.binder, node, (node.argument,), scope)
+
+        def checked(values: list[Value], row: Row) -> Value:
+            found = compute(values)
+            if doubt is not None and is_wrong_extreme(node.function, found, values):
+                doubt(row, MISORDERED)
+            return found
+
+        return checked
+
     def aggregate(self, node: Aggregate, scope: Scope) -> Evaluate:
         slot = scope.aggregates.get(normal(node, scope.ungrouped or scope, is_exact=True))
         if slot is None:
@@ -570,6 +640,11 @@ class Compiler:
             message = f"{node.function} with OVER stands in SELECT and ORDER BY; filter it in an outer query"
             raise self.binder.wrong(message, node)
         return self._slot(slot)
+
+
+def _members(items: list[Value]) -> Value:
+    """The members of `IN (?)`: those of the parameter if it is a list."""
+    return plain(items[0]) if isinstance(plain(items[0]), list) else items
 
 
 def _applied(overload: overloads.Overload, given: Sequence[Evaluate]) -> Evaluate:

@@ -34,6 +34,7 @@ from stele.query.values.ion_types import ION, moved
 from stele.query.values.model import MISSING, Exact, Value, kind_of, plain
 from stele.query.values.names import fold
 from stele.query.values.order import order_key
+from stele.query.values.timestamps import Timestamp
 
 _Edit = Step
 """Returns the edited document, for a row."""
@@ -172,7 +173,9 @@ class Editor:
 
         def assign(document: Value, row: Row) -> Value:
             check(row)
-            new = self.dialect.stored(value(row))
+            new = value(row)
+            if type(new) is not Timestamp or not new.is_declared:
+                new = self.dialect.stored(new)
             name = node.target
             if isinstance(name, Name) and not places and not isinstance(plain(new), dict):
                 raise self._failed(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -12,6 +13,8 @@ from stele.query.bind.scope import Scope
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import Row
 from stele.query.syntax.tree import Frame, FrameBound, Literal_, Sort, Window
+from stele.query.values.arithmetic import SIGNS
+from stele.query.values.decimals import digits_of
 from stele.query.values.model import is_number, shown
 from stele.query.values.order import ABSENT, NUMBER
 
@@ -75,7 +78,7 @@ def _bound(node: FrameBound, unit: str, window: Window, scope: Scope, compiler: 
     def signed(whole: Partition) -> Any:
         found = distance(whole.rows[0])
         if (is_number(found) if unit == "RANGE" else type(found) is int) and found >= 0:
-            return found if node.is_following else -found
+            return found if node.is_following else SIGNS["-"](0, found)
         needed = "a number" if unit == "RANGE" else "a whole number"
         message = f"the distance of a frame is {needed} from 0 on, and got {shown(found)}"
         raise compiler.binder.failed(message, node)
@@ -103,17 +106,20 @@ def _by_value(distance: Callable[[Partition], Any], order: Sort, whole: Partitio
     (key,) = whole.keys[place]
     if key[0] != NUMBER:
         return whole.groups[whole.group_of[place]]
-    sign = -1 if order.descending else 1
+
+    def place_of(number: Any) -> tuple[Any, ...]:
+        exact = Decimal(digits_of(number))
+        return 1, exact.copy_negate() if order.descending else exact
 
     def rank(keys: Sequence[Any]) -> tuple[Any, ...]:
         """The place of a row before, among or behind the numbers."""
         kind, *value = keys[0]
         if kind == NUMBER:
-            return 1, sign * value[0]
+            return place_of(value[0])
         is_before = (kind < NUMBER) != order.descending
         if kind == ABSENT and order.nulls_first is not None:
             is_before = order.nulls_first
         return (0,) if is_before else (2,)
 
-    wanted = 1, sign * key[1] + distance(whole)
+    wanted = 1, SIGNS["+"](place_of(key[1])[1], distance(whole))
     return bisect_left(whole.keys, wanted, key=rank), bisect_right(whole.keys, wanted, key=rank)

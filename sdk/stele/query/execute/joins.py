@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Evaluate, Row, Rows, Run, Table
-from stele.query.values import ranges
-from stele.query.values.model import Value, as_time, is_known
-from stele.query.values.order import TIME, order_key
+from stele.query.values.model import Value, is_known, is_number
+from stele.query.values.number_texts import is_number_text
+from stele.query.values.order import TAKING_TEXTS, TEXT, Key, as_typed, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
 LOOKUP_DOCUMENTS = 16
@@ -25,12 +25,12 @@ _Kinds = tuple[int, ...] | None
 class _Hashed(NamedTuple):
     """Rows by the values of their sides, and by the types of these; those for which one fails have None.
 
-    `have_times`: a value is a time. Documents have texts for it.
+    `take_texts`: a value is a time or a declared decimal, which can equal a text.
     """
 
     rows: dict[object, list[Row]]
     by_kind: dict[_Kinds, list[Row]]
-    have_times: bool
+    take_texts: bool
 
 
 class Bound(NamedTuple):
@@ -43,12 +43,16 @@ class Bound(NamedTuple):
 
 
 class _Sorted(NamedTuple):
-    """Rows by the value of their side. `failed`: those for which it fails."""
+    """Rows by the value of their side. `failed`: those for which it fails.
+
+    `types` are those of the values. `has_times`: `sort_key` and `order_key` differ for one of them.
+    """
 
     keys: list[tuple[Any, ...]]
     rows: list[Row]
     failed: list[Row]
-    have_times: bool
+    types: set[type]
+    has_times: bool
 
 
 class Computed:
@@ -103,49 +107,50 @@ class Kept:
         if not self._sides:
             return self._within(left, values)
         hashed = self._hashed(left)
-        if hashed.have_times or any(type(each) is Timestamp for each in values):
-            values = [*map(as_time, values)]
-            hashed = self._hashed(left, as_times=True)
+        if hashed.take_texts or not TAKING_TEXTS.isdisjoint(map(type, values)):
+            values = [*map(as_typed, values)]
+            hashed = self._hashed(left, converts=True)
         keys = tuple(map(order_key, values))
-        others = [rows for kinds, rows in hashed.by_kind.items() if kinds != _kinds(keys)]
+        own = _kinds(keys)
+        others = [rows for kinds, rows in hashed.by_kind.items() if kinds != own]
         found = hashed.rows.get(keys, ())
         return chain(found, *others) if others else found
 
     def _within(self, left: Row, values: Sequence[Value]) -> Iterable[Row]:
-        keys, rows, failed, have_times = self._sorted(left)
+        copy = self._sorted(left, order_key)
         kinds = {order_key(each)[0] for each in values}
-        # A time is compared with texts.
-        if have_times or not all(type(each) in (str, int, float, bool) for each in values) or len(kinds) > 1:
+        types = copy.types.union(map(type, values))
+        are_scalars = all(type(each) in (str, bool, Timestamp) or is_number(each) for each in values)
+        if not are_scalars or len(kinds) > 1 or (str in types and not TAKING_TEXTS.isdisjoint(types)):
             return self.all(left)
         (kind,) = kinds
         others: Iterable[Row] = ()
         if self._finds_other_types:
+            keys, rows = copy.keys, copy.rows
             others = chain(rows[: bisect_left(keys, (kind,))], rows[bisect_left(keys, (kind + 1,)) :])
-        times = [each for each in map(as_time, values) if type(each) is Timestamp]
-        if not times:
-            return chain(self._between(self._sorted(left), values), failed, others)
-        if len(times) < len(values):
-            return self.all(left)
-        # Two texts are compared as times if both are some, and otherwise by their characters.
-        parsed = self._sorted(left, as_times=True)
-        return chain(self._between(parsed, times), self._between(parsed, values), failed, others)
+        found = self._between(copy, values, order_key)
+        if kind == TEXT and (copy.has_times or any(sort_key(each) != order_key(each) for each in values)):
+            # The dialect has one of the two orders, and the condition is evaluated again.
+            by_instant = self._between(self._sorted(left, sort_key), values, sort_key)
+            found = [*{id(each): each for each in (*by_instant, *found)}.values()]
+        return chain(found, copy.failed, others)
 
-    def _between(self, copy: _Sorted, values: Sequence[Value]) -> list[Row]:
+    def _between(self, copy: _Sorted, values: Sequence[Value], key: Key) -> list[Row]:
         """The rows within the bounds, which have these values of one type."""
-        spans = [
-            ranges.compared(bound.operator, each) for bound, each in zip(self._bounds, values, strict=True)
-        ]
-        low, high = max(span.low for span in spans), min(span.high for span in spans)
-        return copy.rows[bisect_left(copy.keys, low) : bisect_left(copy.keys, high)]
+        kind = key(values[0])[0]
+        start, end = bisect_left(copy.keys, (kind,)), bisect_left(copy.keys, (kind + 1,))
+        for bound, each in zip(self._bounds, values, strict=True):
+            place = (bisect_right if bound.operator in ("<=", ">") else bisect_left)(copy.keys, key(each))
+            start, end = (start, min(end, place)) if bound.operator[0] == "<" else (max(start, place), end)
+        return copy.rows[start:end]
 
-    def _sorted(self, left: Row, *, as_times: bool = False) -> _Sorted:
-        """`as_times`: texts that are times are sorted as such."""
-        run, place = left[0], (id(self), "sorted", as_times)
+    def _sorted(self, left: Row, key: Key) -> _Sorted:
+        run, place = left[0], (id(self), key)
         found: _Sorted | None = run.built.get(place)
         if found is not None:
             return found
         side = self._bounds[0].right
-        pairs: list[tuple[tuple[Any, ...], Row]] = []
+        entries: list[tuple[tuple[Any, ...], Row, Value]] = []
         failed: list[Row] = []
         for each in self.all(left):
             try:
@@ -154,20 +159,20 @@ class Kept:
                 failed.append(each)
                 continue
             if is_known(value):
-                pairs.append((order_key(as_time(value) if as_times else value), each))
-        pairs.sort(key=itemgetter(0))
-        keys = [key for key, _ in pairs]
-        have_times = bisect_left(keys, (TIME,)) < bisect_left(keys, (TIME + 1,))
-        found = run.built[place] = _Sorted(keys, [each for _, each in pairs], failed, have_times)
+                entries.append((key(value), each, value))
+        entries.sort(key=itemgetter(0))
+        keys, rows, values = ([each[part] for each in entries] for part in range(3))
+        has_times = any(type(each) is str and sort_key(each)[1] != each for each in values)
+        found = run.built[place] = _Sorted(keys, rows, failed, set(map(type, values)), has_times)
         return found
 
-    def _hashed(self, left: Row, *, as_times: bool = False) -> _Hashed:
-        """`as_times`: by times instead of texts. The condition is evaluated again on the rows found."""
-        run, place = left[0], (id(self), as_times)
+    def _hashed(self, left: Row, *, converts: bool = False) -> _Hashed:
+        """`converts`: by what texts stand for. The condition is evaluated again on the rows found."""
+        run, place = left[0], (id(self), converts)
         found: _Hashed | None = run.built.get(place)
         if found is not None:
             return found
-        have_times = False
+        take_texts = False
         hashed: dict[object, list[Row]] = {}
         by_kind: dict[_Kinds, list[Row]] = {}
         for each in self.all(left):
@@ -177,13 +182,19 @@ class Kept:
                 by_kind.setdefault(None, []).append(each)
                 continue
             if all(map(is_known, values)):
-                have_times = have_times or any(type(value) is Timestamp for value in values)
-                keys = tuple(map(order_key, map(as_time, values) if as_times else values))
+                take_texts = take_texts or not TAKING_TEXTS.isdisjoint(map(type, values))
+                keys = tuple(map(order_key, map(as_typed, values) if converts else values))
                 hashed.setdefault(keys, []).append(each)
                 if self._finds_other_types:
                     by_kind.setdefault(_kinds(keys), []).append(each)
-        found = run.built[place] = _Hashed(hashed, by_kind, have_times)
+                elif _kinds(keys) not in by_kind and any(map(_spells_number, values)):
+                    by_kind[_kinds(keys)] = [each]  # One is enough for the condition to warn.
+        found = run.built[place] = _Hashed(hashed, by_kind, take_texts)
         return found
+
+
+def _spells_number(value: Value) -> bool:
+    return is_number(value) or is_number_text(value)
 
 
 def _kinds(keys: tuple[tuple[Any, ...], ...]) -> tuple[int, ...]:

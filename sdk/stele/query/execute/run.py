@@ -26,6 +26,9 @@ Find = Callable[[str | None, Sequence[Range], bool], Documents]
 """Reads documents within ranges of an index (None: the table's keys), in ascending or descending order."""
 
 
+WARNINGS_MAX = 10
+
+
 class Unbound(Exception):
     """An expression needs a variable that is not bound yet."""
 
@@ -82,17 +85,23 @@ class Table:
 
 
 class RunContext:
-    """The transaction of a run, its time, and its number of rows read.
+    """The transaction of a run, its time, its warnings, and its number of rows read.
 
     Includes rows between joins. The time is that of the start, unless given.
     """
 
-    __slots__ = ("now", "rows", "transaction")
+    __slots__ = ("now", "rows", "transaction", "warnings")
 
     def __init__(self, transaction: str | None = None, now: Timestamp | None = None) -> None:
         self.transaction = transaction
         self.now = Timestamp.at(time_ns() // 1_000) if now is None else now
         self.rows = 0
+        self.warnings: list[str] = []
+
+    def warn(self, message: str) -> None:
+        """Add a warning for the sender of the statement, once."""
+        if message not in self.warnings and len(self.warnings) < WARNINGS_MAX:
+            self.warnings.append(message)
 
 
 class Run:

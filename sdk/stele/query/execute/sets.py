@@ -7,21 +7,23 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from stele.query.execute.run import Evaluate, Row
+from stele.query.values.decimals import as_number
 from stele.query.values.model import MISSING, Bag, Value, as_time, object_of
-from stele.query.values.order import order_key, unique
+from stele.query.values.order import TAKING_TEXTS, order_key, unique
 from stele.query.values.timestamps import Timestamp
 
 
 class Grouping:
     """Groups rows and computes aggregates.
 
-    `aggregates` are functions of all known values, each with the argument to evaluate; None for COUNT(*).
+    `aggregates` are functions of all known values and the outer row, each with the argument to evaluate;
+    None for COUNT(*).
     """
 
     def __init__(
         self,
         keys: Sequence[Evaluate],
-        aggregates: Sequence[tuple[Callable[[list[Value]], Value], Evaluate | None]],
+        aggregates: Sequence[tuple[Callable[[list[Value], Row], Value], Evaluate | None]],
         members: Sequence[tuple[str, int]] | None,
     ) -> None:
         self._keys = keys
@@ -41,7 +43,7 @@ class Grouping:
             self._take(group, each)
         for values, collected, members in groups.values():
             computed = [
-                compute(found) for (compute, _), found in zip(self._aggregates, collected, strict=True)
+                compute(found, row) for (compute, _), found in zip(self._aggregates, collected, strict=True)
             ]
             yield (*row, *values, *computed, *([] if self._members is None else [members]))
 
@@ -59,16 +61,19 @@ class Grouping:
 
 
 def alike_rows(lefts: list[Value], rights: list[Value]) -> Sequence[list[Value]]:
-    """The rows of both sides. Texts are converted in columns that have times."""
-    rows = [
-        each for each in (*lefts, *rights) if type(each) is dict and Timestamp in map(type, each.values())
-    ]
-    times = {name for each in rows for name, value in each.items() if type(value) is Timestamp}
-    if not times:
+    """The rows of both sides. Texts are converted in columns that have times or declared decimals."""
+    converters = {
+        name: as_time if type(value) is Timestamp else as_number
+        for each in (*lefts, *rights)
+        if type(each) is dict and not TAKING_TEXTS.isdisjoint(map(type, each.values()))
+        for name, value in each.items()
+        if type(value) in TAKING_TEXTS
+    }
+    if not converters:
         return lefts, rights
     return [
         [
-            {name: as_time(value) if name in times else value for name, value in each.items()}
+            {name: converters[name](value) if name in converters else value for name, value in each.items()}
             if type(each) is dict
             else each
             for each in side

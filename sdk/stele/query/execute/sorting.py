@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
+from stele.query.execute.doubts import Doubt
+from stele.query.execute.run import Evaluate, Row
 from stele.query.syntax.tree import Sort
-from stele.query.values.order import order_key
+from stele.query.values.decimals import is_numeric
+from stele.query.values.model import Value
+from stele.query.values.number_texts import MISORDERED, are_misordered, are_mixed
+from stele.query.values.order import TEXT, Key, order_key, sort_key
 
 Keyed = tuple[list[Any], Any]
 """The sort keys, and the value."""
@@ -17,6 +24,18 @@ _SORTED_AT_ONCE = 1_000
 """Rows to collect before dropping those beyond LIMIT."""
 
 
+@dataclass(frozen=True, slots=True)
+class SortKey:
+    """An expression of ORDER BY, with the order of its values."""
+
+    value: Evaluate
+    key: Key = sort_key
+    doubt: Doubt | None = None
+
+    def __call__(self, row: Row) -> Value:
+        return self.value(row)
+
+
 def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
     """The sort is stable, so the last key is sorted first."""
     for place in reversed(range(len(order))):
@@ -24,6 +43,22 @@ def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
         found.sort(key=lambda each: each[0][place], reverse=sort.descending)
         if sort.nulls_first is not None:
             found.sort(key=lambda each: (each[0][place] == _ABSENT_KEY) != sort.nulls_first)
+
+
+def check_order(found: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> None:
+    """Report texts that have put sorted rows in another order than their numbers would."""
+    for place, doubt in enumerate(each.doubt for each in keys):
+        if doubt is None or not any(
+            each[place][0] == TEXT and is_numeric(each[place][1]) for each, _ in found
+        ):
+            continue
+        for (before, _), (after, _) in pairwise(found):
+            left, right = before[place][-1], after[place][-1]
+            if _ABSENT_KEY in (before[place], after[place]) or before[:place] != after[:place]:
+                continue
+            if are_misordered(left, right) if type(left) is type(right) is str else are_mixed(left, right):
+                doubt(row, MISORDERED)
+                break
 
 
 ROWS_MAX = 1 << 60
@@ -38,11 +73,15 @@ def ordered(
     end: int | None,
 ) -> list[Any]:
     """The values of the rows, sorted in memory by `keys`, up to `end`. Keeps little more than these."""
+    sorts = [each if isinstance(each, SortKey) else SortKey(each) for each in keys]
     found: list[Keyed] = []
     for each in rows:
-        found.append(([order_key(key(each)) for key in keys], value(each)))
+        found.append(([by.key(by.value(each)) for by in sorts], value(each)))
         if end is not None and len(found) >= 2 * end + _SORTED_AT_ONCE:
             sort(found, order)
+            check_order(found, sorts, each)
             del found[end:]
-    sort(found, order)
+    if len(found) > 1:
+        sort(found, order)
+        check_order(found, sorts, each)
     return [each for _, each in found[:end]]

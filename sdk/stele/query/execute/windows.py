@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from stele.query.bind import overloads
@@ -11,11 +12,12 @@ from stele.query.bind.scope import Scope
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.frames import Frames, Partition, compile_frames, partition
 from stele.query.execute.run import Evaluate, Row, Rows
-from stele.query.execute.sorting import Keyed, sort
+from stele.query.execute.sorting import Keyed, check_order, sort
 from stele.query.syntax.expressions import AGGREGATES
 from stele.query.syntax.tree import Window
 from stele.query.values.arithmetic import mean
-from stele.query.values.model import MISSING, Value, is_number, plain, shown
+from stele.query.values.functions import EXTREMES
+from stele.query.values.model import MISSING, Value, is_known, is_number, plain, shown
 from stele.query.values.order import order_key
 
 _Compute = Callable[[Partition], Iterable[Value]]
@@ -44,7 +46,9 @@ def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tupl
     ]
     compute = function.compile(node, arguments, compile_frames(node, scope, compiler), compiler)
     members_of = [compiler.compile(each, scope) for each in node.partition]
-    keys = [compiler.compile(each.expression, scope) for each in node.order]
+    keys = [compiler.sort_key(each.expression, scope) for each in node.order]
+    if node.function in EXTREMES:
+        compute = _with_check(compute, node, arguments[0], scope, compiler)
 
     def appended(row: Row) -> Iterator[Row]:
         found = list(rows(row))
@@ -52,16 +56,34 @@ def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tupl
         partitions: dict[Any, list[Keyed]] = {}
         for place, each in enumerate(found):
             identity = tuple([order_key(key(each)) for key in members_of])
-            keyed = [order_key(key(each)) for key in keys], place
+            keyed = [by.key(by.value(each)) for by in keys], place
             partitions.setdefault(identity, []).append(keyed)
         for members in partitions.values():
             sort(members, node.order)
+            check_order(members, keys, row)
             whole = partition([found[place] for _, place in members], [each for each, _ in members])
             for (_, place), value in zip(members, compute(whole), strict=True):
                 values[place] = value
         return ((*each, value) for each, value in zip(found, values, strict=True))
 
     return appended, replace(scope, width=scope.width + 1, windows={**scope.windows, node: scope.width})
+
+
+def _with_check(
+    compute: _Compute, node: Window, argument: Evaluate, scope: Scope, compiler: Compiler
+) -> _Compute:
+    """MIN and MAX, with a check of the order of all values in the partition."""
+    key = compiler.sort_key(node.arguments[0], scope)
+
+    def checked(whole: Partition) -> Iterable[Value]:
+        values = [*filter(is_known, map(argument, whole.rows))]
+        if key.doubt is not None and str in map(type, values):
+            check_order(
+                sorted([([key.key(each)], None) for each in values], key=itemgetter(0)), [key], whole.rows[0]
+            )
+        return compute(whole)
+
+    return checked
 
 
 def _row_number(whole: Partition) -> Iterable[Value]:

@@ -10,10 +10,11 @@ from typing import NamedTuple, TypeVar
 from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Row, Unbound
-from stele.query.plan.terms import KEY, Term, Terms
+from stele.query.plan.terms import KEY, Steps, Term, Terms
 from stele.query.syntax.schema import Index, path_of, quoted
 from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
+from stele.query.values.indexed import IndexField
 from stele.query.values.model import Value
 from stele.query.values.order import order_key
 from stele.query.values.ranges import Range
@@ -23,15 +24,20 @@ RANGES_MAX = 1_000
 
 _T = TypeVar("_T")
 
+Ranges = Callable[[Row, Sequence[IndexField]], list[Range]]
+"""Computes the ranges to read of an index with these fields."""
+
 Arms = Sequence[Sequence[Term]]
 """The terms of each side of an OR."""
 
 
 class Ordered(NamedTuple):
-    """A field of ORDER BY."""
+    """A field of ORDER BY. `steps` as in FieldPath; `place` is its position in the chosen index."""
 
     path: tuple[str, ...]
     descending: bool
+    steps: Steps = ()
+    place: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +49,7 @@ class Access:
     """
 
     index: Index | None = None
-    ranges: Callable[[Row], list[Range]] | None = None
+    ranges: Ranges | None = None
     slots: frozenset[int] = frozenset()
     text: str = ""
     fields: int = 0
@@ -53,6 +59,12 @@ class Access:
     descending: bool = False
     arms: tuple[Access, ...] = ()
     """For an OR, one access per side. The result is the union of their documents."""
+
+    order: tuple[Ordered, ...] = ()
+    """The fields of the required order that have several values."""
+
+    fixed_fields: int = 0
+    """The number of index fields up to the last one with a single value."""
 
 
 class Score(NamedTuple):
@@ -83,7 +95,7 @@ def order_of(terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: boo
         field = terms.field(sort.expression, scope)
         if field is None or not field.is_exact or sort.nulls_first not in (None, sort.descending):
             return None
-        found.append(Ordered(field.names, sort.descending))
+        found.append(Ordered(field.names, sort.descending, field.steps))
         known += [terms.known(field)] if sort.is_implied else []
     return Order(tuple(found), may_stop, tuple(known)) if found else None
 
@@ -155,17 +167,20 @@ def _access(index: Index | None, terms: Sequence[Term], order: Order | None) -> 
         elif index is not None:
             spans += order.known
     used = [*equal, *spans]
-    descending = None if order is None else _direction(fields, order.fields, equal)
+    provided = None if order is None else _provided(fields, order.fields, equal)
+    descending = bool(provided and provided[0].descending)
     if descending and index is None:
-        descending = None  # Keys can only be read in ascending order.
+        provided, descending = None, False  # Keys can only be read in ascending order.
     access = Access(
         index,
         _ranges(equal, spans) if used else None,
         frozenset().union(*(term.slots for term in used)),
         " AND ".join(term.text for term in used),
         len(equal) + bool(spans),
-        descending is not None,
-        bool(descending),
+        provided is not None,
+        descending,
+        order=provided or (),
+        fixed_fields=max([place + 1 for place, term in enumerate(equal) if term.is_single], default=0),
     )
     is_unique = is_whole and (index is None or index.unique)
     saves_sort = order is not None and access.is_ordered and (order.may_stop or index is None)
@@ -178,10 +193,10 @@ def _equality(terms: Sequence[Term], path: tuple[str, ...]) -> Term | None:
     return max(found, key=lambda term: term.is_single, default=None)
 
 
-def _direction(
+def _provided(
     fields: Sequence[tuple[str, ...]], order: Sequence[Ordered], equal: Sequence[Term]
-) -> bool | None:
-    """Whether to read an index backwards for the order; None if it cannot provide it.
+) -> tuple[Ordered, ...] | None:
+    """The fields of the order with their places in an index; None if it cannot provide the order.
 
     Fields with a single value are ignored. Documents with equal fields are sorted by key.
     """
@@ -191,21 +206,25 @@ def _direction(
     keys = [place for place, each in enumerate(wanted) if each.path == KEY]
     wanted = wanted[: keys[0] + 1] if keys else wanted
     if KEY in single or not wanted:
-        return False
+        return ()
     directions = {each.descending for each in wanted}
     is_there = [each.path for each in wanted] == has[: len(wanted)] and len(directions) == 1
-    return directions.pop() if is_there else None
+    return (
+        tuple([each._replace(place=[*fields, KEY].index(each.path)) for each in wanted]) if is_there else None
+    )
 
 
-def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Callable[[Row], list[Range]]:
-    def find(row: Row) -> list[Range]:
+def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
+    def find(row: Row, fields: Sequence[IndexField]) -> list[Range]:
         beginnings: list[tuple[Value, ...]] = [()]
         others: list[Range] = []
-        for term in equal:
-            values = _known(term.values, row)
-            if values is None:
+        for term, held in zip(equal, fields, strict=False):
+            matches = _known(term.values, row, held)
+            if matches is None:
                 return [*others, *map(Range, beginnings)]
-            others += [Range(each, span) for span in term.others(row) for each in beginnings]
+            values, around_values = matches
+            around_values = ranges.union([*around_values, *term.others(row, held)])
+            others += [Range(each, span) for span in around_values for each in beginnings]
             distinct = sorted({order_key(each): each for each in values}.items(), key=lambda pair: pair[0])
             if len(distinct) * len(beginnings) > RANGES_MAX:
                 around = ranges.hull([ranges.exactly(value) for _, value in distinct])
@@ -213,7 +232,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Callable[[Row], lis
             beginnings = [(*each, value) for each in beginnings for _, value in distinct]
         within = [ranges.ANY]
         for term in spans:
-            found = _known(term.spans, row)
+            found = _known(term.spans, row, fields[len(equal)])
             if found is not None:
                 within = ranges.intersection(within, found)
         return [*others, *[Range(each, span) for each in beginnings for span in within]]
@@ -221,7 +240,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Callable[[Row], lis
     return find
 
 
-def _known(find: Callable[[Row], list[_T]] | None, row: Row) -> list[_T] | None:
+def _known(find: Callable[[Row, IndexField], _T] | None, row: Row, held: IndexField) -> _T | None:
     """The values of a term.
 
     None if it cannot be evaluated before the documents are read, or fails. It is then evaluated on each
@@ -230,6 +249,6 @@ def _known(find: Callable[[Row], list[_T]] | None, row: Row) -> list[_T] | None:
     if find is None:
         return None
     try:
-        return find(row)
+        return find(row, held)
     except (EvaluationFailed, Unbound):
         return None

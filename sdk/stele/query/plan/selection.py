@@ -172,7 +172,7 @@ class QueryPlanner:
         if node.exclude:
             value = excluding(self.compiler, node.exclude, value, inner)
         bounds = self._bounds(node, scope)
-        sorts = [self.compiler.compile(each.expression, inner) for each in order]
+        sorts = [self.compiler.sort_key(each.expression, inner) for each in order]
         if sorts and not is_ordered:
             bounds_of_sort = None if node.distinct else bounds
             values = _ordered(rows, value, sorts, order, bounds_of_sort)
@@ -300,10 +300,7 @@ class QueryPlanner:
             ungrouped=scope,
             around=scope.around,
         )
-        computing = [
-            overloads.aggregating(self.binder, each.function, each, distinct=each.distinct)
-            for each in found_once
-        ]
+        computing = [self.compiler.aggregating(each, scope) for each in found_once]
         grouping = Grouping(
             [self.compiler.compile(each.expression, scope) for each in keys],
             list(zip(computing, arguments, strict=True)),
@@ -369,7 +366,7 @@ class QueryPlanner:
             with_column_name(clauses.with_column(self.binder, each, values_of), columns)
             for each in node.order
         ]
-        sorts = [self.compiler.compile(each.expression, inner) for each in order]
+        sorts = [self.compiler.sort_key(each.expression, inner) for each in order]
         rows: Rows = lambda row: ((*row, each) for each in combined(row))  # noqa: E731
         slot = scope.width
         bounds = self._bounds(node, scope)

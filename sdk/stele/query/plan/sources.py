@@ -14,9 +14,10 @@ from stele.query.bind.scope import Scope, Variable, bound
 from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
-from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table
+from stele.query.execute.run import Evaluate, Row, Rows, Table
 from stele.query.plan.access_path import Access, Order, Score, choose, order_of, wanted_index
 from stele.query.plan.explain import Reading, Steps
+from stele.query.plan.index_reading import documents_of
 from stele.query.plan.join_order import Chain, best_order, chain_of
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.syntax.schema import Index
@@ -34,7 +35,6 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import MISSING, Bag, Value
 from stele.query.values.order import MIRRORED
-from stele.query.values.ranges import Range
 
 Element = tuple[Value, Value, Value]
 """An element, its position, and its document key."""
@@ -250,7 +250,6 @@ class SourcePlanner:
             own[0].slot,
             None if node.key is None else own[-1],
             of_revisions=of_revisions,
-            past_tables=self._past_tables,
         )
 
     def _order_of(
@@ -268,6 +267,7 @@ class SourcePlanner:
         if reads_all:
             self._readings[table] = self._readings.get(table, 0) + 1 + is_repeated
         readings = self._readings
+        warns = not (self.dialect.is_ion or self.dialect.refuses_wrong_types)
 
         def documents(row: Row) -> Iterable[Element]:
             found = self._checked_source(row[0].tables[table], node)
@@ -276,7 +276,7 @@ class SourcePlanner:
             if reads_all:
                 pairs = found.documents(keep=readings[table] > 1)
             else:
-                pairs = _any_of(found, access.arms, row) if access.arms else _within(found, access, row)
+                pairs = documents_of(found, access, row, warns=warns)
             return ((each, MISSING, key) for key, each in pairs)
 
         return documents
@@ -423,24 +423,6 @@ def table_of(node: Source | Join, scope: Scope) -> str | None:
 def _usable(terms: Sequence[Term], is_alone: bool) -> list[Term]:
     """The terms, without those that depend on other sources if `is_alone`."""
     return [each for each in terms if not (is_alone and each.slots)]
-
-
-def _within(table: Table, access: Access, row: Row) -> Documents:
-    return table.within(
-        None if access.index is None else access.index.name,
-        [Range()] if access.ranges is None else access.ranges(row),
-        descending=access.descending,
-    )
-
-
-def _any_of(table: Table, arms: Sequence[Access], row: Row) -> Documents:
-    """The union of the documents that several accesses find."""
-    seen: set[str] = set()
-    for arm in arms:
-        for key, document in _within(table, arm, row):
-            if key not in seen:
-                seen.add(key)
-                yield key, document
 
 
 def _counting(rows: Rows) -> Rows:

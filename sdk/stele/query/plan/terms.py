@@ -7,15 +7,13 @@ again on the documents.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
-from dataclasses import fields
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from stele.query.bind.scope import Scope, Variable, holders, key_slot
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import UNBOUND, Evaluate, Row
-from stele.query.syntax.comparisons import is_time
 from stele.query.syntax.tree import (
     Field,
     In,
@@ -27,18 +25,23 @@ from stele.query.syntax.tree import (
     Node,
     Operation,
     Path,
-    Select,
-    SetOperation,
     chain,
 )
 from stele.query.values import like, ranges, types
-from stele.query.values.model import MISSING, Bag, Value, as_time, is_known, plain
-from stele.query.values.order import MIRRORED
+from stele.query.values.decimals import DeclaredDecimal, as_number
+from stele.query.values.indexed import NUMBER_TEXTS, IndexField, Matches
+from stele.query.values.model import Value, as_time, is_known, plain
+from stele.query.values.number_texts import is_number_text
+from stele.query.values.order import MIRRORED, TAKING_TEXTS
 from stele.query.values.ranges import Span
 from stele.query.values.timestamps import Timestamp
 
 KEY: tuple[str, ...] = ()
 """The path that represents a document's key."""
+
+Spans = Callable[[Row, IndexField], list[Span]]
+Steps = tuple[tuple[str, bool], ...]
+"""The names on a path, each with whether it is quoted."""
 
 
 class Condition(NamedTuple):
@@ -51,21 +54,22 @@ class Condition(NamedTuple):
 class FieldPath(NamedTuple):
     """A field of the documents.
 
-    `is_exact`: an index has the same value as the query for every document. Otherwise, the field may be
-    missing for one of them only.
+    `is_exact`: the name means this field in every document, also in one that lacks it.
     """
 
     names: tuple[str, ...]
     is_exact: bool = True
     may_be_elsewhere: bool = False
     """In documents without the field, the name may mean another variable's field."""
+    steps: Steps = ()
+    """From the source's variable to the field. An index finds quoted names in other cases, too."""
 
 
 class Term(NamedTuple):
     """A condition on one field.
 
     It has either possible `values`, or the `spans` that contain them. Both are computed from `slots` of the
-    row of earlier sources.
+    row of earlier sources, for the field of an index.
 
     In statements that write, a document fails if its value has another type than those of the condition.
     `others` are such values, besides `values`; `spans` contain them.
@@ -74,18 +78,15 @@ class Term(NamedTuple):
     path: tuple[str, ...]
     text: str
     slots: frozenset[int]
-    values: Callable[[Row], list[Value]] | None = None
-    spans: Callable[[Row], list[Span]] | None = None
-    others: Callable[[Row], list[Span]] = lambda row: []
+    values: Callable[[Row, IndexField], Matches] | None = None
+    spans: Spans | None = None
+    others: Spans = lambda row, held: []
     is_single: bool = False
-    """There is at most one value."""
+    """There is at most one value, though an index may hold it in several forms."""
 
 
 ALTERNATIVES_MAX = 50
 """Maximum sides of an OR for which indexes are considered."""
-
-_EXACT_MAX = 1 << 53
-"""Integers in documents are exact only below this."""
 
 
 class Terms:
@@ -101,11 +102,9 @@ class Terms:
         key: Variable | None,
         *,
         of_revisions: bool = False,
-        past_tables: Container[str] = (),
     ) -> None:
         """`of_revisions`: the source has the document as `data`, and its key as `metadata.id`."""
         self._compiler = compiler
-        self._past_tables = past_tables
         self._own = own
         self._is_ion = compiler.dialect.is_ion
         self._finds_others = compiler.dialect.refuses_mixed_types
@@ -123,9 +122,8 @@ class Terms:
                 continue
             field = self.field(node.operand, scope)
             if field is not None and field.names == term.path and not field.may_be_elsewhere:
-                span = ranges.like_type(value)
-                spans = None if term.spans is None else _within(term.spans, span)
-                return term._replace(spans=spans, others=_within(term.others, span))
+                spans = None if term.spans is None else _of_type(term.spans, value)
+                return term._replace(spans=spans, others=_of_type(term.others, value))
         return term
 
     def alternatives(self, conditions: Sequence[Condition]) -> list[list[list[Term]]]:
@@ -153,7 +151,10 @@ class Terms:
     def known(self, field: FieldPath) -> Term:
         """The documents in which the field is neither null nor missing."""
         return Term(
-            field.names, f"{self._name(field)} IS NOT NULL", frozenset(), spans=lambda row: [ranges.KNOWN]
+            field.names,
+            f"{self._name(field)} IS NOT NULL",
+            frozenset(),
+            spans=lambda row, held: [ranges.KNOWN],
         )
 
     def _field(self, node: Node, scope: Scope) -> FieldPath | None:
@@ -196,7 +197,7 @@ class Terms:
                 field = self.field(node.operand, scope)
                 if field is not None and field.is_exact:
                     text = f"{self._name(field)} IS {node.type}"
-                    yield Term(field.names, text, frozenset(), lambda row: [None], is_single=True)
+                    yield Term(field.names, text, frozenset(), _absent(field), is_single=True)
             case Name() | Path():
                 yield from self._comparison("=", node, Literal_(True), scope)
 
@@ -208,28 +209,21 @@ class Terms:
         evaluate, slots = operand
         text = f"{self._name(field)}{operator}?"
         if operator == "=":
-            may_be_times = self._may_have_times(right, scope)
-            yield self._equality(
-                field, text, slots, lambda row: [evaluate(row)], is_single=True, may_be_times=may_be_times
-            )
+            yield self._equality(field, text, slots, lambda row: [evaluate(row)], is_single=True)
             return
         if self._is_ion:
-            return  # Documents may contain such numbers as strings.
-        bound = ranges.above if operator in (">", ">=") else ranges.below
-        inclusive = operator in (">=", "<=")
+            return  # As in QLDB, whose indexes serve only equalities.
 
-        def spans(row: Row) -> list[Span]:
-            value = evaluate(row)
-            if type(value) is Timestamp:
-                found = ranges.times(value, later=operator in (">", ">="))
-                return [*found, *ranges.no_times()] if self._finds_others else found
-            if type(value) in (str, int, float, bool):
-                found = [bound(value, inclusive=inclusive)]
-                moment = as_time(value)
-                if type(moment) is Timestamp:
-                    found = ranges.union([*found, *ranges.times(moment, later=operator in (">", ">="))])
-                return [*found, *ranges.others([value])] if self._finds_others else found
-            return [ranges.KNOWN] if self._finds_others and is_known(value) else []
+        def spans(row: Row, held: IndexField) -> list[Span]:
+            value = held.taken(evaluate(row))
+            found = held.compared(operator, value)
+            if not self._finds_others:
+                return found
+            if isinstance(value, (list, dict)):
+                return [ranges.KNOWN]
+            # It also fails for two texts that have another order as numbers.
+            may_fail = is_number_text(value) and held.contents(False).has_number_texts
+            return [*found, *held.others([value]), *[NUMBER_TEXTS] * may_fail]
 
         yield _range(field, text, slots, spans)
 
@@ -245,8 +239,7 @@ class Terms:
                     raise EvaluationFailed("IN needs a collection")
                 return found if isinstance(found, list) else []
 
-            may_be_times = self._may_have_times(node.collection, scope)
-            yield self._equality(field, f"{self._name(field)} IN ?", slots, values, may_be_times=may_be_times)
+            yield self._equality(field, f"{self._name(field)} IN ?", slots, values)
 
     def _equality(
         self,
@@ -256,56 +249,26 @@ class Terms:
         candidates: Callable[[Row], list[Value]],
         *,
         is_single: bool = False,
-        may_be_times: bool,
     ) -> Term:
         elsewhere = [None] if field.may_be_elsewhere else []
-        stored = plain if self._is_ion else _stored
         is_key = not field.names
 
-        def values(row: Row) -> list[Value]:
-            given = candidates(row)
+        def values(row: Row, held: IndexField) -> Matches:
+            given = [held.taken(each) for each in candidates(row) if is_known(plain(each))]
             if is_key and any(
-                is_known(each) and type(each) is not str if self._finds_others else type(each) is Timestamp
-                for each in given
+                type(each) is not str if self._finds_others else type(each) in TAKING_TEXTS for each in given
             ):
                 raise EvaluationFailed("keys are text")
-            found = [stored(each) for each in given if each is not None]
-            return [*(each for each in found if each is not MISSING), *elsewhere]
+            # IN takes all its texts as times, or as numbers, if one of its values is such.
+            for kind, convert in ((Timestamp, as_time), (DeclaredDecimal, as_number)):
+                if kind in map(type, given):
+                    given += [convert(each) for each in given if type(each) is str]
+            return _all_of([*map(held.equal, given), Matches(elsewhere, [])])
 
-        is_single = is_single and not elsewhere and not may_be_times
-        found = Term(field.names, text, slots, values, is_single=is_single)
-        if is_key or not (self._finds_others or may_be_times):
+        found = Term(field.names, text, slots, values, is_single=is_single and not elsewhere)
+        if is_key or not self._finds_others:
             return found
-
-        def others(row: Row) -> list[Span]:
-            given = candidates(row)
-            if may_be_times and any(type(each) is Timestamp for each in given):
-                return _of_times(given, finds_others=self._finds_others)
-            return ranges.others(given) if self._finds_others else []
-
-        return found._replace(others=others)
-
-    def _may_have_times(self, node: Node, scope: Scope) -> bool:
-        """Whether a value can be a time. Documents have texts for it, but not subqueries and revisions."""
-        if self._is_ion:
-            return False
-        rest: list[object] = [node]
-        while rest:
-            each = rest.pop()
-            root = each.root if isinstance(each, Path) else each
-            if isinstance(root, Name):
-                variable = scope.variable(root)
-                possible = holders(scope) if variable is None or variable.is_implied else (variable,)
-                tables = [other.table for other in possible if not other.is_key]
-                if any(table is None or table.text in self._past_tables for table in tables):
-                    return True
-            elif isinstance(each, (Select, SetOperation)) or (isinstance(each, Node) and is_time(each)):
-                return True
-            elif isinstance(each, tuple):
-                rest += each
-            elif isinstance(each, Node):
-                rest += [getattr(each, part.name) for part in fields(each)]
-        return False
+        return found._replace(others=lambda row, held: held.others([*map(held.taken, candidates(row))]))
 
     def _like(self, node: Like, scope: Scope) -> Iterator[Term]:
         field = self.field(node.operand, scope)
@@ -320,8 +283,8 @@ class Terms:
         # Conditions turn numbers into text, or refuse them.
         has_others = not self._is_ion
 
-        def spans(row: Row) -> list[Span]:
-            text, character = of_pattern(row), of_escape(row)
+        def spans(row: Row, held: IndexField) -> list[Span]:
+            text, character = plain(of_pattern(row)), plain(of_escape(row))
             if type(text) is not str:
                 if self._finds_others and is_known(text):
                     raise EvaluationFailed("LIKE takes texts")
@@ -363,39 +326,45 @@ def padded(evaluate: Evaluate, width: int) -> Evaluate:
     return lambda row: evaluate((*row, *[UNBOUND] * (width - len(row))))
 
 
-def _of_times(given: Sequence[Value], *, finds_others: bool) -> list[Span]:
-    """The strings that may equal a time among these values, and in statements that write all that fail."""
-    found: list[Span] = ranges.no_times() if finds_others else []
-    for each in given:
-        moment = as_time(each)
-        if type(moment) is Timestamp:
-            found += ranges.same_time(moment)
-    return ranges.union(found)
-
-
 def _path(steps: Sequence[Node], found: FieldPath) -> FieldPath | None:
-    names: list[str] = []
-    is_exact = found.is_exact
+    names: list[tuple[str, bool]] = []
     for step in steps:
         match step:
             case Field(name=name):
-                is_exact = is_exact and not name.is_quoted
-                names.append(name.text)
+                names.append((name.text, name.is_quoted))
             case Index(key=Literal_(value=str() as text)):
-                is_exact = False
-                names.append(text)
+                names.append((text, True))
             case _:
                 return None
-    return FieldPath(tuple(names), is_exact, found.may_be_elsewhere)
+    return found._replace(names=tuple([name for name, _ in names]), steps=tuple(names))
 
 
-def _within(find: Callable[[Row], list[Span]], span: Span) -> Callable[[Row], list[Span]]:
-    return lambda row: ranges.intersection(find(row), [span])
+def is_quoted(steps: Steps) -> bool:
+    return any(each for _, each in steps)
 
 
-def _range(field: FieldPath, text: str, slots: frozenset[int], spans: Callable[[Row], list[Span]]) -> Term:
+def _absent(field: FieldPath) -> Callable[[Row, IndexField], Matches]:
+    """The documents in which the field is null or missing."""
+
+    def values(row: Row, held: IndexField) -> Matches:
+        is_anywhere = is_quoted(field.steps) and held.contents(True).has_other_case
+        return Matches([None], [ranges.KNOWN] * is_anywhere)
+
+    return values
+
+
+def _of_type(find: Spans, example: Value) -> Spans:
+    """Only the spans in which values of the example's type can be."""
+
+    def spans(row: Row, held: IndexField) -> list[Span]:
+        return ranges.intersection(find(row, held), held.like_type(example))
+
+    return spans
+
+
+def _range(field: FieldPath, text: str, slots: frozenset[int], spans: Spans) -> Term:
     if field.may_be_elsewhere:
-        return Term(field.names, text, slots, spans=lambda row: [*spans(row), ranges.exactly(None)])
+        return Term(field.names, text, slots, spans=lambda *given: [*spans(*given), ranges.exactly(None)])
     return Term(field.names, text, slots, spans=spans)
 
 
@@ -409,32 +378,24 @@ def _any_of(terms: Sequence[Term]) -> Term:
             terms[0].path,
             text,
             slots,
-            lambda row: [each for find in values for each in find(row)],
-            others=lambda row: [each for term in terms for each in term.others(row)],
+            lambda row, held: _all_of([find(row, held) for find in values]),
+            others=lambda row, held: [each for term in terms for each in term.others(row, held)],
         )
-    spans = [_spans_of(each) for each in terms]
-    return Term(terms[0].path, text, slots, spans=lambda row: [each for find in spans for each in find(row)])
+    return Term(
+        terms[0].path,
+        text,
+        slots,
+        spans=lambda row, held: [each for term in terms for each in _spans_of(term, row, held)],
+    )
 
 
-def _spans_of(term: Term) -> Callable[[Row], list[Span]]:
-    if term.spans is not None:
-        return term.spans
-    values = term.values or (lambda row: [])
-    return lambda row: [*map(ranges.exactly, values(row)), *term.others(row)]
+def _all_of(found: Sequence[Matches]) -> Matches:
+    spans = ranges.union(span for each in found for span in each.spans)
+    return Matches([value for each in found for value in each.values], spans)
 
 
-def _stored(value: Value) -> Value:
-    """The equal value as stored in a document; MISSING if there is none."""
-    if type(value) is list:
-        items = [None if each is MISSING else _stored(each) for each in value]
-        return MISSING if MISSING in items else items
-    if type(value) is dict:
-        fields = {name: _stored(each) for name, each in value.items()}
-        return MISSING if MISSING in fields.values() else fields
-    if type(value) is int and abs(value) >= _EXACT_MAX:
-        try:
-            inexact = float(value)
-        except OverflowError:
-            return MISSING
-        return inexact if inexact == value else MISSING
-    return MISSING if isinstance(value, (Timestamp, Bag)) else value
+def _spans_of(term: Term, row: Row, held: IndexField) -> list[Span]:
+    if term.values is None:
+        return [] if term.spans is None else term.spans(row, held)
+    values, spans = term.values(row, held)
+    return [*map(ranges.exactly, values), *spans, *term.others(row, held)]

@@ -70,6 +70,11 @@ def is_row(node: Node) -> bool:
     return isinstance(node, Collection) and node.is_row
 
 
+def is_one_parameter(node: Node) -> bool:
+    """Whether the right side of IN is `(?)`, the only row with one value."""
+    return isinstance(node, Collection) and node.is_row and len(node.items) == 1
+
+
 def compared(operator: str, left: Node, right: Node, at: int) -> Node:
     """`=`, `<>`, `<`, `>`, `<=` or `>=`. Raises ValueError for rows of different lengths."""
     if is_row(left) or is_row(right):

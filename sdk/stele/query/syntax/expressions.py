@@ -255,11 +255,13 @@ class Parser:
         return found
 
     def collection_operand(self) -> Node:
-        """Parse the right side of IN: `(x)` is a list with one element."""
+        """Parse the right side of IN: `(x)` is a list with one element, but `(?)` may get a list."""
         begin = self.token
         operand = self.expression(PREDICATE_POWER)
         is_list = begin.word == "(" and not isinstance(operand, (Collection, Select, SetOperation))
-        return Collection((operand,), at=begin.at) if is_list else operand
+        return (
+            Collection((operand,), is_row=isinstance(operand, Parameter), at=begin.at) if is_list else operand
+        )
 
     def is_type(self, left: Node, at: int) -> Node:
         negated = self.take("NOT")
@@ -329,7 +331,7 @@ class Parser:
             value = operand.value
             if sign.word == "-" and value:
                 # `-` would round a long decimal.
-                value = value.copy_negate() if isinstance(value, Decimal) else -value
+                value = type(value)(value.copy_negate()) if isinstance(value, Decimal) else -value
             return Literal_(value, at=sign.at)
         return Operation(sign.word, (operand,), at=sign.at)
 
@@ -362,8 +364,11 @@ class Parser:
         return Path(root, tuple(steps), at=root.at) if steps else root
 
     def field_name(self) -> Name:
-        """Parse the name of a field after a dot, which may be any word."""
+        """Parse the name of a field after a dot, which may be any word, or a text for its exact case."""
         token = self.token
+        if token.kind == "text":
+            self.place += 1
+            return Name(token.value, True, False, token.value, at=token.at)
         if token.kind not in ("name", "quoted"):
             raise self.wrong("the name of a field")
         self.place += 1

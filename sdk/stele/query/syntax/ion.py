@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import math
 import re
+from decimal import Decimal
 from typing import Any
 
-from stele.format.canonical import gives_back
+from stele.query.values.decimals import DIGITS_MAX, decimal_in, float_of
 from stele.query.values.timestamps import Timestamp
 
 _TOKEN = re.compile(
@@ -39,19 +40,15 @@ def read(text: str) -> Any:
     return value
 
 
-def read_fraction(text: str) -> float:
-    """Parse a number with a point or an exponent.
-
-    Raises ValueError if a double cannot preserve it.
-    """
-    number = float(text)
-    if math.isinf(number):
+def read_fraction(text: str) -> float | Decimal:
+    """Parse a number with a point or an exponent, as a float if that loses no digit. Raises ValueError."""
+    if math.isinf(float(text)):
         raise ValueError(f"{_shown(text)} is too large")
-    if not gives_back(number, text):
-        raise ValueError(
-            f"{_shown(text)} would become {number!r}, the nearest 64-bit float; write it as a text"
-        )
-    return number
+    exact = decimal_in(text.replace("_", ""))
+    if exact is None:
+        raise ValueError(f"{_shown(text)} has more than {DIGITS_MAX} digits")
+    found = float_of(exact)
+    return exact if found is None else found
 
 
 def _shown(text: str) -> str:

@@ -9,15 +9,21 @@ import msgspec
 
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
+from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
 
 
 class Index(msgspec.Struct, frozen=True):
-    """An index. `fields` are paths in the document, such as `address.city`."""
+    """An index. `fields` are paths in the document, such as `address.city`.
+
+    `contents` are those of each field, if the node knows them. `is_watched`: a transaction reads it.
+    """
 
     name: str
     fields: tuple[str, ...]
     unique: bool = False
+    contents: tuple[Contents, ...] | None = None
+    is_watched: bool = False
 
 
 def path_of(field: str) -> tuple[str, ...]:

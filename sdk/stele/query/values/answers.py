@@ -2,41 +2,128 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
+from typing import Any
+
 import msgspec
 
 from stele.format.canonical import canonicalize
+from stele.format.errors import CanonicalError
+from stele.format.limits import INTEGER_MAX
+from stele.query.values import ion_types
+from stele.query.values.decimals import DeclaredDecimal, IonNumber, decimal_text, float_of, json_number
+from stele.query.values.ion_types import ION, Entry
 from stele.query.values.model import MISSING, Value, as_whole
 from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration
+from stele.rules.documents import rules_of
 
-
-def json_of(value: Value) -> bytes:
-    """Encode a row without line feeds. MISSING becomes null, and 21.0 is written as 21, as in documents."""
-    if type(value) is dict and float in map(type, value.values()):
-        value = {name: as_whole(each) for name, each in value.items()}
-    return msgspec.json.encode(None if value is MISSING else as_whole(value), enc_hook=beyond_json)
+_UNTYPED = frozenset((str, int, float, bool, type(None)))
+_SHOWN_LENGTH_MAX = 64
 
 
 def beyond_json(value: object) -> object:
     """Encode what JSON lacks.
 
-    A time becomes a string, without an unknown time zone, and MISSING inside an array null.
+    A time becomes a string, without an unknown time zone, and MISSING inside an array null. A declared
+    decimal becomes a string, too. Other numbers keep all digits.
     """
     if isinstance(value, Timestamp):
         return value.in_json
     if value is MISSING:
         return None
+    if isinstance(value, DeclaredDecimal):
+        return decimal_text(value)
+    if isinstance(value, IonNumber) and value.stored is not None:
+        return value.stored[0]
+    if isinstance(value, Decimal):
+        found = float_of(value)
+        return msgspec.Raw(decimal_text(value).encode()) if found is None else as_whole(found)
     raise TypeError(f"a query made a {type(value).__name__}")
 
 
-def document_of(value: Value) -> bytes:
-    """Encode a new document in canonical form. Raises CanonicalError if it cannot be stored."""
-    return canonicalize(_storable(value))
+_encode = msgspec.json.Encoder(enc_hook=beyond_json, decimal_format="number").encode
+
+
+def json_of(value: Value) -> bytes:
+    """Encode a row without line feeds. MISSING becomes null, and 21.0 is written as 21, as in documents."""
+    if type(value) is dict and float in map(type, value.values()):
+        value = {name: as_whole(each) if type(each) is float else each for name, each in value.items()}
+    return _encode(as_whole(value) if type(value) is float else value)
+
+
+def types_of(value: Value) -> Any:
+    """Which texts in `json_of(value)` stand for declared decimals and times (stele.rules.value_types)."""
+    if type(value) is dict:
+        if _UNTYPED.issuperset(map(type, value.values())):
+            return None
+        return {name: found for name, each in value.items() if (found := types_of(each))} or None
+    if isinstance(value, list):
+        if _UNTYPED.issuperset(map(type, value)):
+            return None
+        return {str(place): found for place, each in enumerate(value) if (found := types_of(each))} or None
+    if type(value) is Timestamp:
+        return value.declared_type
+    return "decimal" if type(value) is DeclaredDecimal else None
+
+
+def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
+    """Encode a new document in its stored, canonical form, without rounding.
+
+    Raises ConstraintViolated if a value does not fit its declared type, and CanonicalError if it cannot be
+    stored.
+    """
+    document = _storable(value)
+    if declaration is not None:
+        document = rules_of(declaration).stored(document)
+    before = document.get(ION)
+    document, entry = _without_decimals(document, before, "")
+    if entry is not before:
+        document[ION] = entry
+    return canonicalize(document)
 
 
 def _storable(value: Value) -> Value:
-    """As `beyond_json`, recursively."""
+    """Replace times and MISSING, recursively."""
     if isinstance(value, dict):
         return {name: _storable(each) for name, each in value.items()}
     if isinstance(value, list):
         return [_storable(each) for each in value]
     return beyond_json(value) if value is MISSING or isinstance(value, Timestamp) else value
+
+
+def _without_decimals(value: Value, entry: Entry, path: str) -> tuple[Value, Entry]:
+    """Replace decimals in place. Returns the value, and its entry of `$ion`, which was `entry`."""
+    if isinstance(value, dict | list):
+        entries = entry if type(entry) is dict else {}
+        changed = {}
+        for place, each in value.items() if isinstance(value, dict) else enumerate(value):
+            if type(each) is not str:
+                before = entries.get(str(place))
+                value[place], after = _without_decimals(each, before, f"{path}/{place}")
+                if after != before:
+                    changed[str(place)] = after
+        return value, entries | changed if changed else entry
+    if type(value) is DeclaredDecimal:
+        return decimal_text(value), entry
+    if isinstance(value, IonNumber) or (type(value) is Decimal and ion_types.is_decimal(entry)):
+        return ion_types.split(value, entry)
+    if type(value) is int and abs(value) > INTEGER_MAX:
+        raise _inexact(Decimal(value), path)
+    if not isinstance(value, Decimal):
+        return value, entry
+    found = json_number(value)
+    if found is None:
+        raise _inexact(value, path)
+    return found, entry
+
+
+def _inexact(value: Decimal, path: str) -> CanonicalError:
+    text = str(value)
+    shown = text if len(text) <= _SHOWN_LENGTH_MAX else f"{text[:_SHOWN_LENGTH_MAX]}…"
+    return CanonicalError(
+        path,
+        "number-rounded" if value.copy_abs() <= INTEGER_MAX else "number-out-of-range",
+        f"{shown} has more digits than a number in a document holds: declare the field as DECIMAL with "
+        "ALTER TABLE to keep them all, or give up digits with ROUND(…, 2) or CAST(… AS FLOAT)",
+    )

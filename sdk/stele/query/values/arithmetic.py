@@ -1,30 +1,33 @@
-"""Arithmetic: operators, sums, averages and rounding, for numbers of JSON and of Ion."""
+"""Arithmetic: operators, sums, averages and rounding, for numbers of JSON and of Ion.
+
+Only quotients, ROUND and the floats of Ion are rounded.
+"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_UP, Context, Decimal, Inexact, InvalidOperation, Rounded
 from functools import reduce
-from operator import add, mul, sub
+from operator import add, mul, sub, truediv
 from typing import Any, cast
 
 from stele.query.errors import EvaluationFailed
-from stele.query.values.model import (
-    MISSING,
-    Binary,
+from stele.query.values.decimals import (
+    DECIMAL_TYPES,
+    NUMBER_TYPES,
+    DeclaredDecimal,
     Double,
-    Value,
-    as_time,
-    as_whole,
-    is_number,
-    plain,
-    unknown,
+    IonDecimal,
+    Wide,
+    as_number,
+    digits_of,
+    is_bounded,
+    narrowed,
 )
+from stele.query.values.decimals import DIGITS_MAX as DIGITS_MAX
+from stele.query.values.model import MISSING, Binary, Value, as_time, as_whole, is_number, plain, unknown
 from stele.query.values.timestamps import Timestamp
-
-DIGITS_MAX = 4000
-"""Digits of a number. Python refuses to write integers with more than 4,300."""
 
 _WHOLE_MAX = 10**DIGITS_MAX
 _TOO_LONG = f"a number would have more than {DIGITS_MAX} digits"
@@ -38,6 +41,7 @@ QUOTIENT_DIGITS = 38
 _DIGITS = Context(prec=100, Emin=MIN_EMIN, Emax=MAX_EMAX)
 _ROUNDING = Context(prec=EXACT.prec, Emin=EXACT.Emin, Emax=EXACT.Emax)
 
+_OF_JSON = frozenset((int, float, Wide))
 _BY_ZERO = "division by zero; divide by NULLIF(…, 0) to get NULL instead"
 
 
@@ -52,54 +56,73 @@ def number(value: Any) -> Value:
     raise EvaluationFailed("a number is too large")
 
 
-def whole(value: Any, to_whole: Callable[[Any], int] = int) -> int:
+def whole(value: Any, rounding: Callable[[Any], int] = int) -> int:
     """Convert a number to an integer. Raises EvaluationFailed if that has too many digits."""
     if isinstance(value, Decimal) and value.adjusted() >= DIGITS_MAX:
         raise EvaluationFailed(_TOO_LONG)
-    return to_whole(value)
+    return rounding(digits_of(value))
+
+
+def _result_type(types: Collection[type]) -> type[Decimal]:
+    """The type of a result from numbers of these types, which are not all int."""
+    for each in DECIMAL_TYPES:
+        if each in types:
+            return each
+    return Wide
+
+
+def as_type(kind: type, value: Decimal) -> Value:
+    """An exact result as a number of this type. Raises EvaluationFailed if it is too long."""
+    if kind is Wide:
+        return narrowed(value)
+    if kind in (DeclaredDecimal, IonDecimal) and not is_bounded(value):
+        raise EvaluationFailed(_TOO_LONG)
+    return kind(value)
 
 
 def _arithmetic(
-    operate: Callable[[float, float], float], exactly: Callable[[Any, Any], Decimal], *, divides: bool = False
+    of_integers: Binary,
+    of_floats: Binary,
+    exactly: Callable[[Any, Any], Decimal],
+    *,
+    of_json: Binary | None = None,
+    divides: bool = False,
 ) -> Binary:
-    """An operator. `exactly` computes it for decimals."""
+    """An operator. `of_floats` computes it for the floats of Ion, `exactly` for decimals.
+
+    `of_json` computes it for the digits of JSON's numbers, which otherwise count as decimals.
+    """
 
     def compute(left: Value, right: Value) -> Value:
-        if is_number(left) and is_number(right):
-            if divides and right == 0:
-                raise EvaluationFailed(_BY_ZERO)
-            try:
-                if isinstance(left, Decimal) or isinstance(right, Decimal):
-                    return _with_decimals(operate, exactly, left, right)
-                return number(operate(left, right))
-            except Rounded as error:
-                raise EvaluationFailed(_TOO_LONG) from error
-            except (OverflowError, ArithmeticError) as error:
-                raise EvaluationFailed("a number is too large") from error
-        known = [each for each in (left, right) if each is not None and each is not MISSING]
-        return MISSING if any(not is_number(each) for each in known) else unknown(left, right)
+        types = type(left), type(right)
+        if not NUMBER_TYPES.issuperset(types):
+            if DeclaredDecimal in types and is_number(as_number(left)) and is_number(as_number(right)):
+                return compute(as_number(left), as_number(right))
+            known = [each for each in (left, right) if each is not None and each is not MISSING]
+            return MISSING if any(not is_number(each) for each in known) else unknown(left, right)
+        if divides and right == 0:
+            raise EvaluationFailed(_BY_ZERO)
+        try:
+            if types == (int, int):
+                return number(of_integers(left, right))
+            kind = Wide if _OF_JSON.issuperset(types) else _result_type(types)
+            if kind is Double:
+                return Double.of(number(of_floats(float(left), float(right))))
+            if kind is not Wide:
+                return as_type(kind, exactly(digits_of(left), digits_of(right)))
+            return (of_json or exactly)(digits_of(left), digits_of(right))
+        except Rounded as error:
+            raise EvaluationFailed(_TOO_LONG) from error
+        except (OverflowError, ArithmeticError) as error:
+            raise EvaluationFailed("a number is too large") from error
 
     return compute
 
 
-def _with_decimals(
-    operate: Callable[[float, float], float],
-    exactly: Callable[[Any, Any], Decimal],
-    left: Value,
-    right: Value,
-) -> Value:
-    """The result is a float if one operand is, and the other one is no decimal."""
-    if Decimal not in (type(left), type(right)):
-        return Double.of(number(operate(float(left), float(right))))
-    return exactly(*[Decimal(repr(each)) if type(each) is float else each for each in (left, right)])
-
-
-def _divide(left: float, right: float) -> float:
-    """Divide. Two integers give an integer, as in SQL."""
-    if type(left) is int and type(right) is int:
-        quotient = abs(left) // abs(right)
-        return quotient if (left < 0) == (right < 0) else -quotient
-    return left / right
+def _divide(left: int, right: int) -> int:
+    """Divide integers, as in SQL."""
+    quotient = abs(left) // abs(right)
+    return quotient if (left < 0) == (right < 0) else -quotient
 
 
 def divide_decimals(left: Decimal | int, right: Decimal | int) -> Decimal:
@@ -120,17 +143,15 @@ def remainder(left: Any, right: Any) -> Any:
     return math.fmod(left, right)
 
 
-def _in_decimals(
-    operate: Callable[[float, float], float], exactly: Callable[[Decimal, Decimal], Decimal]
-) -> Callable[[Any, Any], Any]:
-    """Compute with the digits of floats rather than their binary values, so that 19.99 * 100 is 1999."""
-
-    def compute(left: float, right: float) -> float:
-        if type(left) is int and type(right) is int:
-            return operate(left, right)
-        return float(exactly(Decimal(repr(left)), Decimal(repr(right))))
-
-    return compute
+def _of_json(of_integers: Binary, exactly: Callable[[Any, Any], Decimal], *, divides: bool = False) -> Binary:
+    """An exact operator. It computes with the digits of floats, so that 19.99 * 100 is 1999."""
+    return _arithmetic(
+        of_integers,
+        of_integers,
+        exactly,
+        of_json=lambda left, right: narrowed(exactly(left, right)),
+        divides=divides,
+    )
 
 
 def _with_dates(operator: str, compute: Binary) -> Binary:
@@ -153,9 +174,10 @@ def _with_dates(operator: str, compute: Binary) -> Binary:
             return MISSING
         if type(other) is int and moment.precision == "day":
             try:
-                return moment.plus("day", other if operator == "+" else -other).in_json
+                later = moment.plus("day", other if operator == "+" else -other)
             except (ValueError, OverflowError) as error:
                 raise EvaluationFailed(f"a date is out of range: {error}") from error
+            return later if later.is_declared else later.in_json
         if type(other) is Timestamp and operator == "-" and moment.precision == other.precision == "day":
             return other.until(moment, "day")
         raise EvaluationFailed(
@@ -167,58 +189,69 @@ def _with_dates(operator: str, compute: Binary) -> Binary:
     return computed
 
 
-def _divide_fields(left: float, right: float) -> float:
-    """Divide numbers of documents, where 5 may be 5.0: decimals are not cut off."""
-    if type(left) is int and type(right) is int:
-        return _divide(left, right) if left % right == 0 else left / right
-    return float(_DIGITS.divide(Decimal(repr(left)), Decimal(repr(right))))
+def _divide_fields(left: int, right: int) -> float:
+    """Divide integers of documents, where 5 may be 5.0: decimals are not cut off."""
+    return left // right if left % right == 0 else left / right
+
+
+def _nearest_quotient(left: Decimal | int, right: Decimal | int) -> Value:
+    return number(float(_DIGITS.divide(left, right)))
 
 
 ION_ARITHMETIC = {
-    "+": _arithmetic(add, EXACT.add),
-    "-": _arithmetic(sub, EXACT.subtract),
-    "*": _arithmetic(mul, EXACT.multiply),
-    "/": _arithmetic(_divide, divide_decimals, divides=True),
-    "%": _arithmetic(remainder, EXACT.remainder, divides=True),
+    "+": _arithmetic(add, add, EXACT.add),
+    "-": _arithmetic(sub, sub, EXACT.subtract),
+    "*": _arithmetic(mul, mul, EXACT.multiply),
+    "/": _arithmetic(_divide, truediv, divide_decimals, divides=True),
+    "%": _arithmetic(remainder, remainder, EXACT.remainder, divides=True),
 }
+SIGNS = {"+": _of_json(add, EXACT.add), "-": _of_json(sub, EXACT.subtract)}
+"""`+` and `-` of numbers alone. With 0 on the left, they are the signs of both dialects."""
+
 JSON_ARITHMETIC = {
-    "+": _with_dates("+", _arithmetic(_in_decimals(add, _DIGITS.add), EXACT.add)),
-    "-": _with_dates("-", _arithmetic(_in_decimals(sub, _DIGITS.subtract), EXACT.subtract)),
-    "*": _arithmetic(_in_decimals(mul, _DIGITS.multiply), EXACT.multiply),
-    "/": _arithmetic(_divide_fields, divide_decimals, divides=True),
-    "%": _arithmetic(_in_decimals(remainder, _DIGITS.remainder), EXACT.remainder, divides=True),
+    **{operator: _with_dates(operator, compute) for operator, compute in SIGNS.items()},
+    "*": _of_json(mul, EXACT.multiply),
+    "/": _arithmetic(_divide_fields, truediv, divide_decimals, of_json=_nearest_quotient, divides=True),
+    "%": _of_json(remainder, EXACT.remainder, divides=True),
 }
 
 
 def rounded(value: Any, places: int = 0) -> Value:
-    """Round half away from zero, as in SQL."""
-    exact = value if isinstance(value, Decimal) else Decimal(repr(value))
-    if places > 0 and -cast("int", exact.as_tuple().exponent) <= places:
+    """Round half away from zero, as in SQL. A declared decimal gets exactly so many places."""
+    exact, is_declared = Decimal(digits_of(value)), type(value) is DeclaredDecimal
+    if places > 0 and -cast("int", exact.as_tuple().exponent) <= places and not is_declared:
         return value
     try:
         found = exact.quantize(Decimal((0, (1,), -places)), ROUND_HALF_UP, _ROUNDING)
-    except InvalidOperation:
+    except (InvalidOperation, OverflowError):
         raise EvaluationFailed(f"ROUND: {value} has too many digits") from None
-    return number(whole(found)) if places <= 0 else type(value)(found)
+    return number(whole(found)) if places <= 0 and not is_declared else as_type(type(value), found)
+
+
+def to_whole(value: Any, rounding: Callable[[Any], int]) -> Value:
+    """CEIL and FLOOR."""
+    found = number(whole(value, rounding))
+    return DeclaredDecimal(found) if type(value) is DeclaredDecimal else found
 
 
 def sum_of(values: Sequence[Any]) -> Value:
-    if not all(map(is_number, values)):
-        values = [*map(plain, values)]
-        if not all(map(is_number, values)):
-            return MISSING
     types = set(map(type, values))
-    if Decimal in types:
-        return reduce(ION_ARITHMETIC["+"], values)
-    if not types.isdisjoint((float, Double)):
-        try:
-            if Double in types:
-                return Double.of(number(math.fsum(values)))
-            # As decimals, so that 10.1 + 9.2 + 5 is 24.3.
-            return number(float(reduce(_DIGITS.add, [Decimal(repr(each)) for each in values])))
-        except OverflowError as error:
-            raise EvaluationFailed("a sum is too large") from error
-    return number(sum(values))
+    if not NUMBER_TYPES.issuperset(types):
+        values = [*map(plain, values)]
+        types = set(map(type, values))
+        if not NUMBER_TYPES.issuperset(types):
+            return MISSING
+    if types <= {int}:
+        return number(sum(values))
+    kind = _result_type(types)
+    try:
+        if kind is Double:
+            return Double.of(number(math.fsum(values)))
+        return as_type(kind, reduce(EXACT.add, map(digits_of, values)))
+    except Rounded as error:
+        raise EvaluationFailed(_TOO_LONG) from error
+    except ArithmeticError as error:
+        raise EvaluationFailed("a sum is too large") from error
 
 
 def average(values: Sequence[Any]) -> Value:
@@ -227,9 +260,4 @@ def average(values: Sequence[Any]) -> Value:
 
 
 def mean(total: Any, count: int) -> Value:
-    if isinstance(total, Decimal):
-        return ION_ARITHMETIC["/"](total, count)
-    try:
-        return total / count
-    except OverflowError as error:
-        raise EvaluationFailed("an average is too large") from error
+    return JSON_ARITHMETIC["/"](total, count)

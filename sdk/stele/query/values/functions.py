@@ -13,10 +13,10 @@ from typing import Any, Literal
 
 from stele.query.errors import EvaluationFailed
 from stele.query.values import time_formats
-from stele.query.values.arithmetic import average, number, rounded, sum_of, whole
+from stele.query.values.arithmetic import SIGNS, average, number, rounded, sum_of, to_whole
 from stele.query.values.model import MISSING, Bag, Value, is_known, is_number, plain
-from stele.query.values.operators import BINARY, OF_JSON, TEXT_SIZE_MAX, text
-from stele.query.values.order import equals, order_key, unique
+from stele.query.values.operators import OF_JSON, TEXT_SIZE_MAX, text
+from stele.query.values.order import Key, equals, order_key, sort_key, unique
 from stele.query.values.timestamps import Timestamp
 
 Kind = Literal["text", "number", "whole", "time", "collection", "any"]
@@ -90,7 +90,7 @@ def _substring(value: str, start: int, length: int | None = None) -> Value:
     if length is None:
         return value[max(start, 1) - 1 :]
     if length < 0:
-        raise EvaluationFailed("SUBSTRING takes no negative length")
+        return MISSING
     return value[max(start, 1) - 1 : max(start + length, 1) - 1]
 
 
@@ -119,9 +119,13 @@ def _coalesce(*values: Value) -> Value:
     return next((each for each in values if each is not None and each is not MISSING), None)
 
 
-def _extreme(choose: Callable[..., Value]) -> Callable[..., Value]:
+def _extreme(choose: Callable[..., Value], key: Key) -> Function:
     """GREATEST and LEAST, which ignore unknown values."""
-    return lambda *values: choose(filter(is_known, values), key=order_key, default=None)
+
+    def compute(*values: Value) -> Value:
+        return choose(filter(is_known, values), key=key, default=None)
+
+    return Function(compute, ("any",), 1, any_number=True, takes_unknown=True)
 
 
 def _tuple_union(*values: Value) -> Value:
@@ -197,11 +201,11 @@ def _time_of(seconds: Any) -> Value:
 _EPOCH = Timestamp.parse("1970-01-01T00:00:00Z")
 
 FUNCTIONS: dict[str, Function] = {
-    "ABS": _function(lambda value: value if value > 0 else BINARY["-"](0, value), "number"),
+    "ABS": _function(lambda value: value if value > 0 else SIGNS["-"](0, value), "number"),
     "BAG": Function(lambda *values: Bag(values), ("any",), 0, any_number=True, takes_unknown=True),
     "BIT_LENGTH": _function(lambda value: 8 * len(value.encode("utf-8", "replace")), "text"),
     "CARDINALITY": _function(len, "collection"),
-    "CEIL": _function(lambda value: number(whole(value, math.ceil)), "number"),
+    "CEIL": _function(lambda value: to_whole(value, math.ceil), "number"),
     "CHAR_LENGTH": _function(len, "text"),
     "CHARACTER_LENGTH": _function(len, "text"),
     "COALESCE": Function(_coalesce, ("any",), 1, any_number=True, takes_unknown=True),
@@ -209,10 +213,10 @@ FUNCTIONS: dict[str, Function] = {
     "EXISTS": _function(lambda value: len(value) > 0, "collection"),
     "EXP": _function(_math(math.exp), "number"),
     "FILTER_DISTINCT": _function(_distinct, "collection"),
-    "FLOOR": _function(lambda value: number(whole(value, math.floor)), "number"),
+    "FLOOR": _function(lambda value: to_whole(value, math.floor), "number"),
     "FROM_UNIXTIME": _function(_time_of, "number"),
-    "GREATEST": Function(_extreme(max), ("any",), 1, any_number=True, takes_unknown=True),
-    "LEAST": Function(_extreme(min), ("any",), 1, any_number=True, takes_unknown=True),
+    "GREATEST": _extreme(max, order_key),
+    "LEAST": _extreme(min, order_key),
     "LIST": Function(lambda *values: [*values], ("any",), 0, any_number=True, takes_unknown=True),
     "LN": _function(_math(math.log), "number"),
     "LOWER": _function(str.lower, "text"),
@@ -251,6 +255,9 @@ FUNCTIONS |= {
 }
 """Aliases from other databases."""
 
+JSON_FUNCTIONS = FUNCTIONS | {"GREATEST": _extreme(max, sort_key), "LEAST": _extreme(min, sort_key)}
+"""The functions outside of ledgers of Amazon QLDB."""
+
 OPTIONED: dict[str, Callable[[str], Function]] = {
     "TRIM": lambda option: _function(_trim(option), "text", "text", least=1),
     "EXTRACT": lambda option: _function(_extract(option), "time"),
@@ -276,20 +283,23 @@ def _truth(of: Callable[[Sequence[bool]], bool]) -> Callable[[Sequence[Any]], Va
 _AGGREGATES: dict[str, Callable[[Sequence[Any]], Value]] = {
     "SUM": sum_of,
     "AVG": average,
-    "MIN": lambda values: min(values, key=order_key),
-    "MAX": lambda values: max(values, key=order_key),
     "ANY": _truth(any),
     "SOME": _truth(any),
     "EVERY": _truth(all),
 }
 
 
-def aggregate(function: str, values: Sequence[Any], *, distinct: bool) -> Value:
+EXTREMES: dict[str, Callable[..., Value]] = {"MIN": min, "MAX": max}
+
+
+def aggregate(function: str, values: Sequence[Any], *, distinct: bool, key: Key = order_key) -> Value:
     """`values` must be known. Without any, COUNT is 0 and all others are NULL."""
     if distinct:
         values = list({order_key(each): each for each in values}.values())
     if function == "COUNT":
         return len(values)
+    if function in EXTREMES:
+        return EXTREMES[function](values, key=key, default=None)
     return _AGGREGATES[function](values) if values else None
 
 

@@ -1,15 +1,110 @@
 """The member `$ion` of documents that clients of Amazon QLDB wrote (stele.qldb.document).
 
-It has the types of elements of arrays by their index, and so changes with these.
+Statements over JSON take the types of numbers from it, and keep it right when they write. It has the types of
+elements of arrays by their index, and so changes with these.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from decimal import Decimal
+from typing import Any
 
+from stele.query.values.decimals import (
+    Double,
+    IonDecimal,
+    IonNumber,
+    decimal_in,
+    decimal_text,
+    json_number,
+)
 from stele.query.values.model import Value
+from stele.rules.declaration import Field
 
 ION = "$ion"
+
+Entry = Any
+"""The part of `$ion` for a value: None, a text, or an object of entries by name or index."""
+
+_TYPES: dict[str, type[IonNumber]] = {"decimal": IonDecimal, "int": IonDecimal, "float": Double}
+_number = re.compile(r"(-?[0-9]+(\.[0-9]*)?)(?:([dDeE])([+-]?[0-9]+))?").fullmatch
+
+
+def with_numbers(document: dict[str, Value], declared: Sequence[Field]) -> None:
+    """Give the numbers of a decoded document their types, in place, except in declared fields."""
+    if type(document[ION]) is dict:
+        _typed(document, document[ION], Field("OBJECT", fields=tuple(declared)))
+
+
+def _typed(value: Value, entry: Entry, field: Field | None) -> Value:
+    kind = type(value)
+    if kind is not dict and kind is not list:
+        return value if field is not None or (entry is None and kind is not float) else _scalar(value, entry)
+    if type(entry) is str:  # The whole value as Ion text, which only statements over Ion read.
+        return value
+    entries = entry if type(entry) is dict else {}
+    if kind is list:
+        items = None if field is None else field.items
+        return [_typed(each, entries.get(str(place)), items) for place, each in enumerate(value)]
+    fields = {} if field is None else {each.name: each for each in field.fields}
+    for name, each in value.items():
+        if name != ION:
+            value[name] = _typed(each, entries.get(name), fields.get(name))
+    return value
+
+
+def _scalar(value: Value, entry: Entry) -> Value:
+    """An entry counts only if it still matches the value. Without one, a fraction is a decimal."""
+    found = _matching(value, entry) if type(entry) is str else None
+    if found is None and type(value) is float:
+        found, entry = IonDecimal(repr(value)), None
+    if found is None:
+        return value
+    found.stored = value, entry
+    return found
+
+
+def _matching(value: Value, entry: str) -> IonNumber | None:
+    if type(value) is str and entry in _TYPES:
+        found, kind = _parsed(value)
+        return found if kind == entry else None
+    found, kind = _parsed(entry.rpartition("::")[2])  # Without annotations.
+    if found is None:
+        return None
+    if type(value) is str:
+        return found if json_number(found) is None and _parsed(value)[0] == found else None
+    return found if kind != "int" and type(value) in (int, float) and json_number(found) == value else None
+
+
+def _parsed(text: str) -> tuple[IonNumber | None, str]:
+    """A number in Ion text, and the name of its type."""
+    parts = _number(text)
+    found = None if parts is None else decimal_in(f"{parts[1]}e{parts[4] or 0}")
+    if parts is None or found is None:
+        return None, ""
+    kind = "float" if parts[3] in ("e", "E") else "decimal" if parts[2] or parts[3] else "int"
+    return _TYPES[kind](found), kind
+
+
+def is_decimal(entry: Entry) -> bool:
+    """Whether an entry is that of a decimal."""
+    return type(entry) is str and "decimal" in (entry, _parsed(entry)[1])
+
+
+def split(value: Decimal, before: Entry) -> tuple[Value, Entry]:
+    """The JSON value of a number, and its entry in a place that had the entry `before`."""
+    if isinstance(value, IonNumber) and value.stored is not None:
+        return value.stored[0], value.stored[1] or before
+    found, text = json_number(value), decimal_text(value)
+    if type(value) is Double:
+        text = repr(float(value))
+        kind, text = "float", text if "e" in text else f"{text}e0"
+    elif before == "int" and "." not in text:
+        kind = "int"
+    else:
+        kind, text = "decimal", text if "." in text else f"{text}."
+    return (text, kind) if found is None else (found, text)
 
 
 def moved(document: dict[str, Value], path: Sequence[str | int], by: int) -> dict[str, Value]:

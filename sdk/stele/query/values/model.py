@@ -1,8 +1,8 @@
 """The values of PartiQL, and conversions between them.
 
 NULL is None. MISSING is the result of a path that leads nowhere. A bag is a list without an order. Numbers
-are int and float, as in JSON; times are Timestamp. Statements over Ion have Decimal and Double instead of
-float, and Exact for values with more information than these types hold.
+are int and float, as in JSON, or decimals (stele.query.values.decimals); times are Timestamp. Statements over
+Ion have Exact for values with more information than these types hold.
 """
 
 from __future__ import annotations
@@ -14,6 +14,9 @@ from typing import Any, Final, NamedTuple
 
 from stele.format.limits import INTEGER_MAX
 from stele.query.errors import EvaluationFailed
+from stele.query.values.decimals import NUMBER_TYPES as NUMBER_TYPES
+from stele.query.values.decimals import Double as Double
+from stele.query.values.decimals import decimal_text
 from stele.query.values.timestamps import Timestamp
 
 Value = Any
@@ -42,19 +45,6 @@ class Bag(list[Any]):
     """A collection without an order."""
 
     __slots__ = ()
-
-
-class Double(Decimal):
-    """A float of an Ion document. Unlike `float`, it equals the decimal with the same digits."""
-
-    __slots__ = ()
-
-    @classmethod
-    def of(cls, value: float) -> Double:
-        return cls(repr(float(value)))
-
-
-NUMBER_TYPES = (int, float, Decimal, Double)
 
 
 class Exact:
@@ -122,8 +112,8 @@ def unknown(*values: Value) -> Value:
 
 def shown(value: Value) -> str:
     """The value for an error."""
-    if type(value) is Timestamp:
-        return str(value)
+    if isinstance(value, Timestamp | Decimal):
+        return f"{value!s:.40}"
     return "NULL" if value is None else f"{value!r:.40}"
 
 
@@ -186,7 +176,9 @@ def _parsed(text: str) -> Timestamp | str:
 
 def as_text(value: Value) -> Value:
     """A number, a boolean or a time as text. Other values are unchanged."""
-    value = as_whole(stored(value))
+    if isinstance(value, Decimal) and type(value) is not Double:
+        return decimal_text(value)
+    value = as_whole(float(value) if type(value) is Double else stored(value))
     return written(value) if is_number(value) or type(value) is bool else value
 
 
@@ -202,4 +194,7 @@ def as_time(value: Value) -> Value:
 
 def as_whole(value: Value) -> Value:
     """5.0 as 5, which are the same in JSON. Other values are unchanged."""
-    return int(value) if type(value) is float and value.is_integer() and abs(value) <= INTEGER_MAX else value
+    if type(value) is float:
+        return int(value) if value.is_integer() and abs(value) <= INTEGER_MAX else value
+    is_whole = isinstance(value, Decimal) and value.copy_abs() <= INTEGER_MAX and value == int(value)
+    return int(value) if is_whole else value

@@ -1,46 +1,76 @@
 """The order and equality of values.
 
-Comparisons, ORDER BY, MIN and MAX, grouping, joins and index ranges all derive from `order_key`.
+Equality, grouping and joins derive from `order_key`. So do `<`, ORDER BY, MIN and MAX over Ion. Over JSON,
+where texts stand for times, these four derive from `sort_key`.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from operator import ge, gt, le, lt
 from typing import Any
 
-from stele.query.values.model import (
-    MISSING,
-    NUMBER_TYPES,
-    Bag,
-    Binary,
-    Double,
-    Exact,
-    Value,
-    as_time,
-    plain,
-    time_in,
-    unknown,
-)
+from stele.format.limits import INTEGER_MAX
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, digits_of, float_of
+from stele.query.values.model import MISSING, Bag, Binary, Exact, Value, as_time, plain, time_in, unknown
 from stele.query.values.timestamps import Timestamp
+
+Key = Callable[[Value], tuple[Any, ...]]
 
 BOOLEAN, NUMBER, TIME, TEXT, ARRAY, OBJECT, BAG, ABSENT = range(8)
 _SCALAR_KINDS = {bool: BOOLEAN, Timestamp: TIME, str: TEXT} | dict.fromkeys(NUMBER_TYPES, NUMBER)
 SCALARS = frozenset(_SCALAR_KINDS.values())
 """The types of scalars, as in the first part of `order_key`."""
 
+TAKING_TEXTS = frozenset((Timestamp, DeclaredDecimal))
+"""The types that documents store as text. A text that is compared with one stands for such a value."""
+
+_FLOAT_WHOLE_MAX = float(INTEGER_MAX)
+_in_utc = re.compile(
+    r"\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|1\d|2[0-8])T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{1,9})?Z",
+    re.ASCII,
+).fullmatch
+"""Most times in UTC, which need no calendar to be valid."""
+
+
+class _Digits(Decimal):
+    """A number in a key. Unlike Decimal, it compares with the digits of a float, not its binary value."""
+
+    __slots__ = ()
+    __hash__ = Decimal.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        return Decimal.__eq__(self, digits_of(other))
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __lt__(self, other: Any) -> bool:
+        return Decimal.__lt__(self, digits_of(other))
+
+    def __le__(self, other: Any) -> bool:
+        return Decimal.__le__(self, digits_of(other))
+
+    def __gt__(self, other: Any) -> bool:
+        return Decimal.__gt__(self, digits_of(other))
+
+    def __ge__(self, other: Any) -> bool:
+        return Decimal.__ge__(self, digits_of(other))
+
 
 def order_key(value: Value) -> tuple[Any, ...]:
     """Sort key for values of all types.
 
     The order is: booleans, numbers, times, texts, arrays, objects, bags, unknown ones. It is hashable, and
-    the same for values that are equal in collections, GROUP BY and DISTINCT.
+    the same for values that are equal in collections, GROUP BY and DISTINCT. A number in it is an int, a
+    float that stands for its shortest digits, or a Decimal.
     """
     kind = type(value)
     if kind is str:
         return TEXT, value
-    if kind is int or kind is float or kind is Decimal or kind is Double:
+    if kind is int or (kind is float and -_FLOAT_WHOLE_MAX <= value <= _FLOAT_WHOLE_MAX):
         return NUMBER, value
     if value is None or value is MISSING:
         return (ABSENT,)
@@ -54,7 +84,33 @@ def order_key(value: Value) -> tuple[Any, ...]:
         return TIME, value.instant_ns
     if kind is Exact:
         return order_key(value.plain)
+    if isinstance(value, Decimal | float):
+        # As a float where one is equal, so that the hashes are.
+        found = None if isinstance(value, float) else float_of(value)
+        return NUMBER, _Digits(digits_of(value)) if found is None or abs(found) > INTEGER_MAX else found
     return ARRAY, tuple(map(order_key, value))
+
+
+def sort_key(value: Value) -> tuple[Any, ...]:
+    """As `order_key`, but times and the texts that spell them sort by instant, among the texts."""
+    kind = type(value)
+    if kind is str:
+        return TEXT, sort_text(value) if "0" <= value < ":" else value
+    if kind is int:
+        return NUMBER, value
+    if kind is Timestamp:
+        return TEXT, value.in_utc
+    return (ARRAY, tuple(map(sort_key, value))) if kind is list else order_key(value)
+
+
+def sort_text(text: str) -> str:
+    """The characters by which a text sorts: its own, or for a time those of `Timestamp.in_utc`."""
+    if text[4:5] not in ("-", "T") or len(text) == len("2026-12-22"):
+        return text
+    if _in_utc(text) and not text.startswith("0000"):
+        return (text[:19] + text[19:-1].rstrip("0").rstrip(".")).removesuffix("T00:00:00")
+    found = time_in(text)
+    return text if isinstance(found, str) else found.in_utc
 
 
 def equals(left: Value, right: Value) -> Value:
@@ -74,14 +130,32 @@ def _ordering(compare: Callable[[Value, Value], bool]) -> Binary:
             return compare(left, right)
         if left is None or right is None or left is MISSING or right is MISSING:
             return unknown(left, right)
-        if type(left) is Timestamp and type(right) is str:
-            right = time_in(right)
-        elif type(right) is Timestamp and type(left) is str:
-            left = time_in(left)
         kind = _SCALAR_KINDS.get(type(left))
         if kind is None or kind != _SCALAR_KINDS.get(type(right)):
             return MISSING
+        if kind == NUMBER and float not in (type(left), type(right)):
+            return compare(left, right)
         return compare(order_key(left)[1], order_key(right)[1])
+
+    return decide
+
+
+def _json_ordering(compare: Callable[[Value, Value], bool]) -> Binary:
+    of_values = _ordering(compare)
+
+    def decide(left: Value, right: Value) -> Value:
+        kind = type(left)
+        if kind is not type(right):
+            return (
+                of_values(*alike(left, right))
+                if kind is str or type(right) is str
+                else of_values(left, right)
+            )
+        if kind is not str:
+            return compare(left, right) if kind is int or kind is float else of_values(left, right)
+        if "0" <= left < ":" and "0" <= right < ":":
+            return compare(sort_text(left), sort_text(right))
+        return compare(left, right)
 
     return decide
 
@@ -92,25 +166,23 @@ def _differs(left: Value, right: Value) -> Value:
 
 
 def same(left: Value, right: Value) -> Value:
-    """`=`, also for a text and a time."""
+    """`=`, also for a text and a value that it stands for."""
     if type(left) is type(right) and type(left) in (str, int, float, bool):
         return left == right
     return equals(*alike(left, right))
 
 
 def alike(*values: Value) -> Sequence[Value]:
-    """Convert texts that are compared with a time."""
+    """Convert texts that are compared with a time or a declared decimal."""
     types = set(map(type, values))
-    return [*map(as_time, values)] if Timestamp in types and str in types else values
+    if str not in types or TAKING_TEXTS.isdisjoint(types):
+        return values
+    return [*map(as_time if Timestamp in types else as_number, values)]
 
 
-def as_times(left: Value, right: Value) -> tuple[Value, Value]:
-    """Two texts as times if both are some, because their formats and time zones may differ."""
-    if type(left) is str and type(right) is str and left[:1].isdigit() and right[:1].isdigit():
-        times = time_in(left), time_in(right)
-        if type(times[0]) is Timestamp and type(times[1]) is Timestamp:
-            return times
-    return left, right
+def as_typed(value: Value) -> Value:
+    """A text as the time or number that it can stand for. Values that can be equal are then equal."""
+    return as_number(as_time(value)) if type(value) is str else value
 
 
 def unique(values: Iterable[Value]) -> Iterator[Value]:
@@ -123,22 +195,18 @@ def unique(values: Iterable[Value]) -> Iterator[Value]:
             yield each
 
 
-def _with_times(compare: Binary) -> Binary:
-    return lambda left, right: compare(*as_times(left, right))
-
-
 MIRRORED = {"=": "=", "<": ">", ">": "<", "<=": ">=", ">=": "<="}
 """The operator for swapped operands."""
 
-_ORDERINGS = {"<": _ordering(lt), ">": _ordering(gt), "<=": _ordering(le), ">=": _ordering(ge)}
+_ORDERINGS = {"<": lt, ">": gt, "<=": le, ">=": ge}
 ION_COMPARISONS: dict[str, Binary] = {
-    **_ORDERINGS,
+    **{operator: _ordering(compare) for operator, compare in _ORDERINGS.items()},
     "=": equals,
     "<>": _differs,
     "IS DISTINCT FROM": lambda left, right: order_key(left) != order_key(right),
 }
 JSON_COMPARISONS: dict[str, Binary] = {
-    **{operator: _with_times(compare) for operator, compare in _ORDERINGS.items()},
+    **{operator: _json_ordering(compare) for operator, compare in _ORDERINGS.items()},
     "=": same,
     "<>": lambda left, right: _differs(*alike(left, right)),
     "IS DISTINCT FROM": lambda left, right: ION_COMPARISONS["IS DISTINCT FROM"](*alike(left, right)),

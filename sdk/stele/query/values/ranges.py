@@ -6,7 +6,6 @@ value's key with `True` appended sorts right after the value. A range of one typ
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Sequence
 from datetime import date
 from typing import Any, NamedTuple
@@ -46,28 +45,6 @@ def compared(operator: str, value: Value) -> Span:
     key = order_key(value)
     bound = (*key, True) if operator in ("<=", ">") else key
     return Span(key[:1], bound) if operator[0] == "<" else Span(bound, (key[0] + 1,))
-
-
-def above(value: Value, *, inclusive: bool) -> Span:
-    """The values of the same type greater than this boolean, number or string."""
-    value, is_exact = _rounded(value)
-    return compared(">=" if inclusive or not is_exact else ">", value)
-
-
-def below(value: Value, *, inclusive: bool) -> Span:
-    value, is_exact = _rounded(value)
-    return compared("<=" if inclusive or not is_exact else "<", value)
-
-
-def _rounded(value: Value) -> tuple[Value, bool]:
-    """Indexes store numbers as floats. Returns the nearest one, and whether it is equal."""
-    if type(value) is not int:
-        return value, True
-    try:
-        inexact = float(value)
-    except OverflowError:
-        return (math.inf if value > 0 else -math.inf), False
-    return (value, True) if inexact == value else (inexact, False)
 
 
 def others(values: Iterable[Value]) -> list[Span]:
@@ -112,14 +89,19 @@ def times(value: Timestamp, *, later: bool) -> list[Span]:
         for each in (ordinal, ordinal - 1, ordinal + 1)
     )
     if later:
-        return [above(before.isoformat(), inclusive=True)]
+        return [compared(">=", before.isoformat())]
     until = Span((TEXT,), beginning_with(after.isoformat()).high)
     return [until, *(beginning_with(day.isoformat()[:length] + "T") for length in (4, 7))]
 
 
-def same_time(value: Timestamp) -> list[Span]:
-    """Spans that contain all strings for this time."""
-    return intersection(*[times(value, later=later) for later in (True, False)])
+def near_times(first: Timestamp, last: Timestamp) -> list[Span]:
+    """Spans with all strings for a time whose characters and instant are on different sides of these two.
+
+    They contain no other strings of digits, such as keys.
+    """
+    ordinals = range(first.instant_ns // DAY_NS - 1, last.instant_ns // DAY_NS + 2)
+    days = [date.fromordinal(min(max(each, 1), date.max.toordinal())).isoformat() for each in ordinals]
+    return union(beginning_with(each) for day in days for each in (day, f"{day[:4]}T", f"{day[:7]}T"))
 
 
 def exactly(value: Value) -> Span:

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Any
 
 from stele.query.errors import EvaluationFailed
-from stele.query.values.model import MISSING, Binary, Value, as_time, is_known, unknown
+from stele.query.values.model import MISSING, Binary, Value, is_known, unknown
 from stele.query.values.operators import OF_JSON, both, either, negate
-from stele.query.values.order import order_key
+from stele.query.values.order import as_typed, order_key
 
 _Equal = Binary
 
@@ -27,8 +27,11 @@ def comparison(operator: str, equal: _Equal) -> Binary:
     def order(left: list[Any], right: list[Any]) -> Value:
         for each in zip(left, right, strict=True):
             is_same = equal(*each)
-            if is_same is not True:
-                return OF_JSON[operator[0]](*each) if is_same is False else is_same
+            if type(is_same) is not bool:
+                return is_same
+            # Two texts may differ, and be the same time.
+            if not is_same and both(OF_JSON["<="](*each), OF_JSON[">="](*each)) is not True:
+                return OF_JSON[operator[0]](*each)
         return operator[1:] == "="
 
     def differ(left: list[Any], right: list[Any]) -> Value:
@@ -51,8 +54,8 @@ def _are_rows(values: list[Value]) -> bool:
 
 
 def _key(row: list[Value]) -> object:
-    """The same for rows that are equal. A text may be compared with a time."""
-    return order_key([*map(as_time, row)])
+    """The same for rows that are equal. A text may be compared with a time or a declared decimal."""
+    return order_key([*map(as_typed, row)])
 
 
 class RowMembers:

@@ -22,11 +22,13 @@ _PARTS = (
     "precision",
     "is_date",
     "fraction_digits",
+    "is_declared",
 )
 _NS_PER_S = 1_000_000_000
 _DAY_S = 86_400
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 DAY_NS = _DAY_S * _NS_PER_S
+_DAY_LAST = date.max.toordinal()
 
 _CYCLE_YEARS, _CYCLE_DAYS = 400, 146_097
 """After so many years, the calendar repeats."""
@@ -42,7 +44,8 @@ class Timestamp:
     """A time with its precision and offset.
 
     `offset_min` is None for an unknown time zone; the time then counts as UTC. `fraction_digits` is the
-    number of digits written for the second's fraction, None for as many as necessary.
+    number of digits written for the second's fraction, None for as many as necessary. `is_declared`: it is
+    the value of a declared field, or computed from one.
 
     Immutable. It is not a dataclass, because msgspec would encode that as a JSON object.
     """
@@ -60,6 +63,7 @@ class Timestamp:
         precision: Precision = "second",
         is_date: bool = False,
         fraction_digits: int | None = None,
+        is_declared: bool = False,
     ) -> None:
         """Raises ValueError for an invalid date or time."""
         date(year, month, day)
@@ -78,6 +82,7 @@ class Timestamp:
         self.precision: Precision = precision
         self.is_date = is_date
         self.fraction_digits = fraction_digits
+        self.is_declared = is_declared
         self._text: str | None = None
 
     def _parts(self) -> dict[str, Any]:
@@ -90,7 +95,9 @@ class Timestamp:
         return hash(self._key())
 
     def _key(self) -> tuple[Any, ...]:
-        return tuple([getattr(self, name) for name in _PARTS if name != "fraction_digits"])
+        return tuple(
+            [getattr(self, name) for name in _PARTS if name not in ("fraction_digits", "is_declared")]
+        )
 
     def __repr__(self) -> str:
         return f"Timestamp({self})"
@@ -135,6 +142,25 @@ class Timestamp:
         return found
 
     @classmethod
+    def declared(cls, text: str) -> Timestamp:
+        """The time of a DATE or TIMESTAMP in its stored form."""
+        at = datetime.fromisoformat(text)
+        if at.tzinfo is None:
+            found = cls(at.year, at.month, at.day, precision="day", is_date=True)
+        else:
+            found = cls(at.year, at.month, at.day, at.hour, at.minute, at.second, at.microsecond * 1000, 0)
+            found.fraction_digits = 6
+        found._text, found.is_declared = text, True
+        return found
+
+    @property
+    def declared_type(self) -> str | None:
+        """The name of the declared type whose stored form `in_json` is, if any."""
+        if not self.is_declared:
+            return None
+        return "date" if self.is_date else "timestamp" if self.offset_min == 0 else None
+
+    @classmethod
     def of(cls, moment: datetime) -> Timestamp:
         """The time of `moment`, which is in UTC."""
         return cls(*moment.timetuple()[:6], moment.microsecond * 1000, 0)
@@ -150,6 +176,19 @@ class Timestamp:
         seconds = date(self.year, self.month, self.day).toordinal() * _DAY_S
         seconds += self.hour * 3600 + (self.minute - (self.offset_min or 0)) * 60 + self.second
         return seconds * _NS_PER_S + self.nanosecond
+
+    @property
+    def in_utc(self) -> str:
+        """The shortest text in UTC, without a zone. The order of such texts is that of their instants."""
+        day, of_day_ns = divmod(self.instant_ns, DAY_NS)
+        if day > _DAY_LAST:  # By its offset. The hours then go beyond 23.
+            day, of_day_ns = _DAY_LAST, of_day_ns + DAY_NS
+        text = date.fromordinal(day).isoformat() if day else "0000-12-31"
+        if not of_day_ns:
+            return text
+        seconds, fraction = divmod(of_day_ns, _NS_PER_S)
+        text = f"{text}T{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+        return f"{text}.{fraction:09}".rstrip("0") if fraction else text
 
     @property
     def in_json(self) -> str:

@@ -11,8 +11,9 @@ from decimal import ROUND_HALF_UP, Context, Decimal
 from math import trunc
 
 from stele.query.errors import EvaluationFailed
-from stele.query.values.arithmetic import DIGITS_MAX, number, whole
-from stele.query.values.model import MISSING, Bag, Double, Value, as_whole, is_number, stored
+from stele.query.values.arithmetic import as_type, number, whole
+from stele.query.values.decimals import DIGITS_MAX, Double, digits_of, is_numeric
+from stele.query.values.model import MISSING, Bag, Value, as_text, is_number
 from stele.query.values.names import words
 from stele.query.values.operators import text
 from stele.query.values.timestamps import Timestamp
@@ -31,9 +32,6 @@ _ROUNDING = Context(prec=100, rounding=ROUND_HALF_UP)
 """For CAST to DECIMAL, whose values have 38 digits in most databases."""
 
 _whole_number = re.compile(r"([+-]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|([0-9]+))").fullmatch
-
-is_numeric = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?", re.ASCII).fullmatch
-"""Whether a text is a number."""
 
 
 def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) -> Callable[[Value], bool]:
@@ -59,9 +57,11 @@ def has_type(type_: str, arguments: tuple[int, ...], *, is_ion: bool = False) ->
         return lambda value: type(value) is Timestamp and value.is_date
     if type_ == "TIMESTAMP":
         return lambda value: type(value) is Timestamp and not value.is_date
+    if type_ in _INEXACT and not is_ion:
+        return lambda value: isinstance(value, float | Decimal)
     kinds: tuple[tuple[frozenset[str], type], ...] = (
-        (_DECIMAL if is_ion else frozenset(), Decimal),
-        (_INEXACT, Double if is_ion else float),
+        (_DECIMAL, Decimal),
+        (_INEXACT, Double),
         (_TEXT, str),
         (_BOOLEAN, bool),
         (_OBJECT, dict),
@@ -92,7 +92,7 @@ def cast(
     """The conversion of `CAST`: MISSING if impossible.
 
     `is_ion`: convert as Amazon QLDB did. It truncated numbers, and knew floats and decimals.
-    `read_decimal` parses a number, and raises ValueError if it would be rounded. Raises EvaluationFailed for
+    `read_decimal` parses a number, and raises ValueError if it is too long. Raises EvaluationFailed for
     a value out of range.
     """
     convert = _ion_converter(type_) if is_ion else None
@@ -124,20 +124,26 @@ def _to_double(value: Value) -> Value:
         raise EvaluationFailed("a number is too large") from error
 
 
+def _to_float(value: Value) -> Value:
+    found = _to_number(value, float)
+    return number(float(found)) if isinstance(found, Decimal) else found
+
+
 def _converter(
     type_: str, arguments: tuple[int, ...], read_decimal: Callable[[str], Value], *, is_ion: bool
 ) -> Callable[[Value], Value]:
     if type_ in _WHOLE:
         return lambda value: _to_whole(value, type_, round, _BITS.get(type_, 64))
     if type_ in _INEXACT:
-        if type_ not in _DECIMAL or not arguments:
-            read = read_decimal if type_ in _DECIMAL else float
-            return lambda value: _to_number(value, read)
+        if type_ not in _DECIMAL:
+            return _to_float
+        if not arguments:
+            return lambda value: _to_number(value, read_decimal)
         precision, places = (*arguments, 0)[:2]
         return lambda value: _rounded(_to_number(value, read_decimal), precision, places)
     if type_ in _TEXT:
         length = arguments[0] if arguments else None
-        return lambda value: _to_text(value if is_ion else as_whole(stored(value)), length)
+        return lambda value: _to_text(value if is_ion else as_text(value), length)
     if type_ in _BOOLEAN:
         return _to_boolean
     if type_ in ("DATE", "TIMESTAMP"):
@@ -187,14 +193,12 @@ def _rounded(value: Value, precision: int, places: int) -> Value:
     if value is MISSING:
         return value
     try:
-        found = Decimal(repr(value) if type(value) is float else value).quantize(
-            Decimal(1).scaleb(-places), context=_ROUNDING
-        )
+        found = Decimal(digits_of(value)).quantize(Decimal(1).scaleb(-places), context=_ROUNDING)
     except ArithmeticError as error:
         raise EvaluationFailed(f"a number has more than {_ROUNDING.prec} digits") from error
-    if abs(found) >= 10 ** (precision - places):
+    if found.copy_abs() >= 10 ** (precision - places):
         raise EvaluationFailed(f"{value} is beyond DECIMAL({precision}, {places})")
-    return type(value)(found)
+    return as_type(type(value), found)
 
 
 def _to_text(value: Value, length: int | None) -> Value:

@@ -9,10 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from stele.query.errors import EvaluationFailed
+from stele.query.values.decimals import DeclaredDecimal, as_number, is_numeric
 from stele.query.values.model import MISSING, Value, as_time, is_known, kind_of, plain, shown
-from stele.query.values.order import SCALARS, TEXT, TIME, order_key
+from stele.query.values.order import SCALARS, TEXT, order_key
 from stele.query.values.timestamps import Timestamp
-from stele.query.values.types import is_numeric
+
+_Convert = Callable[[Value], Value]
+_CONVERTERS: dict[type, _Convert] = {Timestamp: as_time, DeclaredDecimal: as_number}
+"""How a text is read that is compared with a value of this type."""
 
 
 def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
@@ -55,23 +59,6 @@ def refuse_numeric(values: Iterable[Value]) -> None:
             raise EvaluationFailed(f"{each!r} is a text: convert it to a number with CAST(… AS DECIMAL)")
 
 
-def ordering(compare: Callable[..., Value]) -> Callable[..., Value]:
-    """Wrap `<`, `>`, `<=` or `>=`: it fails where characters mislead, as in '100' < '50'."""
-
-    def certain(left: Value, right: Value) -> Value:
-        found = compare(left, right)
-        are_numbers = type(left) is str and type(right) is str and is_numeric(left) and is_numeric(right)
-        if are_numbers and found != compare(float(left), float(right)):
-            raise EvaluationFailed(
-                f"{shown(left)} and {shown(right)} are texts, whose characters are in another order than "
-                "their numbers: write CAST(… AS DECIMAL) on both sides to compare numbers, or "
-                "CAST(… AS STRING) on one to compare characters"
-            )
-        return found
-
-    return certain
-
-
 def check_one_type(values: Iterable[Value], *, scalars_only: bool = False) -> None:
     """Raise EvaluationFailed for known values of several types, which are never equal."""
     known = filter(is_known, map(plain, values))
@@ -91,41 +78,42 @@ def check_single(left: Value, right: Value, message: str) -> None:
 
 
 class Members:
-    """The elements of a collection, for IN. `have_texts`: documents have times as texts."""
+    """The elements of a collection, for IN. `have_texts`: texts can stand for times and declared decimals."""
 
     def __init__(self, elements: list[Value], *, have_texts: bool = False) -> None:
         self.elements = elements
         self._have_texts = have_texts
-        self._as_times: Members | None = None
+        self._converted: dict[_Convert, Members] = {}
         known = [each for each in elements if plain(each) is not None and each is not MISSING]
         self._keys = frozenset(map(order_key, known))
         self._types = frozenset(key[0] for key in self._keys)
         self._absent: Value = False if len(known) == len(elements) else None
+        self._typed = [each for each in known if type(each) in _CONVERTERS] if have_texts else []
 
     def has(self, value: Value) -> Value:
         if value is None or value is MISSING:
             return None if self.elements else False
         if order_key(value) in self._keys:
             return True
-        if self._compares_times(value):
-            return self._with_times().has(as_time(value))
-        return self._absent
+        found = self._alike(value) if self._typed or type(value) in _CONVERTERS else None
+        return self._absent if found is None else found[0].has(found[1])
 
-    def _compares_times(self, value: Value) -> bool:
-        """Whether a text is compared with a time."""
-        other = TEXT if type(value) is Timestamp else TIME if type(value) is str else None
-        return self._have_texts and other in self._types
-
-    def _with_times(self) -> Members:
-        """These elements, with texts as times."""
-        if self._as_times is None:
-            self._as_times = Members([*map(as_time, self.elements)])
-        return self._as_times
+    def _alike(self, value: Value) -> tuple[Members, Value] | None:
+        """The elements and the value, converted if a text is compared with a value that it stands for."""
+        if type(value) is str:
+            convert = _CONVERTERS[type(self._typed[0])] if self._typed else None
+        else:
+            convert = _CONVERTERS.get(type(value)) if self._have_texts and TEXT in self._types else None
+        if convert is None:
+            return None
+        if convert not in self._converted:
+            self._converted[convert] = Members([*map(convert, self.elements)])
+        return self._converted[convert], convert(value)
 
     def has_of_one_type(self, value: Value, *, scalars_only: bool) -> Value:
         """As `has`, but fail for a known value if it is absent and an element has another type."""
-        if self._compares_times(value):
-            return self._with_times().has_of_one_type(as_time(value), scalars_only=scalars_only)
+        if (alike := self._alike(value)) is not None:
+            return alike[0].has_of_one_type(alike[1], scalars_only=scalars_only)
         found = self.has(value)
         if found is not True and is_known(value):
             type_ = order_key(value)[0]

@@ -1,0 +1,253 @@
+"""Read the documents of an access, in the order of their values even where that of the index differs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from heapq import heappop, heappush, merge
+from itertools import chain, groupby, islice
+from typing import Any, Protocol
+
+from msgspec import structs
+
+from stele.query.execute.run import Documents, Row, Table
+from stele.query.plan.access_path import Access, Ordered
+from stele.query.plan.terms import KEY, Steps, is_quoted
+from stele.query.syntax.schema import path_of
+from stele.query.values import ranges
+from stele.query.values.indexed import ANYTHING, NUMBER_TEXTS, Contents, IndexField, TimeTexts
+from stele.query.values.model import MISSING, Value, as_time, is_known, is_number
+from stele.query.values.names import fold, in_other_case
+from stele.query.values.number_texts import COMPARED, is_number_text
+from stele.query.values.order import ABSENT, ARRAY, order_key, sort_key
+from stele.query.values.ranges import Range, Span
+from stele.query.values.timestamps import Timestamp
+
+_Pair = tuple[str, Value]
+
+_PLAIN = Contents()
+_KEYS = Contents(TimeTexts(), has_digit_texts=True)
+_COLLECTIONS = Span((ARRAY,), (ABSENT,))
+_NO_NUMBER_TEXTS = [Span((), NUMBER_TEXTS.low), Span(NUMBER_TEXTS.high, ranges.ANY.high)]
+
+
+class Indexes(Protocol):
+    """What a node knows of a table's indexes."""
+
+    def fields(self, index: str) -> Sequence[IndexField]: ...
+
+    def is_watched(self, index: str) -> bool:
+        """Whether a transaction reads the index."""
+        ...
+
+    def watch(self, index: str, wanted: Sequence[Range]) -> None:
+        """Add ranges to the transaction's read set, without reading them."""
+        ...
+
+
+class IndexedTable(Table):
+    """A table of a node."""
+
+    indexes: Indexes
+
+
+def documents_of(table: Table, access: Access, row: Row, *, warns: bool) -> Documents:
+    """The documents that an access finds. `warns`: of texts of digits that it skips for a number."""
+    if access.arms:
+        return _distinct(
+            chain.from_iterable(documents_of(table, arm, row, warns=warns) for arm in access.arms)
+        )
+    if access.index is None:
+        return table.within(None, _ranges(access, row, [IndexField("", lambda _: _KEYS)]), descending=False)
+    if not isinstance(table, IndexedTable):
+        raise TypeError(f"the plan reads index {access.index.name!r}, and the table has none")
+    name = access.index.name
+    fields = table.indexes.fields(name)
+    wanted = _ranges(access, row, fields)
+
+    def read(part: Sequence[Range]) -> Documents:
+        return table.within(name, part, descending=access.descending)
+
+    if table.indexes.is_watched(name):
+        table.indexes.watch(name, _unread(access, row, fields, wanted))
+    for place, field in enumerate(fields if warns else ()):
+        if field.meets_numbers and field.contents(False).has_number_texts:
+            _warn(row, access.index.fields[place], place, wanted, read)
+    return _InOrder(access, fields, read).documents(wanted) if access.order else read(wanted)
+
+
+def _ranges(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
+    return [Range()] if access.ranges is None else access.ranges(row, fields)
+
+
+def _distinct(documents: Documents) -> Documents:
+    seen: set[str] = set()
+    for key, document in documents:
+        if key not in seen:
+            seen.add(key)
+            yield key, document
+
+
+def _unread(access: Access, row: Row, fields: Sequence[IndexField], wanted: Sequence[Range]) -> list[Range]:
+    """The ranges in which a concurrent write of a new kind of value could change the result."""
+    widest = _ranges(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
+    read = {(order_key([*equal]), span) for equal, span in wanted}
+    found = [each for each in widest if (order_key([*each.equal]), each.span) not in read]
+    for number, each in enumerate(access.order):
+        if each.path != KEY and not _is_by_value(each, fields):
+            # LIMIT ends the read set at the last document, and such a value may sort before that one.
+            is_first = number == 0 and not is_quoted(each.steps)
+            found += _part(widest, each.place, [NUMBER_TEXTS, _COLLECTIONS]) if is_first else widest
+    return found
+
+
+def _is_by_value(field: Ordered, fields: Sequence[IndexField]) -> bool:
+    return fields[field.place].declared in ("number", "time") and not is_quoted(field.steps)
+
+
+def _warn(
+    row: Row, field: str, place: int, wanted: Sequence[Range], read: Callable[[Sequence[Range]], Documents]
+) -> None:
+    """Warn as a scan would, if the field's first text of digits is a number. Looks once a run."""
+    equal = next((each.equal[:place] for each in wanted if len(each.equal) >= place), None)
+    if equal is None or (_warn, field) in row[0].built:
+        return
+    row[0].built[_warn, field] = True
+    steps = tuple([(name, False) for name in path_of(field)])
+    for _, document in islice(read([Range(equal, NUMBER_TEXTS)]), 1):
+        if is_number_text(_at(document, steps)):
+            row[0].context.warn(f"field {field}: {COMPARED}")
+
+
+class _InOrder:
+    """Merges the documents that the index has in order with those that it has in other places."""
+
+    def __init__(
+        self, access: Access, fields: Sequence[IndexField], read: Callable[[Sequence[Range]], Documents]
+    ) -> None:
+        self._access = access
+        self._fields = fields
+        self._read = read
+        self._first = access.order[0]
+
+    def documents(self, wanted: Sequence[Range]) -> Documents:
+        fixed = self._access.fixed_fields
+        loose = [each for each in wanted if len(each.equal) < fixed]
+        wanted = [each for each in wanted if len(each.equal) >= fixed]
+        first, *later = [self._contents(each, wanted) for each in self._access.order]
+        sorts_ties = any(map(_misplaces, later))
+        if not (loose or sorts_ties or _misplaces(first)):
+            return self._read(wanted)
+        apart = dict(chain(self._read(loose), self._strays(wanted, first)))
+        times = first.times if first.misplaces_times else None
+
+        def rest(part: Sequence[Range], *, are_times: bool) -> Iterator[_Pair]:
+            for each in self._read(part):
+                if each[0] not in apart and are_times == (times is not None and self._time(each) is not None):
+                    yield each
+
+        place, streams = self._first.place, [self._sorted([*apart.items()])]
+        if times is not None:
+            found = rest(_part(wanted, place, [NUMBER_TEXTS]), are_times=True)
+            streams.append(self._with_sorted_ties(self._by_instant(found, times.disorder_ns)))
+            if not first.has_digit_texts:
+                signs = Span(NUMBER_TEXTS.low, order_key("0"))
+                wanted = _part(wanted, place, [*_NO_NUMBER_TEXTS, signs])
+        found = rest(wanted, are_times=False)
+        streams.append(self._with_sorted_ties(found) if sorts_ties else found)
+        return merge(*streams, key=self._key, reverse=self._access.descending)
+
+    def _contents(self, field: Ordered, wanted: Sequence[Range]) -> Contents:
+        """What matters for the order of a field."""
+        if field.path == KEY or _is_by_value(field, self._fields):
+            return _PLAIN
+        held = self._fields[field.place]
+        if held.declared in ("number", "time"):
+            return Contents(has_other_case=held.contents(True).has_other_case)
+        found = held.contents(False)
+        if found is ANYTHING and field is self._first and not is_quoted(field.steps):
+            # One look at the index spares numbers and words the wait for the survey.
+            unusual = self._read(_part(wanted, field.place, [NUMBER_TEXTS, _COLLECTIONS]))
+            if next(iter(unusual), None) is None:
+                return _PLAIN
+        found = held.contents(True)
+        return found if is_quoted(field.steps) else structs.replace(found, has_other_case=False)
+
+    def _strays(self, wanted: Sequence[Range], contents: Contents) -> Iterator[_Pair]:
+        """The documents whose place in the index says nothing of their place in the order."""
+        steps, place = self._first.steps, self._first.place
+        if contents.has_other_case:
+            folded = tuple([(name, False) for name, _ in steps])
+            for each in self._read(wanted):
+                if _at(each[1], steps) is not (held := _at(each[1], folded)) and is_known(held):
+                    yield each
+        if contents.has_ion_numbers:
+            found = self._read(_part(wanted, place, [NUMBER_TEXTS]))
+            yield from (each for each in found if is_number(_at(each[1], steps)))
+        if contents.has_inner_texts:
+            yield from self._read(_part(wanted, place, [_COLLECTIONS]))
+
+    def _by_instant(self, documents: Iterator[_Pair], disorder_ns: int) -> Iterator[_Pair]:
+        """Sort times, keeping each only until none that follows can come before it."""
+        sign = -1 if self._access.descending else 1
+        waiting: list[tuple[int, str, Value]] = []
+        for each in documents:
+            at_ns = sign * (self._time(each) or 0)
+            heappush(waiting, (at_ns, *each))
+            while waiting[0][0] < at_ns - disorder_ns:
+                yield heappop(waiting)[1:]
+        while waiting:
+            yield heappop(waiting)[1:]
+
+    def _time(self, pair: _Pair) -> int | None:
+        """The instant of the first field, if it is the text of a time."""
+        found = as_time(_at(pair[1], self._first.steps))
+        return found.instant_ns if type(found) is Timestamp else None
+
+    def _with_sorted_ties(self, documents: Iterator[_Pair]) -> Iterator[_Pair]:
+        for _, tied in groupby(documents, key=lambda each: sort_key(_at(each[1], self._first.steps))):
+            yield from self._sorted([*tied])
+
+    def _sorted(self, documents: list[_Pair]) -> Iterator[_Pair]:
+        return iter(sorted(documents, key=self._key, reverse=self._access.descending))
+
+    def _key(self, pair: _Pair) -> list[Any]:
+        key, document = pair
+        return [
+            key if each.path == KEY else sort_key(_at(document, each.steps)) for each in self._access.order
+        ]
+
+
+def _misplaces(contents: Contents) -> bool:
+    return (
+        contents.misplaces_times
+        or contents.has_ion_numbers
+        or contents.has_inner_texts
+        or contents.has_other_case
+    )
+
+
+def _part(wanted: Sequence[Range], place: int, spans: Sequence[Span]) -> list[Range]:
+    """The parts of ranges in which the field at `place` is within the spans."""
+    found: list[Range] = []
+    for each in wanted:
+        if len(each.equal) == place:
+            found += [Range(each.equal, span) for span in ranges.intersection([each.span], spans)]
+        elif len(each.equal) < place or any(
+            low <= order_key(each.equal[place]) < high for low, high in spans
+        ):
+            found.append(each)
+    return found
+
+
+def _at(value: Value, steps: Steps) -> Value:
+    for name, is_exact in steps:
+        if type(value) is not dict:
+            return MISSING
+        value = (
+            value[name]
+            if name in value
+            else MISSING
+            if is_exact
+            else in_other_case(value, fold(name), MISSING)
+        )
+    return value

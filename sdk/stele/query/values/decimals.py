@@ -1,0 +1,124 @@
+"""Numbers beyond int and float, and conversions that lose no digit.
+
+A float stands for its shortest digits. A `Decimal` is exact, and its subclass says where it came from, which
+decides how it is returned and stored.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from decimal import Decimal
+from typing import Any
+
+from stele.format.limits import INTEGER_MAX
+from stele.query.errors import EvaluationFailed
+
+DIGITS_MAX = 4000
+"""Digits of a number. Python refuses to write integers with more than 4,300."""
+
+_FLOAT_DIGITS = 15
+"""A float gives back any number of so many digits."""
+
+is_numeric = re.compile(r"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?", re.ASCII).fullmatch
+"""Whether a text is a number."""
+
+
+class Wide(Decimal):
+    """Computed from numbers of JSON, with more digits than a float holds."""
+
+    __slots__ = ()
+
+
+class DeclaredDecimal(Decimal):
+    """The value of a field that is declared DECIMAL, or computed from one. In JSON it is a text."""
+
+    __slots__ = ()
+
+
+class IonNumber(Decimal):
+    """A number whose type is in a document's `$ion`.
+
+    `stored` has its JSON value and its entry of `$ion`, unless it was computed.
+    """
+
+    stored: tuple[Any, str | None] | None = None
+
+
+class IonDecimal(IonNumber):
+    """A decimal of Ion in a statement over JSON, or computed from one."""
+
+
+class Double(IonNumber):
+    """A float of Ion. Arithmetic with it rounds, unless the other operand is a decimal."""
+
+    @classmethod
+    def of(cls, value: float) -> Double:
+        return cls(repr(float(value)))
+
+
+DECIMAL_TYPES = (DeclaredDecimal, IonDecimal, Decimal, Double, Wide)
+"""A result has the first of these types that an operand has."""
+
+NUMBER_TYPES = frozenset((int, float, *DECIMAL_TYPES))
+
+
+def digits_of(value: Any) -> Any:
+    """A float as the Decimal that it stands for. Other numbers are unchanged."""
+    return Decimal(repr(value)) if type(value) is float else value
+
+
+def float_of(value: Decimal) -> float | None:
+    """The float that stands for this number, if there is one."""
+    text = str(value)
+    found = float(text)
+    if len(text) <= _FLOAT_DIGITS and "E" not in text:
+        return found
+    return found if Decimal(repr(found)) == value else None
+
+
+def json_number(value: Decimal) -> int | float | None:
+    """The equal number in a document, if JSON can hold it."""
+    found = float_of(value)
+    if found is None or abs(found) > INTEGER_MAX:
+        return None
+    return int(found) if found.is_integer() else found
+
+
+def narrowed(value: Decimal) -> int | float | Wide:
+    """A result from numbers of JSON, as a float if that loses no digit. Raises EvaluationFailed."""
+    found = float_of(value)
+    if found is not None:
+        return found
+    if math.isinf(float(value)) or not is_bounded(value):
+        raise EvaluationFailed("a number is too large, or has too many decimals")
+    whole, _, fraction = f"{value:f}".partition(".")
+    fraction = fraction.rstrip("0")
+    return Wide(f"{whole}.{fraction}") if fraction else int(whole)
+
+
+def is_bounded(value: Decimal) -> bool:
+    """Whether a number is short enough to be written without an exponent."""
+    return -DIGITS_MAX < value.adjusted() < DIGITS_MAX
+
+
+def decimal_in(text: str) -> Decimal | None:
+    """The number that a text spells, if it is one within the limits."""
+    if len(text) > DIGITS_MAX or not is_numeric(text):
+        return None
+    try:
+        found = Decimal(text)
+    except ArithmeticError:  # The exponent is beyond Python's.
+        return None
+    return found if is_bounded(found) else None
+
+
+def as_number(value: Any) -> Any:
+    """A text as a declared decimal, if it is a number. Other values are unchanged."""
+    found = decimal_in(value) if type(value) is str else None
+    return value if found is None else DeclaredDecimal(found)
+
+
+def decimal_text(value: Decimal) -> str:
+    """A decimal with its scale, without an exponent, and without a sign if it is zero."""
+    return f"{value if value else value.copy_abs():f}"

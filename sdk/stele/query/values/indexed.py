@@ -1,0 +1,240 @@
+"""Where an index holds the values that a condition asks for.
+
+An index holds declared decimals and times by value, and all other values as JSON has them. So it holds a time
+of an undeclared field by its characters, and likewise a number that only `$ion` tells from a text.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from datetime import date
+from decimal import Decimal
+from functools import lru_cache
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from stele.query.values import ranges
+from stele.query.values.decimals import DeclaredDecimal, as_number, digits_of
+from stele.query.values.model import MISSING, Bag, Value, as_time, is_number, plain
+from stele.query.values.order import ABSENT, TEXT, order_key, sort_text
+from stele.query.values.ranges import Span
+from stele.query.values.timestamps import DAY_NS, Timestamp
+
+_MINUTE_NS = 60_000_000_000
+_OFFSET_MAX_MIN = 24 * 60
+YEAR, DAY, MINUTE, SECOND = map(len, ("2026", "2026-12-22", "2026-12-22T18:00", "2026-12-22T18:00:00"))
+_UNITS_NS = {YEAR: 366 * DAY_NS, DAY: DAY_NS, MINUTE: _MINUTE_NS, SECOND: _MINUTE_NS // 60}
+
+NUMBER_TEXTS: Final = Span((TEXT, "+"), (TEXT, ":"))
+"""The texts that begin like a number or a time."""
+
+_DIGIT_TEXTS = Span((TEXT, "0"), (TEXT, ":"))
+_NO_DIGIT_TEXTS = [Span((), _DIGIT_TEXTS.low), Span(_DIGIT_TEXTS.high, (ABSENT,))]
+_FIRST_S, _LAST_S = -62_135_596_800, 253_402_300_799
+"""The seconds of the years 1 to 9999, since the start of 1970."""
+
+_SHAPES = str.maketrans("123456789", "0" * 9)
+
+
+def shape_of(text: str) -> str:
+    """The format and zone of a time. Texts of one shape sort like their instants."""
+    zone = text[MINUTE:].lstrip("0123456789:.")
+    return text.removesuffix(zone).translate(_SHAPES) + zone
+
+
+class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
+    """The times that a field has as texts.
+
+    Their first `length` characters sort like their local times, and have `separator` before the hour. `shape`
+    is that of all, or empty if they differ.
+    """
+
+    length: int = YEAR
+    separator: str = "T"
+    least_offset_min: int = -_OFFSET_MAX_MIN
+    most_offset_min: int = _OFFSET_MAX_MIN
+    shape: str = ""
+
+    @property
+    def disorder_ns(self) -> int:
+        """By how much a time can be earlier than one whose characters come before its own."""
+        return _UNITS_NS[self.length] + (self.most_offset_min - self.least_offset_min) * _MINUTE_NS
+
+    def beyond(self, value: Timestamp, *, later: bool) -> list[Span]:
+        """Spans with all texts for this time, and for later or earlier ones."""
+        offset_min = self.least_offset_min if later else self.most_offset_min
+        day, of_day_ns = divmod(value.instant_ns + offset_min * _MINUTE_NS, DAY_NS)
+        if self.length == YEAR or not 1 <= day <= date.max.toordinal():
+            return ranges.times(value, later=later)
+        minutes, second = divmod(of_day_ns // _UNITS_NS[SECOND], 60)
+        local = f"{date.fromordinal(day)}{self.separator}{minutes // 60:02}:{minutes % 60:02}:{second:02}"
+        same = ranges.beginning_with(local[: self.length])
+        return [Span(same.low, _DIGIT_TEXTS.high) if later else Span(_DIGIT_TEXTS.low, same.high)]
+
+
+class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a field of an index may have that its keys do not hold by value."""
+
+    times: TimeTexts | None = None
+    has_digit_texts: bool = False
+    """Texts that begin with a digit and are no times."""
+    has_number_texts: bool = False
+    """Texts that spell a number."""
+    has_ion_numbers: bool = False
+    """Numbers that are stored as text."""
+    has_inner_texts: bool = False
+    """Arrays or objects with such numbers, or with times."""
+    has_other_case: bool = False
+    """A document has the field under a name in another case."""
+
+    @property
+    def misplaces_times(self) -> bool:
+        """Whether times sort otherwise than by their characters."""
+        return self.times is not None and (self.has_digit_texts or not self.times.shape)
+
+
+ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True)
+"""The contents of a field of which nothing is known."""
+
+Declared = Literal["", "number", "time", "inside"]
+"""What an index holds by value in a field: nothing, the field itself, or parts of an array or object."""
+
+
+class Matches(NamedTuple):
+    """Values of an index, and spans of it."""
+
+    values: list[Value]
+    spans: list[Span]
+
+
+class IndexField:
+    """Converts the values of conditions to those of one field of an index."""
+
+    def __init__(self, declared: Declared, contents: Callable[[bool], Contents]) -> None:
+        """`contents` may return ANYTHING instead of reading the table, unless its argument is true."""
+        self.declared = declared
+        self.contents = contents
+        self.meets_numbers = False
+        """Whether a condition has compared it with a number that takes no text."""
+
+    def taken(self, value: Value) -> Value:
+        """A value as comparisons with this field take it."""
+        value = plain(value)
+        if self.declared == "number":
+            return Decimal(digits_of(value)) if is_number(value) else as_number(value)
+        return as_time(value) if self.declared == "time" else value
+
+    def compared(self, operator: str, value: Value) -> list[Span]:
+        """Spans with all values that are `<`, `<=`, `>` or `>=` one that is `taken`."""
+        kind, later = type(value), operator[0] == ">"
+        if kind is bool or self.declared in ("number", "time"):
+            is_scalar = kind in (bool, str, Timestamp) or is_number(value)
+            return [ranges.compared(operator, value)] if is_scalar else []
+        if is_number(value):
+            nearest, is_equal = _nearest(value)
+            found = ranges.compared(operator if is_equal else f"{operator[0]}=", nearest)
+            return [found, *self._texts_of_numbers(value)]
+        if kind is Timestamp:
+            return self._times(value, later=later)
+        return self._compared_texts(operator, value) if kind is str else []
+
+    def _compared_texts(self, operator: str, text: str) -> list[Span]:
+        """Texts are compared by their `sort_text`, which for a time is not its characters."""
+        if not "0" <= text < ":":
+            return [ranges.compared(operator, text)]
+        found = [ranges.compared(operator, sort_text(text))]
+        contents, moment = self.contents(False), as_time(text)
+        if (times := contents.times) is None:
+            return found
+        later, is_time = operator[0] == ">", type(moment) is Timestamp
+        first, last = (moment, moment) if is_time else _times_around(text[: 2 * SECOND])
+        if times.length == YEAR or (first == last and not is_time):
+            return [*found, *ranges.near_times(first, last)]
+        if not contents.has_digit_texts:
+            found = ranges.intersection(found, _NO_DIGIT_TEXTS)
+        if is_time and times.shape == shape_of(text):
+            return [*found, *ranges.intersection([ranges.compared(operator, text)], [_DIGIT_TEXTS])]
+        return [*found, *times.beyond(first if later else last, later=later)]
+
+    def others(self, values: Sequence[Value]) -> list[Span]:
+        """The values that make a statement that writes fail, if it compares them with these."""
+        if self.declared == "time" or Timestamp not in map(type, values):
+            return ranges.others(values)
+        contents = self.contents(False)
+        return [*ranges.no_times(), *[_DIGIT_TEXTS] * (contents.has_digit_texts and contents is not ANYTHING)]
+
+    def equal(self, value: Value) -> Matches:
+        """Where the values are that equal one that is `taken`."""
+        kind = type(value)
+        if value is MISSING or kind is Bag:
+            return Matches([], [])
+        if kind is list or kind is dict:
+            found = MISSING if self.declared else _as_json(value)
+            is_exact = found is not MISSING and not self.contents(False).has_inner_texts
+            return Matches([found], []) if is_exact else Matches([], [ranges.like_type(value)])
+        if self.declared in ("number", "time"):
+            return Matches([value], [])
+        if is_number(value):
+            nearest, is_equal = _nearest(value)
+            return Matches([nearest] if is_equal else [], self._texts_of_numbers(value))
+        if kind is Timestamp:
+            return Matches(
+                [], ranges.intersection(*[self._times(value, later=each) for each in (True, False)])
+            )
+        return Matches([value], [])
+
+    def like_type(self, example: Value) -> list[Span]:
+        """Spans with all values of the example's type."""
+        if is_number(example):
+            return [ranges.like_type(example), *[NUMBER_TEXTS] * self.contents(False).has_ion_numbers]
+        return [ranges.like_type(example), *[ranges.like_type("")] * (type(example) is Timestamp)]
+
+    def _times(self, value: Timestamp, *, later: bool) -> list[Span]:
+        times = self.contents(False).times
+        return [] if times is None else times.beyond(value, later=later)
+
+    def _texts_of_numbers(self, value: Value) -> list[Span]:
+        """The texts that can be numbers, or that a declared decimal takes as such."""
+        self.meets_numbers |= type(value) is not DeclaredDecimal
+        contents = self.contents(False)
+        takes_texts = type(value) is DeclaredDecimal and contents.has_number_texts
+        return [NUMBER_TEXTS] if contents.has_ion_numbers or takes_texts else []
+
+
+def _nearest(number: Value) -> tuple[int | float, bool]:
+    """The float that is nearest to a number, and whether it stands for that number."""
+    try:
+        found = float(number)
+    except OverflowError:
+        found = math.inf if number > 0 else -math.inf
+    return found, math.isfinite(found) and order_key(found) == order_key(digits_of(number))
+
+
+@lru_cache(1024)
+def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
+    """The seconds before and after a text that is no time, in the order of `sort_text`.
+
+    They are the same for a text before or after all times.
+    """
+    seconds = range(_FIRST_S, _LAST_S + 1)
+    after = _FIRST_S + bisect_left(seconds, text, key=lambda each: Timestamp.at(each * 1_000_000).in_utc)
+    first, last = (Timestamp.at(each * 1_000_000) for each in (max(after - 1, _FIRST_S), min(after, _LAST_S)))
+    return first, last
+
+
+def _as_json(value: Value) -> Value:
+    """The only value of JSON that equals this one; MISSING if there is none, or there may be several."""
+    value = plain(value)
+    if type(value) is list:
+        items = [None if each is MISSING else _as_json(each) for each in value]
+        return MISSING if MISSING in items else items
+    if type(value) is dict:
+        fields = {name: _as_json(each) for name, each in value.items()}
+        return MISSING if MISSING in fields.values() else fields
+    if is_number(value):
+        nearest, is_equal = _nearest(value)
+        return nearest if is_equal else MISSING
+    return MISSING if isinstance(value, (Timestamp, Bag)) else value

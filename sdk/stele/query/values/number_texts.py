@@ -1,0 +1,62 @@
+"""Find numbers that are stored as text, where treating them as text gives a plausible but wrong answer.
+
+The messages quote no value, so that each arises once in a statement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, decimal_in, is_numeric
+from stele.query.values.functions import EXTREMES
+from stele.query.values.model import Value
+
+COMPARED = (
+    "a text of digits is compared with a number, and never matches it: declare the field as DECIMAL with "
+    "ALTER TABLE, or write CAST(… AS DECIMAL)"
+)
+MISORDERED = (
+    "these values are texts, whose characters are in another order than their numbers: declare the field as "
+    "DECIMAL with ALTER TABLE, write CAST(… AS DECIMAL) for the order of numbers, or CAST(… AS STRING) for "
+    "that of characters"
+)
+
+_REFUSING_TEXTS = NUMBER_TYPES - {DeclaredDecimal}
+
+
+def is_number_text(value: Value) -> bool:
+    return type(value) is str and is_numeric(value) is not None
+
+
+def are_mixed(left: Value, right: Value) -> bool:
+    """Whether one is such a text, and the other one a number that does not take it as a number."""
+    if type(left) in _REFUSING_TEXTS:
+        return is_number_text(right)
+    return type(right) in _REFUSING_TEXTS and is_number_text(left)
+
+
+def are_misordered(left: str, right: str) -> bool:
+    """Whether two texts are numbers, and these have another order than the characters."""
+    first = decimal_in(left)
+    second = None if first is None else decimal_in(right)
+    if first is None or second is None:
+        return False
+    return (first < second, first > second) != (left < right, left > right)
+
+
+def is_wrong_extreme(function: str, found: Value, values: Sequence[Value]) -> bool:
+    """Whether MIN or MAX has found a number beside such texts, or a text that is not the extreme."""
+    if type(found) in NUMBER_TYPES:
+        return str in map(type, values) and any(map(is_number_text, values))
+    own = decimal_in(found) if type(found) is str else None
+    if own is None:
+        return False
+    numbers: list[Any] = [decimal_in(each) if type(each) is str else each for each in values]
+    return bool(EXTREMES[function](each for each in numbers if type(each) in NUMBER_TYPES) != own)
+
+
+def samples(elements: Sequence[Value]) -> list[Value]:
+    """The first number and the first such text among the elements, for `are_mixed`."""
+    number = next((each for each in elements if type(each) in _REFUSING_TEXTS), None)
+    return [each for each in (number, next(filter(is_number_text, elements), None)) if each is not None]
