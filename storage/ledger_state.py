@@ -125,6 +125,8 @@ class TableState:
             each.name: known.get(each.created_seq) or Index(each, self.ledger.number, self.number)
             for each in entry.live_indexes
         }
+        for index in self.indexes.values():
+            index.declare(entry.declaration)
 
 
 @dataclass(slots=True)

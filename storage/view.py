@@ -14,8 +14,18 @@ from stele.rules.declaration import Declaration
 from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
+from storage.index.definition import Document, surveyed
+from storage.index.layout import Layout
 from storage.index.reading import WHOLE_INDEX, IndexAsOf, IndexInfo, IndexRange, described
-from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, TableState, catalogue_table
+from storage.index.survey import Survey
+from storage.ledger_state import (
+    CATALOGUE_NUMBER,
+    CATALOGUE_TABLE,
+    LedgerState,
+    TableState,
+    catalogue_table,
+    replaced_table,
+)
 
 _LEAF_BITS = 32
 _LEAF_MAX = (1 << _LEAF_BITS) - 1
@@ -315,9 +325,26 @@ class View:
     def release_indexes(self) -> None:
         self._held, self._frozen = {}, None
 
-    def index_fields(self, table: str, index: str) -> tuple[str, ...]:
-        """The fields of an index. Raises as `index_range`."""
-        return self._index(table, index).fields
+    def index_layout(self, table: str, index: str) -> Layout:
+        """The layout of an index's keys. Raises as `index_range`."""
+        return self._index(table, index).layout
+
+    def index_survey(self, table: str, index: str, documents: int = 0) -> Survey | None:
+        """The survey of an index, after showing it up to so many further documents.
+
+        None if it cannot cover the view's block. Raises as `index_range`.
+        """
+        as_of = self._index(table, index)
+        survey = as_of.survey
+        if self.seq < survey.since_seq:
+            return None
+        if documents and survey.after is not None:
+            found, survey.after = self.contents(
+                table, "", survey.after, documents, limits.SCAN_SIZE_BYTES_MAX
+            )
+            for _, payload in found:
+                surveyed(survey, as_of.layout, Document(payload))
+        return survey
 
     def index_range(
         self,
@@ -405,6 +432,15 @@ class View:
         if table is None:
             raise TableUnknown(name)
         return table
+
+    def last_declaration(self, table: str) -> Declaration | None:
+        """The newest declaration of a table, even if it is later than the view. `table` as in `revisions`."""
+        found = self._of_id(table)
+        now = self._state.tables[found.name]
+        last = (
+            now if now.number == found.number else replaced_table(self._disk, self._state.row, found.number)
+        )
+        return last.entry.declaration
 
     def check_table(self, table: str) -> None:
         """Raise `TableUnknown` unless there ever was a table with this name or id."""

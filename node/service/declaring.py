@@ -11,7 +11,14 @@ from msgspec.structs import replace
 
 from node.access.roles import require
 from node.problems import Problem
-from node.service.offenders import Offence, OffenderSearch
+from node.service.offenders import (
+    UNIQUE_VALUES_MAX,
+    Duplicate,
+    Offence,
+    OffenderSearch,
+    TooManyValues,
+    unique_indexes,
+)
 from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.query.errors import QueryError
@@ -89,16 +96,19 @@ class Declaring:
     async def _check_and_commit(self, sender: Sender, command: DeclareTable, deadline_s: float) -> Outcome:
         ledger, table = command.ledger, command.table
         view = self.writer.store.view(ledger)
-        subject = command.ledger_id, command.table_id, command.declaration
+        indexes = _unique_numbers(view, table)
+        subject = command.ledger_id, command.table_id, command.replaced, command.declaration, indexes
         search = self._unfinished.pop(subject, None)
-        search = search or OffenderSearch(view, table, command.declaration)
+        search = search or OffenderSearch(view, table, command.replaced, command.declaration)
         try:
             async with sender.unless_gone():
                 await self._search(search, command, deadline_s)
             await sender.check()
             require(sender.principal, "define", ledger, table)
             async with self.writer.committer.locked(ledger, [table]) as submit:
-                await self._search(search, command, deadline_s)
+                view = await self._search(search, command, deadline_s)
+                if _unique_numbers(view, table) != indexes:
+                    return Refused("condition-failed", "another unique index has to be checked")
                 outcome = await submit(replace(command, checked_seq=search.seq))
         except Problem:
             self._keep(subject, search)
@@ -107,8 +117,8 @@ class Declaring:
             self._keep(subject, search)
         return outcome
 
-    async def _search(self, search: OffenderSearch, command: DeclareTable, deadline_s: float) -> None:
-        """Check documents up to the newest block."""
+    async def _search(self, search: OffenderSearch, command: DeclareTable, deadline_s: float) -> View:
+        """Check documents up to the newest block, and return its view."""
         while True:
             async with self.writer.reads.turn():
                 view, info = self._table(command.ledger, command.ledger_id, command.table)
@@ -116,13 +126,17 @@ class Declaring:
                     raise TableDropped(command.table, replaced=True)
                 search.step(view, self.writer.store.journal(command.ledger), info.id)
             if search.is_done(view):
-                return
+                return view
             _check_in_time(command.table, deadline_s)
 
     def _keep(self, subject: object, search: OffenderSearch) -> None:
         self._unfinished[subject] = search
         if len(self._unfinished) > SEARCHES_KEPT_MAX:
             del self._unfinished[next(iter(self._unfinished))]
+
+
+def _unique_numbers(view: View, table: str) -> tuple[int, ...]:
+    return tuple([each.created_seq for each in unique_indexes(view, table)])
 
 
 def _check_in_time(table: str, deadline_s: float) -> None:
@@ -136,7 +150,7 @@ def _check_in_time(table: str, deadline_s: float) -> None:
 
 @contextmanager
 def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
-    """Raise an Offence as Problem, which names its key only to a reader of the table."""
+    """Raise the findings of a search as Problem. They name keys only to a reader of the table."""
     unchanged = f"table {table!r} was not changed"
     try:
         yield
@@ -145,3 +159,14 @@ def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
         what = f"document {offence.key!r}" if sender.principal.may("read", ledger, table) else "a document"
         detail = f"{unchanged}, because {what} does not fit: {cause.fact}"
         raise Problem("constraint-violation", detail, field=cause.field, rule=cause.rule) from offence
+    except Duplicate as duplicate:
+        named = " and ".join(map(repr, duplicate.keys))
+        what = f"documents {named}" if sender.principal.may("read", ledger, table) else "two documents"
+        detail = f"{unchanged}, because {what} would have equal values in unique index {duplicate.index!r}"
+        raise Problem("unique-violation", detail) from duplicate
+    except TooManyValues as error:
+        detail = (
+            f"{unchanged}: unique index {error.args[0]!r} would get other keys, which can be checked for "
+            f"up to {UNIQUE_VALUES_MAX} documents. Drop the index, and create it again afterwards"
+        )
+        raise Problem("rule-refused", detail, limit=UNIQUE_VALUES_MAX) from error

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -10,8 +10,13 @@ from node import limits
 from stele.rules.declaration import Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
+from storage.index.definition import Document, is_rekeyed, key_of, parse_field
+from storage.index.reading import IndexInfo
 from storage.journal.blocks import Journal, decode_leaf
 from storage.view import View
+
+UNIQUE_VALUES_MAX = 500_000
+"""Values of unique indexes that a check keeps in memory, to find those that become equal."""
 
 _BLOCKS_AT_ONCE = 100
 _decode = msgspec.json.Decoder().decode
@@ -25,12 +30,32 @@ class Offence(Exception):
         self.key, self.cause = key, cause
 
 
+class Duplicate(Exception):
+    """Two documents would have equal values in a unique index."""
+
+    def __init__(self, index: str, keys: Sequence[str]) -> None:
+        super().__init__(index)
+        self.index, self.keys = index, keys
+
+
+class TooManyValues(Exception):
+    """A unique index has more than UNIQUE_VALUES_MAX entries. The argument is its name."""
+
+
 class OffenderSearch:
     """Reads a table once, and then the blocks that were written meanwhile."""
 
-    def __init__(self, view: View, table: str, wanted: Declaration | None) -> None:
+    def __init__(
+        self, view: View, table: str, before: Declaration | None, wanted: Declaration | None
+    ) -> None:
         self._table = table
+        self._wanted = wanted
         self._rules = rules_of(wanted or Declaration())
+        self.unique = [
+            each for each in unique_indexes(view, table) if is_rekeyed(each.fields, before, wanted)
+        ]
+        self._holders: dict[int, str] = {}
+        """Keys of documents, by the hash of an index's name and their values in it."""
         self._after: str | None = ""
         self.seq = view.seq
         """Once the table is read, no document as of this block offends."""
@@ -39,28 +64,49 @@ class OffenderSearch:
         return self._after is None and self.seq >= view.seq
 
     def step(self, view: View, journal: Journal, table_id: str) -> None:
-        """Check the next documents. `view` is the newest one. Raises Offence."""
+        """Check the next documents. `view` is the newest one. Raises Offence, Duplicate and TooManyValues."""
         if self._after is not None:
             documents, after = view.contents(
                 self._table, "", self._after, limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
             )
-            self._check(documents)
+            self._check(view, documents)
             self._after = after
             return
         marker, keys, seq = f'"table":"{table_id}"'.encode(), dict[str, None](), self.seq
         while seq < min(view.seq, self.seq + _BLOCKS_AT_ONCE) and len(keys) < limits.QUERY_PAGE_ROWS:
             seq += 1
             keys |= {decode_leaf(each).key: None for each in journal.block(seq).leaves if marker in each}
-        self._check([(key, payload) for key in keys if (payload := self._content(view, key))])
+        self._check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
         self.seq = seq
 
     def _content(self, view: View, key: str) -> bytes:
         found = view.get(self._table, key)
         return b"" if found is None or found.erased_by is not None else found.payload
 
-    def _check(self, documents: Iterable[tuple[str, bytes]]) -> None:
+    def _check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
         for key, payload in documents:
             try:
                 self._rules.check(self._rules.stored(_decode(payload)))
             except ConstraintViolated as error:
                 raise Offence(key, error) from None
+            for index in self.unique:
+                self._check_unique(view, index, key, payload)
+
+    def _check_unique(self, view: View, index: IndexInfo, key: str, payload: bytes) -> None:
+        document = Document(payload)
+        if any(document.value_at(parse_field(each)) is None for each in index.fields):
+            return
+        values = key_of(index.fields, payload, self._wanted)
+        place = hash((index.name, values))
+        other = self._holders.get(place, key)
+        # The other document may have changed since.
+        now = b"" if other == key else self._content(view, other)
+        if now and key_of(index.fields, now, self._wanted) == values:
+            raise Duplicate(index.name, (other, key))
+        self._holders[place] = key
+        if len(self._holders) > UNIQUE_VALUES_MAX:
+            raise TooManyValues(index.name)
+
+
+def unique_indexes(view: View, table: str) -> list[IndexInfo]:
+    return [each for each in view.indexes(table) if each.unique and each.state != "failed"]

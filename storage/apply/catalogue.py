@@ -219,6 +219,7 @@ def _write(
     """Commits a checked entry, and begins or ends indexes as it says."""
     before = state.tables.get(entry.name)
     indexes = [] if before is None else list(before.indexes.values())
+    declared = None if before is None else before.entry.declaration
     if before is not None and before.entry.is_creation and entry.state == "dropped":
         entry = replace(entry, created_seq=None)  # See `TableEntry.number`.
     payload = entry.encode()
@@ -240,6 +241,8 @@ def _write(
         begin_indexes(state, transition, table)
         table.indexes[command.index].progress = begun
         build(state, transition, table, table.indexes[command.index])  # A small table is done at once.
+    if isinstance(command, DeclareTable) and entry.declaration != declared:
+        redeclare(state, transition, table, declared)
     return outcome
 
 

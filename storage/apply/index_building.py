@@ -9,10 +9,20 @@ from __future__ import annotations
 
 import msgspec
 
+from stele.rules.declaration import Declaration
 from storage import keys, limits, rows
 from storage.apply.transition import Transition
 from storage.errors import InvariantBroken
-from storage.index.definition import Document, Index, IndexValueTooLarge, Progress
+from storage.index.definition import (
+    BEGUN,
+    REKEYING,
+    Document,
+    Index,
+    IndexValueTooLarge,
+    Progress,
+    is_rekeyed,
+)
+from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState
 
 _PUT = rows.OP_NUMBERS["put"]
@@ -20,11 +30,29 @@ _PUT = rows.OP_NUMBERS["put"]
 
 def build(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
     """Builds the next part of an index, within the limits of one command."""
+    if not index.progress.after:
+        # It sees all documents before the index is ready. Readers of a former build keep theirs.
+        index.survey = Survey(len(index.definition.fields))
+        index.survey.after = None
     progress = _add(state, transition, table, index)
     if progress.state == "failed":
         give_up(state, transition, table, index, progress)
     else:
         transition.indexes.set_progress(index, progress)
+
+
+def redeclare(
+    state: LedgerState, transition: Transition, table: TableState, before: Declaration | None
+) -> None:
+    """Builds the indexes again whose keys the table's new declaration has changed.
+
+    The log keeps rows with the former keys. Nothing compares them: they precede the new `ready_seq`.
+    """
+    for index in table.kept_indexes:
+        if is_rekeyed(index.definition.fields, before, table.entry.declaration):
+            is_enforced = index.definition.unique and (index.progress.state == "ready" or index.is_restoring)
+            transition.indexes.forget(index, REKEYING if is_enforced else BEGUN)
+            build(state, transition, table, index)  # A small table is done at once.
 
 
 def give_up(

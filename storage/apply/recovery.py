@@ -137,6 +137,8 @@ def _load_tables(disk: Disk, state: LedgerState) -> None:
         found = tables.get(number)
         if found is not None:
             found.last_seq, found.documents, found.revisions, found.size_bytes = use
+            for index in found.indexes.values():
+                index.survey.since_seq = found.last_seq
         elif use.size_bytes:
             replaced = replaced_table(disk, state.row, number)
             if replaced.entry.erase_after_days is not None:

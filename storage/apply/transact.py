@@ -225,7 +225,7 @@ def _restoring_refusal(table: TableState) -> Refused | None:
     for index in table.kept_indexes:
         if index.is_restoring:
             detail = (
-                f"unique index {index.definition.name!r} of table {table.name!r} is rebuilt after an import: "
+                f"unique index {index.definition.name!r} of table {table.name!r} is being rebuilt: "
                 "repeat this when `stele index list` shows it as ready"
             )
             return Refused("overloaded", detail)

@@ -1,7 +1,9 @@
 """Index keys: the values of a document's fields as bytes that sort as the values do.
 
-The order is that of ORDER BY: false, true, numbers, texts, arrays, objects, and last what is null or missing.
-Both of these are None here, because they sort as equals. Texts sort by code point. Times are texts.
+The order is that of ORDER BY: false, true, numbers, times, texts, arrays, objects, and last what is null or
+missing. Both of these are None here, because they sort as equals. Texts sort by code point.
+
+Only declared fields have Decimal and Instant (layout.py). A field has either decimals or other numbers.
 
 No encoding is a prefix of another one, so the entries whose first fields have given values are exactly those
 whose keys begin with the encoding of these values.
@@ -12,6 +14,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any, NamedTuple
 
 _END, _FALSE, _TRUE, _NUMBER, _TEXT, _ARRAY, _OBJECT, _ABSENT = (
@@ -19,12 +22,16 @@ _END, _FALSE, _TRUE, _NUMBER, _TEXT, _ARRAY, _OBJECT, _ABSENT = (
     b"\x10",
     b"\x11",
     b"\x20",
-    b"\x40",  # 30 is left for times, which JSON does not have.
+    b"\x40",
     b"\x50",
     b"\x60",
     b"\x70",
 )
+_NEGATIVE, _ZERO, _POSITIVE, _TIME = b"\x21", b"\x22", b"\x23", b"\x30"
 _BEHIND_BOOLEANS = b"\x12"
+_INSTANT_SIZE_BYTES = 9
+_EXPONENT_MAX = 127
+_INVERTED = bytes(reversed(range(256)))
 _double = struct.Struct(">d").pack
 _BITS = struct.Struct(">Q")
 _SIGN = 1 << 63
@@ -36,6 +43,12 @@ class Range(NamedTuple):
 
     low: bytes
     high: bytes
+
+
+class Instant(int):
+    """A time in nanoseconds, from the day before 0001-01-01 in UTC."""
+
+    __slots__ = ()
 
 
 class KeyTooLarge(Exception):
@@ -75,6 +88,10 @@ def _encoded(value: Any, size_bytes_max: int = sys.maxsize) -> bytes:
         return _ABSENT
     if kind is bool:
         return _TRUE if value else _FALSE
+    if kind is Decimal:
+        return _decimal(value)
+    if kind is Instant:
+        return _TIME + int.to_bytes(value, _INSTANT_SIZE_BYTES)
     if kind is dict:
         if len(value) > size_bytes_max:
             raise KeyTooLarge  # Without sorting the members.
@@ -97,6 +114,19 @@ def _number(number: float) -> bytes:
     """Doubles sort like their bits with the sign flipped or, if negative, all bits."""
     bits: int = _BITS.unpack(_double(number + 0.0))[0]  # -0.0 + 0.0 is 0.0
     return _BITS.pack(bits ^ _ALL if bits & _SIGN else bits | _SIGN)
+
+
+def _decimal(number: Decimal) -> bytes:
+    """The sign, the exponent, and the digits without trailing zeros; inverted for a negative number.
+
+    Only the bound of a range can exceed `_EXPONENT_MAX`, which is far beyond all values of documents.
+    """
+    if not number:
+        return _ZERO
+    exponent = max(-_EXPONENT_MAX, min(number.adjusted(), _EXPONENT_MAX))
+    digits = f"{number:e}".partition("e")[0].lstrip("-").replace(".", "").rstrip("0")
+    size = bytes([exponent + _EXPONENT_MAX]) + digits.encode() + _END
+    return _NEGATIVE + size.translate(_INVERTED) if number.is_signed() else _POSITIVE + size
 
 
 def end_of(start: bytes) -> bytes:
@@ -143,5 +173,7 @@ def _type_range(value: Any) -> tuple[bytes, bytes]:
     """The first key of the value's type, and the first one behind them."""
     if type(value) is bool:
         return _FALSE, _BEHIND_BOOLEANS
+    if type(value) is Decimal:
+        return _NEGATIVE, end_of(_POSITIVE)
     code = _encoded(value)[:1]
     return code, end_of(code)

@@ -85,7 +85,8 @@ class IndexAsOf:
 
     def __init__(self, rows: FrozenRows, table: TableState, index: Index, seq: int) -> None:
         """`index` is ready for a view of block `seq` (`described`), and `rows` are those of now."""
-        self.fields = index.definition.fields
+        self.layout = index.layout
+        self.survey = index.survey
         self.revisions_prefix = table.revisions_prefix
         self._rows = rows
         self._index = index

@@ -91,6 +91,8 @@ class IndexStep:
         self._cursor: Cursor | None = None
         self._holders: dict[bytes, str] = {}
         """For unique indexes: which document has given values, empty for none. By the prefix of their key."""
+        self._emptied: set[bytes] = set()
+        """Prefixes of the indexes whose stored entries this step has deleted."""
         self._logs: dict[tuple[int, int], _Log] = {}
         self._changes_left = limits.INDEX_CONDITION_CHANGES_MAX
 
@@ -100,6 +102,8 @@ class IndexStep:
         known = self._holders.get(start)
         if known is not None:
             return known
+        if index.prefix in self._emptied:
+            return ""
         if self._cursor is None:
             self._cursor = self._disk.cursor(keys.BEHIND_ALL)
         # No encoded values are a prefix of others, so the first row decides.
@@ -160,7 +164,9 @@ class IndexStep:
         self._batch.put(log.key(seq), change_log.encode(row))
 
     def forget(self, index: Index, progress: Progress) -> None:
-        """Deletes all entries of an index that writes no longer maintain; `progress` says why."""
+        """Deletes all entries of an index that has ended or begins again, as `progress` says."""
+        self._emptied.add(index.prefix)
+        self._holders = {at: key for at, key in self._holders.items() if not at.startswith(index.prefix)}
         self._batch.delete_range(index.prefix, keys.end_of(index.prefix))
         self.set_progress(index, progress)
 

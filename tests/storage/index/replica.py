@@ -6,6 +6,7 @@ import random
 
 from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format.canonical import canonicalize
+from stele.rules.declaration import Declaration, Field
 from storage import keys, rows
 from storage.apply.machine import LedgerMachine
 from storage.commands import (
@@ -14,6 +15,7 @@ from storage.commands import (
     CreateIndex,
     CreateLedger,
     CreateTable,
+    DeclareTable,
     DropIndex,
     Import,
     ImportedBlock,
@@ -85,6 +87,13 @@ class Replica:
     def create_index(self, name: str, *fields: str, unique: bool = False) -> CreateIndex:
         return CreateIndex(
             LEDGER, TABLE, name, fields, unique, self._some(16), self.now, "tester", self._some(32)
+        )
+
+    def declare(self, *fields: Field) -> DeclareTable:
+        table, wanted = self.state.tables[TABLE], Declaration(fields) if fields else None
+        stamps = self._some(16), self.now, "tester", self._some(32)
+        return DeclareTable(
+            LEDGER, TABLE, *stamps, self.state.row.id, table.id, wanted, False, table.entry.declaration, None
         )
 
     def drop_index(self, name: str) -> DropIndex:
@@ -164,7 +173,7 @@ class Replica:
         while True:
             page = view.scan(TABLE, after=after, limit=1_000)
             for revision in page.revisions:
-                values = key_of(fields, revision.payload)
+                values = key_of(fields, revision.payload, self.state.tables[TABLE].entry.declaration)
                 found.append((values, values + revision.key.encode(), revision.key))
             if page.after is None:
                 return sorted(found)

@@ -1,0 +1,139 @@
+"""What the fields of an index contain that its keys do not hold by value.
+
+A survey is only in this node's memory, and has no effect on apply. It sees every document that writes add or
+replace. After a start, queries show it the stored ones. It never forgets a kind of value, and keeps no value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from itertools import islice
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from stele.query.values.decimals import is_numeric
+from stele.query.values.indexed import DAY, MINUTE, SECOND, YEAR, Contents, TimeTexts, shape_of
+from stele.query.values.model import time_in
+from stele.query.values.timestamps import Timestamp
+from storage import limits
+
+_LENGTHS = {"year": YEAR, "month": YEAR, "day": DAY, "minute": MINUTE, "second": SECOND}
+_SHAPES_MAX = 64
+_NANOSECONDS = "." + "0" * 9
+
+
+class Surveyed(Protocol):
+    """A document."""
+
+    has_other_case: bool
+
+    def is_spelled(self, path: tuple[str, ...]) -> bool: ...
+
+    def may_have_ion_number(self, path: tuple[str, ...]) -> bool: ...
+
+
+class Survey:
+    """The contents of each field of an index."""
+
+    __slots__ = ("_shapes", "after", "contents", "since_seq")
+
+    def __init__(self, fields: int) -> None:
+        self.contents = (Contents(),) * fields
+        self.after: str | None = ""
+        """The key up to which it has seen the stored documents; None for all."""
+        self.since_seq = 0
+        """Views of earlier blocks may have documents that it cannot see."""
+        self._shapes: set[tuple[int, str]] = set()
+        """Shapes of times that it has seen, with the places of their fields."""
+
+    def copy(self) -> Survey:
+        found = Survey(0)
+        found.contents, found.after, found.since_seq = self.contents, self.after, self.since_seq
+        return found
+
+    def note(self, document: Surveyed, paths: Sequence[tuple[str, ...]], values: Sequence[Any]) -> None:
+        """Note a document with these values in its key."""
+        for place, value in enumerate(values):
+            kind = type(value)
+            if kind is str:
+                if "+" <= value < ":":
+                    self._note_text(place, value, document, paths[place])
+            elif (kind is list or kind is dict) and not self.contents[place].has_inner_texts:
+                is_typed = document.may_have_ion_number(paths[place])
+                for each in islice(_leaves(value), limits.INDEX_VALUES_SIZE_BYTES_MAX):
+                    if (
+                        type(each) is str
+                        and "+" <= each < ":"
+                        and (is_typed or type(time_in(each)) is not str)
+                    ):
+                        self._set(place, has_inner_texts=True)
+                        break
+            if document.has_other_case and value is not None and not document.is_spelled(paths[place]):
+                self._set(place, has_other_case=True)
+
+    def _note_text(self, place: int, text: str, document: Surveyed, path: tuple[str, ...]) -> None:
+        if text[YEAR : YEAR + 1] in ("-", "T") and self._note_time(place, text):
+            return
+        known = self.contents[place]
+        if not known.has_digit_texts and text >= "0":
+            self._set(place, has_digit_texts=True)
+        if not known.has_number_texts and is_numeric(text):
+            self._set(place, has_number_texts=True)
+        if not known.has_ion_numbers and document.may_have_ion_number(path):
+            self._set(place, has_ion_numbers=True)
+
+    def _note_time(self, place: int, text: str) -> bool:
+        """Note a text if it is a time, and return whether it is."""
+        shape = shape_of(text)
+        if (place, shape) in self._shapes and _is_valid(text):
+            return True
+        time = time_in(text)
+        if not isinstance(time, Timestamp):
+            return False
+        if len(self._shapes) < _SHAPES_MAX:
+            self._shapes.add((place, shape))
+        # Digits beyond nanoseconds order texts, but not instants.
+        own = _described(time, text, "" if f"{_NANOSECONDS}0" in shape else shape)
+        self._set(place, times=_joined(self.contents[place].times or own, own))
+        return True
+
+    def _set(self, place: int, **found: Any) -> None:
+        contents = self.contents
+        self.contents = (*contents[:place], replace(contents[place], **found), *contents[place + 1 :])
+
+
+def _is_valid(text: str) -> bool:
+    """A quick test for a text in the shape of a time. It refuses some rare shapes."""
+    try:
+        datetime.fromisoformat(text)
+    except ValueError:
+        return False
+    return text[DAY + 1 : DAY + 3] != "24"
+
+
+def _described(time: Timestamp, text: str, shape: str) -> TimeTexts:
+    offset_min = time.offset_min or 0
+    return TimeTexts(_LENGTHS[time.precision], text[DAY : DAY + 1], offset_min, offset_min, shape)
+
+
+def _joined(one: TimeTexts, other: TimeTexts) -> TimeTexts:
+    return TimeTexts(
+        min(one.length, other.length, SECOND if one.separator == other.separator else DAY),
+        one.separator,
+        min(one.least_offset_min, other.least_offset_min),
+        max(one.most_offset_min, other.most_offset_min),
+        one.shape if one.shape == other.shape else "",
+    )
+
+
+def _leaves(value: Any) -> Iterator[Any]:
+    """The value and all within it."""
+    rest = [value]
+    while rest:
+        yield (each := rest.pop())
+        if type(each) is list or type(each) is dict:
+            rest += islice(
+                each.values() if isinstance(each, dict) else each, limits.INDEX_VALUES_SIZE_BYTES_MAX
+            )
