@@ -1,94 +1,115 @@
-"""CSV columns get a type only when no value changes by it."""
+"""Columns get a type only when no value changes by it."""
 
-from __future__ import annotations
-
-from typing import Any
+import json
+from decimal import Decimal
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from stele.format.canonical import canonicalize
-from stele.load.columns import (
-    ROWS_AT_ONCE,
-    Column,
-    ColumnType,
-    DecimalMark,
-    Inferred,
-    documents,
-    infer,
-    is_integer,
-    is_number,
-    value_of,
-)
+from stele.load import InputError
+from stele.load.cells import is_integer
+from stele.load.columns import Column, documents
+from stele.load.inference import ROWS_AT_ONCE, profiles_of
+from tests.load.files import first_line, loaded, saved
 
 NULLS = frozenset({"", "NA"})
 
 
+def column(tmp_path, cells, name="x"):
+    found, notices = loaded(saved(tmp_path, f"n,{name}\n" + "".join(f'1,"{cell}"\n' for cell in cells)))
+    return [each[name] for each in found], notices
+
+
 @pytest.mark.parametrize(
-    ("cells", "kind"),
+    "cells",
     [
-        (["1", "-20", "0"], "integer"),
-        (["1", "", "NA"], "integer"),
-        (["9007199254740991"], "integer"),
-        (["9007199254740992"], "text"),
-        (["007", "1"], "text"),
-        (["+1"], "text"),
-        (["-0"], "text"),
-        (["1e3", "2e5"], "text"),
-        (["0x10"], "text"),
-        (["1_000"], "text"),
-        ([" 1"], "text"),
-        (["١"], "text"),
-        (["1", "2.5"], "number"),
-        (["12.5", "-0.1", "0.00001"], "number"),
-        (["12.50", "-0.1"], "decimal"),
-        (["3.1", "3.2", "3.10"], "decimal"),
-        (["2.0", "7"], "decimal"),
-        (["1.5e-7"], "text"),
-        (["1e5"], "text"),
-        (["TRUE"], "text"),
-        (["+4930123"], "text"),
-        (["2026-11-23"], "text"),
-        (["1,5"], "text"),
-        (["3.10", "x"], "text"),
-        (["99999999999999.99"], "text"),
-        (["-0.0"], "text"),
-        (["0.1234567890123456789"], "text"),
-        (["1.5e400"], "text"),
-        (["nan"], "text"),
-        (["inf"], "text"),
-        (["1", "a"], "text"),
-        (["2.5", "a"], "text"),
-        (["", "NA"], "text"),
-        ([], "text"),
+        "1 -20 0 9007199254740991",
+        "9.50 100.00 25.10",
+        "9.50 100",
+        "9.5 100.00 25.10",
+        "12.50 -0.1",
+        "100.0 9.5 25.15",
+        "0.5 1e-05 12.25",
+        "+12.5 -3.25 +100",
+        ".75 1",
+        "-0.0 1.5",
+        "1.5e+300",
     ],
 )
-def test_types_of_columns(cells: list[str], kind: Inferred) -> None:
-    assert infer([[cell] for cell in cells], ["x"], NULLS) == [kind]
+def test_amounts_become_numbers(tmp_path, cells):
+    assert column(tmp_path, cells.split()) == ([float(cell) for cell in cells.split()], "")
 
 
-def test_a_type_holds_for_the_whole_file() -> None:
+@pytest.mark.parametrize(
+    "cells", ["007 1", "0x10", "1_000", "١", "TRUE", "2026-11-23", "23.11.2026", "nan", "a b 1"]
+)
+def test_codes_stay_text(tmp_path, cells):
+    assert column(tmp_path, cells.split()) == (cells.split(), "")
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [
+        "3.9 3.10 3.1",
+        "3.9 3.10",
+        "+4930123",
+        "1e3 2E5",
+        "9007199254740992",
+        "007.50",
+        "1,5",
+        "1,234.50 2.00",
+        "$9.50 $3.00",
+        "(5.00) 5.00- 12%",
+        "2.5 3.5 n/a",
+    ],
+)
+def test_what_may_be_numbers_stays_text_with_a_notice(tmp_path, cells):
+    values, notices = column(tmp_path, cells.split())
+    assert values == cells.split()
+    assert "'x'" in notices
+    assert "--number" in notices
+
+
+def test_the_name_decides_where_the_cells_cannot(tmp_path):
+    assert column(tmp_path, ["9.5", "25.10"], "unitPrice")[0] == [9.5, 25.1]
+    assert column(tmp_path, ["22.04", "22.10"], "os_version")[0] == ["22.04", "22.10"]
+    found, _ = loaded(saved(tmp_path, "k\n1.10\n1.20\n"), key="k")
+    assert found == [{"k": "1.10"}, {"k": "1.20"}]
+
+
+@pytest.mark.parametrize("cell", ["99999999999999.99", "1.123456789012345678", "1.5e400", "1" * 20])
+def test_an_amount_that_no_float_holds_refuses_the_file(tmp_path, cell):
+    path = saved(tmp_path, f"amount\n9.50\n{cell}\n")
+    with pytest.raises(InputError, match=r"'amount'.*--declare"):
+        first_line(path)
+    assert loaded(path, text="amount")[0][1] == {"amount": cell}
+
+
+def test_a_type_holds_for_the_whole_file():
     rows = [["1"]] * (3 * ROWS_AT_ONCE)
-    assert infer([*rows, ["x"]], ["x"], NULLS) == ["text"]
-    assert infer([*rows, ["1.5"]], ["x"], NULLS) == ["number"]
-    assert infer([["1.5"], *rows], ["x"], NULLS) == ["number"]
+    for changed, verdict in (
+        ([*rows, ["x"]], "text"),
+        ([*rows, ["1.5"]], "number"),
+        ([["1.5"], *rows], "number"),
+    ):
+        assert profiles_of(changed, ["x"], NULLS)[0].verdict == verdict
 
 
 @given(st.text(alphabet="0123456789.+-eE ", max_size=24) | st.floats().map(str) | st.integers().map(str))
-def test_a_cell_that_counts_as_a_number_comes_back_as_it_was_written(cell: str) -> None:
+def test_a_cell_that_counts_as_a_number_keeps_its_value(cell):
     if is_integer(cell):
         assert canonicalize(int(cell)) == cell.encode()
-    if is_number(cell):
-        assert canonicalize(float(cell)) == cell.encode()
+    if profiles_of([[cell]], ["x"], NULLS)[0].verdict == "number":
+        stored = canonicalize(Column("x", "number").value_of(cell))
+        assert json.loads(stored, parse_float=Decimal) == Decimal(cell)
 
 
-def read(
-    rows: list[list[str]], columns: list[Column], empty: Any = "absent"
-) -> tuple[list[dict[str, Any]], dict[int, str]]:
-    refused: dict[int, str] = {}
-    made = list(documents(rows, columns, refused.__setitem__, nulls=NULLS, empty=empty))
-    return made, refused
+def read(rows, columns, empty="absent"):
+    refused = {}
+    made = documents(rows, columns, lambda n, why, _: refused.setdefault(n, why), nulls=NULLS, empty=empty)
+    return list(made), refused
 
 
 def test_empty_cells_are_absent_or_null() -> None:
@@ -124,14 +145,12 @@ def test_a_cell_of_another_kind_refuses_its_record_alone() -> None:
         ("yes", "boolean", None),
     ],
 )
-def test_a_named_type_takes_a_cell_by_its_value_or_refuses_it(
-    cell: str, kind: ColumnType, value: Any
-) -> None:
+def test_a_named_type_takes_a_cell_by_its_value_or_refuses_it(cell, kind, value) -> None:
     if value is None:
         with pytest.raises(ValueError, match="is "):
-            value_of(cell, kind)
+            Column("x", kind, "named").value_of(cell)
     else:
-        assert value_of(cell, kind) == value
+        assert Column("x", kind, "named").value_of(cell) == value
 
 
 @pytest.mark.parametrize(
@@ -151,9 +170,9 @@ def test_a_named_type_takes_a_cell_by_its_value_or_refuses_it(
         ("1.25", "unknown", 1.25),
     ],
 )
-def test_the_user_says_what_the_decimal_mark_is(cell: str, mark: DecimalMark, value: float | None) -> None:
+def test_the_user_says_what_the_decimal_mark_is(cell, mark, value) -> None:
     if value is None:
         with pytest.raises(ValueError, match=r"decimal|number such as"):
-            value_of(cell, "number", mark)
+            Column("x", "number", "named", mark).value_of(cell)
     else:
-        assert value_of(cell, "number", mark) == value
+        assert Column("x", "number", "named", mark).value_of(cell) == value

@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 from stele.cli.exits import complain
 from stele.client.bulk_lines import chunks_of
 from stele.load import InputError, LoadOptions, Records, UsageError
-from stele.load.records import key_rule
+from stele.load.keys import key_rule
+from tests.load.files import first_line, loaded, saved
 
 
 def load(path: Path, encoding: str | None = None, **flags: Any) -> tuple[list[Any], dict[int, str]]:
@@ -23,12 +24,6 @@ def load(path: Path, encoding: str | None = None, **flags: Any) -> tuple[list[An
     records = Records(path, LoadOptions(encoding=encoding, **flags), warn=complain)
     text = b"".join(chunk.data for chunk in chunks_of(records))
     return [json.loads(line) for line in text.splitlines()], records.reasons
-
-
-def saved(tmp_path: Path, content: str | bytes, name: str = "x.csv") -> Path:
-    path = tmp_path / name
-    path.write_bytes(content.encode() if isinstance(content, str) else content)
-    return path
 
 
 cells = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=8)
@@ -64,9 +59,9 @@ def test_a_repeated_load_converts_cells_as_the_first(tmp_path: Path) -> None:
 
 ORDERS = [
     {"id": 1, "zip": "01234", "v": "3.10", "n": 1.5, "t": 'ü, "b"'},
-    {"id": 2, "zip": "99999", "v": "4"},
+    {"id": 2, "zip": "99999", "v": "3.9"},
 ]
-TABLE = 'id,zip,v,n,t\n1,01234,3.10,1.5,"ü, ""b"""\n2,99999,4,,\n'
+TABLE = 'id,zip,v,n,t\n1,01234,3.10,1.5,"ü, ""b"""\n2,99999,3.9,,\n'
 
 
 @pytest.mark.parametrize(
@@ -230,7 +225,9 @@ def test_an_empty_row_keeps_its_number(tmp_path: Path) -> None:
     [
         {"text": ("nothing",)},
         {"key": "nothing"},
-        {"key": "n"},
+        {"key": "n", "boolean": "n"},
+        {"sheet": "a"},
+        {"timezone": "Mars"},
         {"text": ("id",), "number": ("id",)},
         {"delimiter": "ab"},
         {"key": "id", "key_template": "{id}"},
@@ -324,3 +321,62 @@ def test_an_unknown_choice_is_refused(option):
 def test_a_file_that_breaks_off_yields_no_record(tmp_path, text):
     with pytest.raises(InputError):
         next(iter(Records(saved(tmp_path, text, "x.json"), LoadOptions(key="id"))))
+
+
+def test_a_first_row_that_is_a_record_is_not_dropped(tmp_path):
+    path = saved(tmp_path, "a1,Ann,10\na2,Bob,20\n")
+    with pytest.raises(InputError, match="--no-header"):
+        first_line(path, columns="id,name,n")
+    assert "--no-header" in loaded(path)[1]
+    both = [{"id": "a1", "name": "Ann", "n": 10}, {"id": "a2", "name": "Bob", "n": 20}]
+    assert loaded(path, columns="id,name,n", no_header=True) == (both, "")
+    assert loaded(path, columns="id,name,n", header=True) == (both[1:], "")
+    assert loaded(saved(tmp_path, "Nr,Who,Sum\na2,Bob,20\n"), columns="id,name,n") == (both[1:], "")
+    assert "--no-header" in loaded(saved(tmp_path, "a,Ann\nb,Bob\n"), columns="id,name")[1]
+
+
+@pytest.mark.parametrize("label", ["Total", "GRAND TOTAL:", "Summe"])
+def test_a_total_is_left_out(tmp_path, label):
+    path = saved(tmp_path, f"id,n\n1,0.10\n2,0.20\n\n{label},0.30\n")
+    found, notices = loaded(path, key="id")
+    assert (found, "--keep-total" in notices) == ([{"id": 1, "n": 0.1}, {"id": 2, "n": 0.2}], True)
+    found, notices = loaded(path, key="id", keep_total=True, text="id")
+    assert (len(found), notices) == (3, "")
+
+
+@pytest.mark.parametrize(
+    ("last", "is_doubted"), [(",30", True), ("Total,31", True), ("Total SE,30", True), ("c,30", False)]
+)
+def test_a_row_that_may_be_no_total_is_loaded(tmp_path, last, is_doubted):
+    found, notices = loaded(saved(tmp_path, f"id,n\na,10\nb,20\n{last}\n"))
+    assert (len(found), "total" in notices) == (3, is_doubted)
+
+
+@pytest.mark.parametrize("delimiter", "\t,;")
+def test_a_quote_does_not_join_rows_silently(tmp_path, delimiter):
+    path = saved(tmp_path, 'id,note,n\na,"big,1\nb,plain,2\nc,pipe 5",3\n'.replace(",", delimiter))
+    with pytest.raises(InputError, match="line 2 joins 3 lines"):
+        first_line(path, delimiter=delimiter)
+    found, _ = loaded(path, delimiter=delimiter, quotes="none")
+    assert [each["note"] for each in found] == ['"big', "plain", 'pipe 5"']
+    assert len(loaded(path, delimiter=delimiter, quotes="double")[0]) == 1
+    assert loaded(saved(tmp_path, 'id,to\na,"Main St\nBern, CH"\n'))[0] == [
+        {"id": "a", "to": "Main St\nBern, CH"}
+    ]
+
+
+def test_two_quotes_are_an_empty_text(tmp_path):
+    path = saved(tmp_path, 'a,t,n\n"x"",""\n","",""\ny,,1\n')
+    assert loaded(path, empty="null")[0] == [
+        {"a": 'x","\n', "t": "", "n": None},
+        {"a": "y", "t": None, "n": 1},
+    ]
+    assert loaded(path)[0] == [{"a": 'x","\n', "t": ""}, {"a": "y", "n": 1}]
+    assert "t" not in loaded(path, null=[""])[0][0]
+    assert loaded(saved(tmp_path, '"a","t"\n"x",""\n'))[0] == [{"a": "x"}]
+
+
+@pytest.mark.parametrize("content", ["", "\ufeff \r\n\n", gzip.compress(b"", mtime=0)])
+def test_an_empty_json_file_is_refused(tmp_path, content):
+    with pytest.raises(InputError, match="is empty"):
+        first_line(saved(tmp_path, content, "x.json"))

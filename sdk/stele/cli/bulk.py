@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from cyclopts import Parameter
 
-from stele.cli.connection import SESSION, InputArgument, Output, Session
+from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session
 from stele.cli.exits import Exit, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
@@ -17,8 +17,11 @@ from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Outc
 from stele.client.bulk_lines import Line
 from stele.client.ledger_base import idempotency_key_of
 from stele.errors import InputError
+from stele.format.visible import make_visible
 from stele.load.options import DEFAULTS, LoadOptions
 from stele.load.records import Records
+from stele.load.target import read_target_blocking
+from stele.query.syntax.declarations import create_table_text
 
 REFUSALS_SHOWN_MAX = 10
 
@@ -30,29 +33,36 @@ def bulk(
     /,
     *,
     flags: Annotated[LoadOptions, Parameter(name="*", negative="")] = DEFAULTS,
+    declare: Flag = False,
     idempotency_key: str | None = None,
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> int:
-    """Load many documents from JSON or CSV, optionally compressed with gzip.
+    """Load many documents from CSV, JSON, xlsx or Parquet.
 
     The load resumes after disconnects. Refused records do not stop it, but the ledger's quota does. In both
     cases, the command ends with exit code 4. To finish an interrupted load, or to load corrected records,
     repeat the command with the flags that it printed: nothing is written twice. Correct records in place; do
     not remove any.
 
-    A CSV column is loaded as numbers if each of its cells is exactly what JSON writes for its value.
-    Otherwise it is loaded as text, as for 007, 3.10, 1e5, +49 30, 1,5, TRUE and dates.
+    Columns get the types that the table declares, or else those that it already holds. A file that does not
+    fit is refused before any of it is written. In a new column, integers and amounts such as 9.50 become
+    numbers; codes such as 007 and versions such as 3.9, 3.10 stay text. The file may be compressed with gzip.
 
     Parameters
     ----------
     file
         The file; - is standard input.
+    declare
+        Print a CREATE TABLE statement that fits the file, and write nothing.
     idempotency_key
         Identifies this load, so that it can be finished later; by default random.
     """
-    load_key, signer = idempotency_key_of(idempotency_key, expires=False), author.key()
     records = Records(file, flags, warn=complain)
+    if declare:
+        sys.stdout.write(make_visible(create_table_text(table, records.propose(), False)) + "\n")
+        return Exit.OK
+    load_key, signer = idempotency_key_of(idempotency_key, expires=False), author.key()
     started = is_sent = False
 
     def sent(lines: Iterable[Line]) -> Iterator[Line]:
@@ -76,7 +86,9 @@ def bulk(
             progress_bar("loading", "documents", total=source.size_bytes) as bar,
             session.open() as client,
         ):
-            report = client.ledger(ledger, signer=signer).bulk(
+            reached = client.ledger(ledger, signer=signer)
+            records.follow(read_target_blocking(reached, table))
+            report = reached.bulk(
                 sent(records.lines(source)),
                 table=table,
                 idempotency_key=load_key,

@@ -7,37 +7,24 @@ import csv
 import io
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from itertools import chain, islice, repeat
+from itertools import chain
 
 from stele.errors import InputError, UsageError
+from stele.load.cells import EMPTY_TEXT
 from stele.load.columns import Refuse
 from stele.load.options import LoadOptions, format_of
 from stele.load.sources import Source
+from stele.load.tables import Row, Table, table_of
 
 CELL_SIZE_CHARACTERS_MAX = 16 * 1024 * 1024
 LINE_SIZE_CHARACTERS_MAX = 64 * 1024 * 1024
 SAMPLE_SIZE_CHARACTERS = 64 * 1024
 """Size of the sample in which the delimiter is detected."""
 
-EMPTY_ROW = "is empty"
 _DELIMITERS = (",", ";", "\t", "|")
 _NAMES = {"\t": "tab", ",": "','", ";": "';'", "|": "'|'"}
 _SPOKEN = {"tab": "\t", "\\t": "\t"}
 _declared_delimiter = re.compile(r"(?i)sep=(.)\r?\n?").fullmatch
-
-
-@dataclass(frozen=True, slots=True)
-class Table:
-    """A table with named columns, and rows of equal width.
-
-    `unnamed` are generated names. An empty row between others has empty cells, and is refused as EMPTY_ROW.
-    """
-
-    names: list[str]
-    unnamed: frozenset[str]
-    delimiter: str
-    rows: Iterator[list[str]]
 
 
 def delimiter_of(given: str) -> str:
@@ -65,17 +52,8 @@ def read_table(source: Source, options: LoadOptions, refuse: Refuse) -> Table:
         delimiter = delimiter or declared[1]
     if delimiter is None:
         delimiter = _found_delimiter(sample, name, format_of(name, "csv")[1])
-    spaced = _is_spaced(sample, delimiter)
-    rows = _records(chain(sample, lines), delimiter, spaced, name, skipped)
-    header = next(filter(None, rows), None)
-    if header is None:
-        raise InputError(f"{name} has no header line")
-    header = [cell.strip() for cell in header]
-    given = next(csv.reader([options.columns or ""], skipinitialspace=True), ())
-    names, unnamed = _names_of(header, given, name)
-    if unnamed:
-        _check_header(header, sample, delimiter, name)
-    return Table(names, unnamed, delimiter, _of_one_width(_numbered(rows), header, len(names), refuse))
+    rows = _rows(chain(sample, lines), delimiter, _is_spaced(sample, delimiter), name, skipped, options)
+    return table_of(name, rows, options, refuse, delimiter)
 
 
 def _lines(text: io.TextIOBase, name: str) -> Iterator[str]:
@@ -137,113 +115,82 @@ def _begins_late(widths: Sequence[int]) -> bool:
     return width > 0 and widths.count(width) * 2 > len(widths) - 1
 
 
-def _names_of(header: list[str], given: Sequence[str], name: str) -> tuple[list[str], frozenset[str]]:
-    """The names of all columns, and which of them were generated."""
-    if given:
-        repeated = _repeated(given)
-        if repeated:
-            raise UsageError(f"--columns names {repeated[0]!r} twice")
-        return list(given), frozenset()
-    repeated = _repeated([cell for cell in header if cell])
-    if repeated:
-        raise InputError(f"{name}: two columns are named {repeated[0]!r}; name all of them with --columns")
-    names: list[str] = []
-    unnamed: set[str] = set()
-    for number, cell in enumerate(header, start=1):
-        made = cell or f"column{number}"
-        while not cell and made in header:
-            made += "_"
-        names.append(made)
-        if not cell:
-            unnamed.add(made)
-    return names, frozenset(unnamed)
+def _rows(
+    lines: Iterator[str], delimiter: str, spaced: bool, name: str, skipped: int, options: LoadOptions
+) -> Iterator[Row]:
+    """All rows. Raises InputError with the line in which a malformed record begins."""
+    written: list[str] = []
 
+    def noted() -> Iterator[str]:
+        for line in lines:
+            written.append(line)
+            yield line
 
-def _check_header(header: list[str], sample: Sequence[str], delimiter: str, name: str) -> None:
-    """Raises InputError for unnamed columns, because the header may be further down.
-
-    Leading columns may be unnamed, as the index written by pandas or R.
-    """
-    named = next((place for place, cell in enumerate(header) if cell), len(header))
+    has_quotes = options.quotes != "none"
+    reader = csv.reader(
+        noted(),
+        delimiter=delimiter,
+        skipinitialspace=spaced,
+        strict=True,
+        quoting=csv.QUOTE_MINIMAL if has_quotes else csv.QUOTE_NONE,
+    )
+    begins, width, has_empty_texts = 1 + skipped, 0, has_quotes
     try:
-        rows = [row for row in csv.reader(sample, delimiter=delimiter) if any(row)][1:]
-    except csv.Error:
-        return  # Reported when the file is read.
-    for place in range(named, len(header)):
-        if not header[place] and any(row[place : place + 1] != [""] for row in rows if len(row) > place):
-            raise InputError(
-                f"{name}: column {place + 1} has cells and no name; remove the lines above the header, "
-                "or name all columns with --columns"
-            )
-
-
-def _repeated(names: Sequence[str]) -> list[str]:
-    return [each for number, each in enumerate(names) if each in names[:number]]
-
-
-def _records(
-    lines: Iterator[str], delimiter: str, spaced: bool, name: str, skipped: int
-) -> Iterator[list[str]]:
-    """All rows; empty ones without cells.
-
-    Raises InputError with the line in which a malformed record begins.
-    """
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=spaced, strict=True)
-    begins = 1 + skipped
-    while True:
-        try:
-            row = next(reader, None)
-        except csv.Error as error:
-            reason = str(error)
-            if reason == "unexpected end of data":
-                reason = "a quoted cell is not closed"
-            elif "expected after" in reason:
-                reason = (
-                    "a cell begins with a quote and has text after its next quote; a cell with quotes in it "
-                    'is written as "a ""b"" c"'
+        for row in reader:
+            if len(written) > 1 and options.quotes is None and _are_rows(written, delimiter, width, spaced):
+                raise InputError(
+                    f"{name}: a quote in line {begins} joins {len(written)} lines that look like rows; give "
+                    "--quotes none if quotes are ordinary characters, or --quotes double if it is one cell"
                 )
-            raise InputError(
-                f"{name} is not CSV: the record that begins in line {begins}: {reason}"
-            ) from error
-        if row is None:
-            return
-        begins = reader.line_num + 1 + skipped
-        yield row if any(row) and any(map(str.strip, row)) else []
+            is_filled = any(row) and any(map(str.strip, row))
+            if is_filled and not width:
+                width = len(row)
+                # A program that quotes every cell writes "" for a missing value, too.
+                if options.empty == "absent" and all(_are_quoted(row, "".join(written), spaced)):
+                    has_empty_texts = False
+            if (
+                has_empty_texts
+                and (is_filled or width == 1)
+                and "" in row
+                and '""' in (text := "".join(written))
+            ):
+                quoted = _are_quoted(row, text, spaced)
+                row[:] = [
+                    cell or (EMPTY_TEXT if is_so else "") for cell, is_so in zip(row, quoted, strict=True)
+                ]
+                is_filled = True
+            yield begins, row if is_filled else []
+            begins += len(written)
+            written.clear()
+    except csv.Error as error:
+        reason = str(error)
+        if reason == "unexpected end of data":
+            reason = "a quoted cell is not closed; see --quotes"
+        elif "expected after" in reason:
+            reason = (
+                "a cell begins with a quote and has text after its next quote; a cell with quotes in it "
+                'is written as "a ""b"" c"; see --quotes'
+            )
+        raise InputError(f"{name} is not CSV: the record that begins in line {begins}: {reason}") from error
 
 
-def _numbered(rows: Iterator[list[str]]) -> Iterator[list[str]]:
-    """Drop empty rows after the last record, but keep those in between.
-
-    If every record is followed by an empty line, as in some files from Windows, these are dropped too.
-    """
-    first = list(islice(rows, 3))
-    rows = chain(first, rows)
-    if [bool(row) for row in first] == [False, True, False]:
-        yield from filter(None, rows)
-        return
-    empty = 0
-    for row in rows:
-        if row:
-            yield from repeat([], empty)
-            yield row
-        empty = 0 if row else empty + 1
+def _are_rows(lines: Sequence[str], delimiter: str, width: int, spaced: bool) -> bool:
+    """Whether each line of one record has the cells of a whole row. A comma before a blank is prose."""
+    is_prose = delimiter in ",;" and not spaced
+    counts = [
+        line.count(delimiter) - (line.count(delimiter + " ") if is_prose else 0)
+        for line in lines
+        if line.strip()
+    ]
+    return width > 1 and len(counts) > 1 and min(counts) >= width - 1
 
 
-def _of_one_width(
-    rows: Iterator[list[str]], header: list[str], width: int, refuse: Refuse
-) -> Iterator[list[str]]:
-    for number, row in enumerate(rows, start=1):
-        if width > 1 and row[1:] == header[1:] and row[0].removeprefix("\ufeff") == header[0]:
-            refuse(number, "repeats the header, as in files that were joined")
-            yield [""] * width
-        elif len(row) == width:
-            yield row
-        elif not row:
-            refuse(number, EMPTY_ROW)
-            yield [""] * width
-        elif not any(row[width:]) and len(row) > width:
-            yield row[:width]  # Spreadsheets add delimiters after the last column.
-        else:
-            hint = "" if len(row) < width else "; name all columns with --columns if the header lacks one"
-            refuse(number, f"has {len(row)} cells, the header has {width}{hint}")
-            yield [""] * width
+def _are_quoted(row: Sequence[str], text: str, spaced: bool) -> Iterator[bool]:
+    """Whether each cell of a record has quotes, which Python 3.11's reader does not tell."""
+    at = 0
+    for cell in row:
+        while spaced and text.startswith(" ", at):
+            at += 1
+        is_quoted = text.startswith('"', at)
+        at += len(cell) + 1 + (cell.count('"') + 2 if is_quoted else 0)
+        yield is_quoted

@@ -10,6 +10,7 @@ import json
 import re
 from codecs import BOM_UTF8
 from collections.abc import Iterator
+from itertools import chain, repeat
 
 import msgspec
 
@@ -24,8 +25,8 @@ _line_ends = re.compile(r"[\r\n][ \t\r\n]*")
 _scan = json.JSONDecoder().raw_decode
 
 
-def json_values(stream: io.BufferedReader, name: str) -> Iterator[bytes]:
-    """The values of a UTF-8 stream, each as text on one line. Raises InputError.
+def json_values(stream: io.BufferedReader, name: str) -> Iterator[tuple[int, bytes]]:
+    """The values of a UTF-8 stream, each with its first line, and as text on one line. Raises InputError.
 
     A line of NDJSON that is not JSON is returned too, for the server to refuse. An empty line yields b"", so
     that later records keep their numbers.
@@ -34,24 +35,19 @@ def json_values(stream: io.BufferedReader, name: str) -> Iterator[bytes]:
     first = _line(stream, name, read)
     empty = len(read) - 1
     if not first:
-        return
+        raise InputError(f"{name} is empty: it has no JSON value")
     if first[:1] not in (b"{", b"["):
         raise InputError(
             f"{name}: the first record is {first[:40].decode('utf-8', 'replace')!r}, which is neither a JSON "
             "object nor an array; for a table give --format csv"
         )
     if first[:1] == b"{" and _is_whole(first):
-        yield from (b"",) * empty
-        yield first
-        yield from _lines(stream, name)
+        yield from enumerate(chain(repeat(b"", empty), [first], _lines(stream, name)), start=1)
         return
     second = _line(stream, name, read)
     if first[:1] == b"{" and second[:1] == b"{" and _is_whole(second):  # One line of NDJSON is broken.
-        yield from (b"",) * empty
-        yield first
-        yield from (b"",) * (len(read) - empty - 2)
-        yield second
-        yield from _lines(stream, name)
+        begun = chain(repeat(b"", empty), [first], repeat(b"", len(read) - empty - 2), [second])
+        yield from enumerate(chain(begun, _lines(stream, name)), start=1)
         return
     text = io.TextIOWrapper(stream, encoding="utf-8", newline="")
     yield from _Layout(b"".join(read).decode(), text, name).values()
@@ -98,11 +94,11 @@ class _Layout:
         self._at = 0
         self._line = 1
 
-    def values(self) -> Iterator[bytes]:
+    def values(self) -> Iterator[tuple[int, bytes]]:
         """All values; an array at the top level yields its elements."""
         while self._next():
             if self._text[self._at] != "[":
-                yield self._value()
+                yield self._line, self._value()
                 continue
             self._at += 1
             if self._expect() == "]":
@@ -111,7 +107,7 @@ class _Layout:
             mark = ","
             while mark == ",":
                 self._expect()
-                yield self._value()
+                yield self._line, self._value()
                 mark = self._expect()
                 if mark not in ",]":
                     raise self._malformed("a comma or the end of the array is missing")

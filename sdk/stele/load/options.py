@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from pathlib import PurePath
 from typing import Literal, get_args, get_origin, get_type_hints
+from zoneinfo import ZoneInfo
 
 from stele.client.encoding import texts_of
 from stele.errors import UsageError
@@ -21,7 +23,7 @@ class LoadOptions:
     format: BulkFormat | None = None
     """ndjson or csv; by default from the file's name, otherwise ndjson, which accepts JSON in any layout: one
     value per line, one array, or consecutive values. With --key or --key-template each value is a document;
-    without, it is {"key": …, "data": {…}}."""
+    without, it is {"key": …, "data": {…}}. xlsx and Parquet are recognised by their content."""
 
     encoding: str | None = None
     """Encoding of a file without a byte order mark, such as cp1252; by default UTF-8."""
@@ -35,37 +37,57 @@ class LoadOptions:
     delimiter: str | None = None
     """Delimiter of CSV cells: a character, or tab. By default detected in the file."""
 
+    quotes: Literal["double", "none"] | None = None
+    """none: a quote in a CSV file is an ordinary character. double: it encloses a cell, even if the cell's
+    lines look like rows."""
+
+    sheet: str | None = None
+    """Sheet of a workbook that has several."""
+
     columns: str | None = None
-    """Names of all CSV columns, separated by commas, replacing those in the header line."""
+    """Names of all columns, separated by commas, replacing those in the header line."""
+
+    no_header: bool = False
+    """The first row is a record. Name the columns with --columns."""
+
+    header: bool = False
+    """The first row is the header, even if it looks like a record."""
+
+    keep_total: bool = False
+    """Load the last row even if it is the total of the others."""
+
+    timezone: str | None = None
+    """Zone of times that have none, such as UTC or Europe/Berlin: in fields declared as TIMESTAMP, and in the
+    time columns of xlsx and Parquet."""
 
     text: tuple[str, ...] = ()
-    """CSV column to load as text even if it looks like numbers. May be repeated, like the next three."""
+    """Column to load as text even if it looks like numbers. May be repeated, like the next three."""
 
     integer: tuple[str, ...] = ()
-    """CSV column to load as integers, in any notation: 007 is 7."""
+    """Column to load as integers, in any notation: 007 is 7."""
 
     number: tuple[str, ...] = ()
-    """CSV column to load as numbers, in any notation: 3.10 is 3.1."""
+    """Column to load as numbers, in any notation: 3.10 is 3.1."""
 
     decimal: Literal[".", ","] | None = None
-    """Decimal mark in the columns of --number and --integer. With a comma, 1.234,5 is 1234.5; with a point,
-    1,234.5 is."""
+    """Decimal mark in the columns that are given, declared or held as numbers. With a comma, 1.234,5 is
+    1234.5; with a point, 1,234.5 is."""
 
     boolean: tuple[str, ...] = ()
-    """CSV column to load as true and false."""
+    """Column to load as true and false."""
 
     inferred: tuple[str, ...] = ()
-    """CSV column and the type that an earlier run has inferred for it, such as price=number. A load prints
+    """Column and the type that an earlier run has inferred for it, such as price=number. A load prints
     these flags, so that its repetition converts all cells in the same way."""
 
     all_text: bool = False
-    """Load all CSV columns as text."""
+    """Load all columns as text."""
 
     null: tuple[str, ...] = ()
-    """CSV cell that counts as empty, such as NA. May be repeated."""
+    """Cell that counts as empty, such as NA. May be repeated."""
 
     empty: Empty = "absent"
-    """How to load an empty CSV cell: absent leaves the member out, null writes null."""
+    """How to load an empty cell: absent leaves the member out, null writes null."""
 
     def __post_init__(self) -> None:
         """Raises UsageError."""
@@ -77,6 +99,20 @@ class LoadOptions:
                 choices = get_args(first) or get_args(kind)
                 if value not in choices:
                     raise UsageError(f"{name} must be {' or '.join(choices)}, not {value!r}")
+        if self.header and self.no_header:
+            raise UsageError("--header and --no-header exclude each other")
+        self.zone()
+
+    def zone(self) -> tzinfo | None:
+        """The zone of --timezone. Raises UsageError."""
+        if self.timezone is None or self.timezone == "UTC":
+            return None if self.timezone is None else UTC
+        try:
+            return ZoneInfo(self.timezone)
+        except (KeyError, ValueError, OSError):
+            raise UsageError(
+                f"--timezone takes UTC or a name like Europe/Berlin, not {self.timezone!r}"
+            ) from None
 
     def inferred_types(self) -> dict[str, ColumnType]:
         """The types of --inferred by column. Raises UsageError."""

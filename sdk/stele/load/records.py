@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
-from collections import deque
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import AbstractContextManager
-from dataclasses import dataclass
-from itertools import chain, islice
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -17,96 +14,34 @@ from msgspec.structs import replace
 
 from stele.client import BulkLine, BulkReport, Refusal
 from stele.client.bulk_lines import Line
+from stele.client.bulk_target import BulkTarget
 from stele.client.limits import BULK_REFUSALS_KEPT_MAX
-from stele.errors import UsageError
+from stele.errors import InputError, UsageError
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
-from stele.load.columns import INTEGER_MAX, ROWS_AT_ONCE, Column, Doubts, Inferred, documents, infer
-from stele.load.csv_file import EMPTY_ROW, Table, read_table
+from stele.load.cells import exact_json
+from stele.load.column_types import held_types
+from stele.load.columns import stored_document
+from stele.load.inference import ROWS_AT_ONCE
 from stele.load.json_values import json_values
+from stele.load.keys import KeyRule, RecordRefused, key_rule
 from stele.load.options import DEFAULTS, LoadOptions, format_of
-from stele.load.sources import Source, opened
+from stele.load.proposal import Proposal
+from stele.load.sources import Source, opened, seekable
+from stele.load.table_records import TableRecords, reader_of, violation
+from stele.load.tables import EMPTY_ROW, listed
 from stele.observer import Warn, log_warning
-
-SAMPLE_ROWS_MAX = 10_000
-"""Size of the sample that determines column types if the input cannot be read twice."""
+from stele.rules.declaration import Declaration, folded
+from stele.rules.documents import rules_of
+from stele.rules.errors import ConstraintViolated, DeclarationInvalid
 
 KEYS_WATCHED_MAX = 1_000_000
 """Keys remembered to detect records that replace each other."""
 
 ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf-16"
-_placeholders = re.compile(r"\{([^{}]+)\}")
-
-
-class RecordRefused(ValueError):
-    """A record that cannot be sent, with the reason."""
-
-
-@dataclass(frozen=True, slots=True)
-class KeyRule:
-    """A template for keys.
-
-    Texts and fields alternate, beginning and ending with a text.
-    """
-
-    parts: tuple[str, ...]
-
-    @property
-    def fields(self) -> tuple[str, ...]:
-        return tuple(name for name in self.parts[1::2] if name != "#")
-
-    def key_of(self, document: Mapping[str, Any], number: int) -> str:
-        """Raises RecordRefused."""
-        if len(self.parts) == 3 and not self.parts[0] and not self.parts[2]:
-            return _key_part(document, self.parts[1], number)
-        return "".join(
-            [
-                _key_part(document, part, number) if place % 2 else part
-                for place, part in enumerate(self.parts)
-            ]
-        )
-
-
-def key_rule(field_name: str | None, template: str | None) -> KeyRule | None:
-    """The rule that makes keys, or None if the lines contain them. Raises UsageError."""
-    if field_name is not None and template is not None:
-        raise UsageError("--key and --key-template exclude each other")
-    if field_name is not None:
-        return KeyRule(("", field_name, ""))
-    if template is None:
-        return None
-    parts = tuple(_placeholders.split(template))
-    if len(parts) == 1:
-        raise UsageError('--key-template needs a field in braces, such as "{carrier}-{flight}" or "{#}"')
-    return KeyRule(parts)
-
-
-def _key_part(document: Mapping[str, Any], name: str, number: int) -> str:
-    if name == "#":
-        return str(number)
-    value = _field(document, name)
-    if isinstance(value, str):
-        return value
-    if isinstance(value, int) and not isinstance(value, bool):
-        return str(value)
-    if isinstance(value, float) and value.is_integer() and abs(value) <= INTEGER_MAX:
-        return str(int(value))  # 7.0 is stored as 7.
-    if value is None:
-        found = "is not there"
-    elif isinstance(value, dict) and value:
-        found = f"is an object; name a field in it, such as '{name}.{next(iter(value))}'"
-    else:
-        found = "is neither text nor a whole number"
-    raise RecordRefused(f"the key's field {name!r} {found}")
-
-
-def _field(document: Mapping[str, Any], name: str) -> Any:
-    """The field with this name, or at this path, such as `_id.$oid`."""
-    if name in document:
-        return document[name]
-    first, _, rest = name.partition(".")
-    inner = document.get(first)
-    return _field(inner, rest) if rest and isinstance(inner, dict) else None
+_NO_TARGET = BulkTarget("")
+_TYPED_RECORDS = 200
+"""The JSON records whose types are compared with those that the table holds."""
 
 
 def _fault(text: bytes) -> str:
@@ -119,10 +54,11 @@ def _fault(text: bytes) -> str:
 
 
 class Records:
-    """The records of a CSV or JSON file, as the lines for `Ledger.bulk`.
+    """The records of a CSV, JSON, xlsx or Parquet file, as the lines for `Ledger.bulk`.
 
     A refused record is replaced by a line that the server refuses, and an empty one by an empty line, so that
     every record keeps its line number when the load is repeated. Reading raises InputError and UsageError.
+    A file that does not fit the table is refused before its first line.
     """
 
     def __init__(
@@ -131,6 +67,7 @@ class Records:
         """`path` may be "-" for standard input. `warn` gets notices of surprising types and repeated keys."""
         self._path, self._options, self._warn = os.fspath(path), options, warn
         self._rule: KeyRule | None = None
+        self._target, self._zone = _NO_TARGET, options.zone()
         self.reasons: dict[int, str] = {}
         """Why the first records were refused before they were sent, by their numbers from 1."""
         self.inferred: tuple[str, ...] = ()
@@ -148,16 +85,43 @@ class Records:
             for line in batch:
                 yield line
 
-    def open(self) -> AbstractContextManager[Source]:
+    def follow(self, target: BulkTarget) -> None:
+        """Convert records to the types of a table, as `read_target` returns it."""
+        self._target = target
+
+    @contextmanager
+    def open(self) -> Iterator[Source]:
         """Open the file for `lines`. The source has the size and the position for a progress bar."""
-        return opened(self._path, self._options.encoding, cure=ENCODING_CURE)
+        with ExitStack() as stack:
+            source = stack.enter_context(opened(self._path, self._options.encoding, cure=ENCODING_CURE))
+            if self._options.sheet is not None and source.container != "xlsx":
+                raise UsageError(f"--sheet is for workbooks, and {source.name} is none")
+            yield source if source.container is None else stack.enter_context(seekable(source))
 
     def lines(self, source: Source) -> Iterator[Line]:
         """One line for each record of the open file."""
         self._rule = key_rule(self._options.key, self._options.key_template)
         self.reasons, self._keys = {}, set()
-        is_csv = format_of(source.name, self._options.format)[0] == "csv"
-        return self._csv_lines(source) if is_csv else self._json_lines(source)
+        return self._table_lines(source) if self._is_table(source) else self._json_lines(source)
+
+    def propose(self) -> Declaration:
+        """A declaration for a new table, into which the file loads with the same options.
+
+        Reads the whole file. Raises InputError and UsageError.
+        """
+        with self.open() as first, ExitStack() as stack:
+            source = first if first.rewindable else stack.enter_context(seekable(first))
+            declaration = self._proposed(source)
+            if not declaration.fields:
+                raise InputError(f"{source.name} has no field that can be declared")
+            try:
+                rules_of(declaration)
+            except DeclarationInvalid as error:
+                raise InputError(f"{source.name}: {error}") from error
+            trial = Records(self._path, self._options, warn=lambda _: None)
+            trial.follow(BulkTarget("", declaration))
+            next(trial.lines(source), None)
+        return declaration
 
     def refusals(self, report: BulkReport) -> list[Refusal]:
         """The refusals of a load, with the reasons for records that were not sent."""
@@ -168,50 +132,140 @@ class Records:
             for each in report.refusals
         ]
 
+    def _is_table(self, source: Source) -> bool:
+        return source.container is not None or format_of(source.name, self._options.format)[0] == "csv"
+
+    def _proposed(self, source: Source) -> Declaration:
+        options, proposal = self._options, Proposal(self._zone)
+        self._rule = key_rule(options.key, options.key_template)
+        if not self._is_table(source):
+            return proposal.declaration(self._json_documents(source), {}, self._warn)
+        records = TableRecords(
+            reader_of(source, options),
+            options,
+            _NO_TARGET,
+            self._rule,
+            self._warn,
+            rewindable=True,
+            is_exact=True,
+        )
+        by_file = {column.name for column in records.columns if column.origin == "file"}
+        given = {name: field for name, field in records.table.fields.items() if name in by_file}
+        return proposal.declaration((each for each in records if isinstance(each, dict)), given, self._warn)
+
+    def _json_documents(self, source: Source) -> Iterator[dict[str, Any]]:
+        for line, text in json_values(source.begin(), source.name):
+            try:
+                document = self._document_in(text, _NO_TARGET)
+            except ValueError as error:
+                raise InputError(f"{source.name}: line {line}: the record {error}") from None
+            if document is not None:
+                yield document
+
+    def _document_in(self, text: bytes, target: BulkTarget) -> dict[str, Any] | None:
+        """The exact document that a JSON record writes to the table, if any. Raises ValueError."""
+        if not text:
+            return None
+        value = exact_json(text.decode())
+        if self._rule is None and isinstance(value, dict):
+            if value.get("op") == "delete" or value.get("table", target.table) != target.table:
+                return None
+            if "data" not in value:
+                raise ValueError('has no "data"; if it is the document, name its key with --key')
+            value = value["data"]
+        if not isinstance(value, dict):
+            raise ValueError("is no JSON object")
+        return value
+
+    def _stored(self, text: bytes, declaration: Declaration) -> dict[str, Any] | None:
+        """The checked document of a JSON record in its stored form. Raises ValueError."""
+        document = self._document_in(text, self._target)
+        if document is None:
+            return None
+        try:
+            stored: dict[str, Any] = stored_document(declaration, document, self._zone)
+            rules_of(declaration).check(stored)
+        except ConstraintViolated as error:
+            raise ValueError(violation(error)) from None
+        return stored
+
+    def _check_json(self, source: Source) -> None:
+        """Read all of a file once, to detect errors before anything is loaded."""
+        declaration, first = self._target.declaration, []
+        for number, (line, text) in enumerate(json_values(source.begin(), source.name), start=1):
+            if number <= _TYPED_RECORDS and self._target.documents:
+                first.append(text)
+            try:
+                stored = None if declaration is None else self._stored(text, declaration)
+                if stored is not None and self._rule is not None:
+                    self._rule.key_of(stored, number)
+            except ValueError as error:
+                subject = "" if isinstance(error, RecordRefused) else "the record "
+                raise InputError(f"{source.name}: line {line}: {subject}{error}") from None
+        self._compare_types(first)
+
+    def _compare_types(self, texts: list[bytes]) -> None:
+        """JSON has its own types, which stay. Warn if the table holds other ones."""
+        documents = []
+        for text in texts:
+            with suppress(ValueError):  # The load reports it.
+                documents.append(self._document_in(text, self._target) or {})
+        held = held_types(self._target.documents or ())
+        for field in self._target.declaration.fields if self._target.declaration else ():
+            held.pop(folded(field.name), None)
+        if other := [name for name, kinds in held_types(documents).items() if kinds - held.get(name, kinds)]:
+            self._warn(
+                f"the table holds other types than this file in {listed(other)}, and comparisons find only "
+                "one type; a declared table converts or refuses such values"
+            )
+
     def _json_lines(self, source: Source) -> Iterator[Line]:
         """JSON values in any layout: documents with a key rule, otherwise {"key", "data", …}."""
         if source.rewindable:
-            # Read all of it once, to detect errors before anything is loaded.
-            deque(json_values(source.begin(), source.name), maxlen=0)
-        for number, text in enumerate(json_values(source.begin(), source.name), start=1):
+            self._check_json(source)
+        declaration = self._target.declaration
+        for number, (_, text) in enumerate(json_values(source.begin(), source.name), start=1):
             if self._rule is None or not text:
                 yield text
-                continue
-            try:
-                # Decoded only for the key: the server gets the original text.
-                yield self._line(number, msgspec.json.decode(text, type=dict[str, Any]), msgspec.Raw(text))
-            except msgspec.DecodeError:
-                yield self._refused(number, f"is no JSON object that can be read: {_fault(text)}")
-            except RecursionError:
-                yield self._refused(number, "is nested too deeply")
-
-    def _csv_lines(self, source: Source) -> Iterator[Line]:
-        """Rows as documents with typed columns. Without a key rule, the server generates keys."""
-        options, doubts = self._options, Doubts()
-        nulls = frozenset({"", *options.null})
-        found: list[Inferred] | None = None
-        if source.rewindable:
-            # The pass over the file also detects errors before anything is loaded.
-            table = read_table(source, options, lambda *_: None)
-            found = infer(table.rows, table.names, nulls, doubts)
-        skipped: dict[int, str] = {}
-        table = read_table(source, options, skipped.setdefault)
-        rows = table.rows
-        if found is None:
-            sample = list(islice(rows, SAMPLE_ROWS_MAX))
-            found = infer(sample, table.names, nulls, doubts)
-            rows = chain(sample, rows)
-        columns = _columns(table, found, doubts, options, self._warn)
-        _check_key(self._rule, columns)
-        if not options.all_text:
-            self.inferred = tuple(f"{column.name}={column.type}" for column in columns if not column.named)
-        made = documents(rows, columns, skipped.setdefault, nulls=nulls, empty=options.empty)
-        for number, document in enumerate(made, start=1):
-            reason = skipped.pop(number, None)
-            if reason is None:
-                yield self._line(number, document, document)
+            elif declaration is None:
+                yield self._undeclared_line(number, text)
             else:
-                yield b"" if reason == EMPTY_ROW else self._refused(number, reason)
+                try:
+                    stored = self._stored(text, declaration) or {}
+                except ValueError as error:
+                    yield self._refused(number, str(error))
+                else:
+                    yield self._line(number, stored, stored)
+
+    def _undeclared_line(self, number: int, text: bytes) -> Line:
+        try:
+            # Decoded only for the key: the server gets the original text.
+            return self._line(number, msgspec.json.decode(text, type=dict[str, Any]), msgspec.Raw(text))
+        except msgspec.DecodeError:
+            return self._refused(number, f"is no JSON object that can be read: {_fault(text)}")
+        except RecursionError:
+            return self._refused(number, "is nested too deeply")
+
+    def _table_lines(self, source: Source) -> Iterator[Line]:
+        """Rows as documents with typed columns. Without a key rule, the server generates keys."""
+        options = self._options
+        records = TableRecords(
+            reader_of(source, options),
+            options,
+            self._target,
+            self._rule,
+            self._warn,
+            rewindable=source.rewindable,
+        )
+        records.check()
+        self.inferred = tuple(
+            f"{each.name}={each.type}" for each in records.columns if each.origin == "inferred"
+        )
+        for number, record in enumerate(records, start=1):
+            if isinstance(record, dict):
+                yield self._line(number, record, record)
+            else:
+                yield b"" if record == EMPTY_ROW else self._refused(number, record)
 
     def _line(self, number: int, document: dict[str, Any], data: dict[str, Any] | msgspec.Raw) -> Line:
         if self._rule is None:
@@ -240,63 +294,3 @@ class Records:
             self._keys = None
         elif len(self._keys) < KEYS_WATCHED_MAX:
             self._keys.add(hash(key))
-
-
-def _columns(
-    table: Table, found: list[Inferred], doubts: Doubts, options: LoadOptions, warn: Warn
-) -> list[Column]:
-    types, inferred = options.column_types(), options.inferred_types()
-    unknown = sorted(set(types) - set(table.names))
-    if unknown:
-        raise UsageError(f"there is no column {unknown[0]!r}; there are {_listed(table.names)}")
-    mark = options.decimal or ("unknown" if table.delimiter == ";" else None)
-    columns: list[Column] = []
-    decimals: list[str] = []
-    grouped: list[str] = []
-    for name, kind in zip(table.names, found, strict=True):
-        if name in types:
-            columns.append(Column(name, types[name], name not in inferred, mark))
-        elif options.all_text or kind == "text":
-            columns.append(Column(name, "text"))
-        elif (mark == "," and kind != "integer") or (mark == "unknown" and name in doubts.grouped):
-            grouped.append(name)
-            columns.append(Column(name, "text"))
-        elif kind == "decimal":
-            decimals.append(name)
-            columns.append(Column(name, "text"))
-        else:
-            columns.append(Column(name, kind))
-    if decimals:
-        warn(
-            f"loaded as text, because numbers lose zeros at their end (3.10): {_listed(decimals)}; "
-            f"for numbers give --number {decimals[0]}"
-        )
-    if grouped:
-        warn(
-            f"loaded as text, because a point in numbers may separate thousands: {_listed(grouped)}; for "
-            f"numbers give --number {grouped[0]} and --decimal"
-        )
-    mixed = [name for name in doubts.mixed if name not in types and not options.all_text]
-    if mixed:
-        warn(
-            f"loaded as text, although most cells are numbers: {_listed(mixed)}; one cell is "
-            f"{doubts.mixed[mixed[0]][:80]!r}. See --number, --decimal and --null"
-        )
-    if table.unnamed:
-        warn(f"without a name in the header: {_listed(sorted(table.unnamed))}; --columns names all columns")
-    return columns
-
-
-def _check_key(rule: KeyRule | None, columns: list[Column]) -> None:
-    """Raises UsageError if no record can have a valid key."""
-    types = {column.name: column.type for column in columns}
-    for name in () if rule is None else rule.fields:
-        if name not in types:
-            raise UsageError(f"there is no column {name!r} for the key; there are {_listed(list(types))}")
-        if types[name] in ("number", "boolean"):
-            raise UsageError(f"the key's column {name!r} has type {types[name]}; load it with --text {name}")
-
-
-def _listed(names: list[str]) -> str:
-    shown = ", ".join(repr(name[:80]) for name in names[:20])
-    return shown if len(names) <= 20 else f"{shown} and {len(names) - 20} more"

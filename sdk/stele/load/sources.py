@@ -5,12 +5,14 @@ from __future__ import annotations
 import gzip
 import io
 import os
+import re
 import stat
+import tempfile
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
-from typing import BinaryIO, cast
+from dataclasses import dataclass, replace
+from typing import BinaryIO, Literal, cast
 
 from stele.errors import InputError, UsageError
 from stele.load.standard_input import standard_input
@@ -20,10 +22,19 @@ STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum input read into memory at once. The server's limits are lower."""
 
+SPOOLED_SIZE_BYTES_MAX = 16 * 1024**3
+"""Of a workbook or Parquet file from a pipe or gzip, which is copied to a temporary file."""
+
+Container = Literal["xlsx", "parquet"]
+
+_PIECE_SIZE_BYTES = 1024 * 1024
 _GZIP = b"\x1f\x8b"
+_CONTAINERS: dict[Container, re.Pattern[bytes]] = {
+    "xlsx": re.compile(rb"PK\x03\x04"),
+    "parquet": re.compile(rb"PAR1[^\t\n\r -\xff]"),  # A CSV header may begin with PAR1, too.
+}
 _UNREADABLE = {
-    b"PK\x03\x04": "a workbook or another ZIP archive, not text; save it as CSV (UTF-8)",
-    b"\xd0\xcf\x11\xe0": "a workbook of an old Excel, not text; save it as CSV (UTF-8)",
+    b"\xd0\xcf\x11\xe0": "a workbook of an old Excel, or one with a password; save it as plain xlsx or CSV",
     b"\x28\xb5\x2f\xfd": "compressed with zstd; decompress it, or use gzip",
     b"\xfd7zXZ": "compressed with xz; decompress it, or use gzip",
     b"BZh9": "compressed with bzip2; decompress it, or use gzip",
@@ -43,6 +54,8 @@ class Source:
     raw: BinaryIO
     size_bytes: int | None
     encoding: str = "utf-8"
+    container: Container | None = None
+    """The format of a file that is not text."""
 
     @property
     def rewindable(self) -> bool:
@@ -50,6 +63,9 @@ class Source:
 
     def begin(self) -> io.BufferedReader:
         """The text as UTF-8 without a byte order mark. Rewinds the source if possible."""
+        if self.container is not None:
+            kind = "a Parquet file" if self.container == "parquet" else "a workbook or another ZIP archive"
+            raise InputError(f"{self.name} is {kind}, not text")
         if self.rewindable:
             self.unpacked.seek(0)
         return io.BufferedReader(Utf8Stream(self.unpacked, self.encoding))
@@ -98,7 +114,27 @@ def _source(path: str, raw: BinaryIO, size_bytes: int | None, encoding: str) -> 
             raise InputError(f"{path} is {kind}")
     if start.startswith(_GZIP):
         buffered = io.BufferedReader(cast("io.RawIOBase", gzip.GzipFile(fileobj=buffered)))
-    return Source(path, buffered, raw, size_bytes, encoding)
+        start = buffered.peek(max(map(len, _UNREADABLE)))
+    container = next((kind for kind, magic in _CONTAINERS.items() if magic.match(start)), None)
+    return Source(path, buffered, raw, size_bytes, encoding, container)
+
+
+@contextmanager
+def seekable(source: Source) -> Iterator[Source]:
+    """A source that allows random access: itself, or a temporary copy. Raises InputError."""
+    if source.rewindable and source.unpacked is source.raw:
+        yield source
+        return
+    with tempfile.TemporaryFile() as copy:
+        while piece := source.unpacked.read(_PIECE_SIZE_BYTES):
+            if copy.tell() + len(piece) > SPOOLED_SIZE_BYTES_MAX:
+                raise InputError(
+                    f"{source.name} is larger than {SPOOLED_SIZE_BYTES_MAX} bytes; give a plain file"
+                )
+            copy.write(piece)
+        size_bytes = copy.tell()
+        copy.seek(0)
+        yield replace(source, unpacked=cast("io.BufferedReader", copy), raw=copy, size_bytes=size_bytes)
 
 
 def read_whole(path: str, size_bytes_max: int = DOCUMENT_SIZE_BYTES_MAX) -> bytes:

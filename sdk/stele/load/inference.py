@@ -1,0 +1,164 @@
+"""Infer the type of a column from its cells. Pure.
+
+Integers are numbers if they are written as in JSON: 7 and -3, but not 007, +4930 or 1e5, which may be codes.
+Decimals are numbers, unless a zero at their end may matter, as in the versions 3.9, 3.10 and 3.1.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from itertools import islice
+from typing import Literal
+
+from stele.load.cells import (
+    EMPTY_TEXT,
+    has_leading_zero,
+    is_grouped,
+    is_integer,
+    is_numeral,
+    is_truth,
+    is_zoneless,
+    json_number,
+)
+
+Verdict = Literal["integer", "number", "text", "doubtful", "long"]
+"""doubtful: all cells are numerals, but they may be codes. long: numbers, not all of which a float holds."""
+
+ROWS_AT_ONCE = 2_000
+_SHORT_LENGTH_MAX = 15
+"""A float holds every numeral of this length that has no exponent."""
+
+_resembles_number = re.compile(
+    r"(?![0-9]+\.[0-9]{1,2}\.)"  # A date or a version.
+    r"\s*[(+\-−]?\s?(?:[$€£¥₹]|[A-Z]{3} )?\s?-?[0-9]{1,30}(?:[.,'’\s][0-9]{2,3}){0,10}(?:[.,][0-9]{1,30})?"
+    r"\s?(?:[$€£¥₹%)\-]| [A-Z]{2,3})?\s*"
+).fullmatch
+_words = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])").findall
+_PADDED_WORDS = frozenset({"zip", "zipcode", "postcode", "phone", "code", "sku"})
+_CODE_WORDS = _PADDED_WORDS | {"version", "ver", "release", "revision", "section", "chapter", "clause", "id"}
+_AMOUNT_WORDS = frozenset(
+    {"amount", "amt", "balance", "cost", "credit", "debit", "fee", "gross", "net", "price", "rate", "salary"}
+    | {"subtotal", "sum", "tax", "total", "revenue", "payment", "discount", "eur", "usd", "chf", "gbp"}
+)
+
+
+def meaning_of(name: str) -> Literal["amount", "code"] | None:
+    """What the last telling word in a column's name suggests. It decides where the cells cannot."""
+    for word in map(str.lower, reversed(_words(name))):
+        if word in _CODE_WORDS:
+            return "code"
+        if word in _AMOUNT_WORDS:
+            return "amount"
+    return None
+
+
+def may_get_zeros(name: str) -> bool:
+    """Whether a column is named like codes, of which later ones may begin with 0."""
+    return not _PADDED_WORDS.isdisjoint(map(str.lower, _words(name)[-1:]))
+
+
+class Profile:
+    """What the cells of one column have in common."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.has_values = False
+        self.odd: str | None = None
+        """A cell that keeps a column text, although most of its cells look like numbers."""
+        self.long: str | None = None
+        """A number that a float cannot hold."""
+        self.zoneless: str | None = None
+        """A time without a zone, from the column's first cells."""
+        self.are_truths = True
+        self._is_text = False
+        self._are_integers = True
+        self._scales: set[int] = set()
+        self._has_unusual = False
+        self._has_padded = False
+        self._has_last_zero = False
+        self._has_amount = False
+        self._has_ungrouped = False
+
+    @property
+    def may_be_grouped(self) -> bool:
+        """Whether all points stand before three digits: 1.234 may be 1234."""
+        return bool(self._scales) and not self._has_ungrouped
+
+    @property
+    def has_points(self) -> bool:
+        return bool(self._scales)
+
+    @property
+    def verdict(self) -> Verdict:
+        if self._is_text or not self.has_values:
+            return "text"
+        if self._are_integers:
+            return "integer"
+        meaning = meaning_of(self.name)
+        if self._has_padded:
+            return "doubtful" if self._scales or meaning == "amount" else "text"
+        if meaning != "amount" and self._may_be_codes(is_named_so=meaning == "code"):
+            return "doubtful"
+        return "number" if self.long is None else "long"
+
+    def _may_be_codes(self, is_named_so: bool) -> bool:
+        if is_named_so:
+            return self._has_unusual or self.long is not None
+        if self._has_amount:
+            return False
+        return not self._scales or (self._has_last_zero and len(self._scales) > 1)
+
+    def add(self, column: Sequence[str], cells: set[str]) -> None:
+        """Look at further cells. `cells` are the distinct ones in `column` that are not empty."""
+        if not cells:
+            return
+        is_first, self.has_values = not self.has_values, True
+        self.are_truths = self.are_truths and all(map(is_truth, cells))
+        if self._is_text:
+            return
+        others = [cell for cell in cells if not is_integer(cell)]
+        odd = {cell for cell in others if is_numeral(cell.strip()) is None}
+        if not odd:
+            for cell in others:
+                self._add_numeral(cell.strip())
+            self._are_integers = self._are_integers and not others
+            return
+        self._is_text = True
+        self.zoneless = next(filter(is_zoneless, column), None)
+        unlike = sum(_resembles_number(cell) is None for cell in odd)
+        if not is_first or unlike * 2 <= len(cells):
+            self.odd = next(cell for cell in column if cell in odd)
+
+    def _add_numeral(self, cell: str) -> None:
+        digits, _, exponent = cell.lower().partition("e")
+        whole, point, fraction = digits.partition(".")
+        if point:
+            self._scales.add(len(fraction))
+            self._has_ungrouped = self._has_ungrouped or is_grouped(cell) is None
+        ends_in_zero = fraction.endswith("0")
+        self._has_padded = self._has_padded or has_leading_zero(cell) is not None
+        self._has_last_zero = self._has_last_zero or (ends_in_zero and len(fraction) > 1)
+        self._has_unusual = self._has_unusual or ends_in_zero or not (whole.isdigit() and fraction)
+        # No version or code has a sign and a point, a signed exponent, or a part such as the 05 of 3.05.
+        self._has_amount = self._has_amount or bool(
+            (point and not whole.isdigit())
+            or exponent.startswith(("-", "+"))
+            or (len(fraction) > 1 and fraction[0] == "0")
+        )
+        if self.long is None and (exponent or len(cell) > _SHORT_LENGTH_MAX):
+            try:
+                json_number(Decimal(cell))
+            except ValueError:
+                self.long = cell
+
+
+def profiles_of(rows: Iterable[Sequence[str]], names: Sequence[str], nulls: frozenset[str]) -> list[Profile]:
+    """The profile of each column over all `rows`."""
+    profiles = [Profile(name) for name in names]
+    reader, empty = iter(rows), nulls | {EMPTY_TEXT}
+    while portion := list(islice(reader, ROWS_AT_ONCE)):
+        for profile, column in zip(profiles, zip(*portion, strict=True), strict=True):
+            profile.add(column, set(column) - empty)
+    return profiles

@@ -1,0 +1,84 @@
+"""Make the keys of documents from their fields. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from stele.errors import UsageError
+from stele.format.limits import INTEGER_MAX
+
+_placeholders = re.compile(r"\{([^{}]+)\}")
+
+
+class RecordRefused(ValueError):
+    """A record that cannot be sent, with the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeyRule:
+    """A template for keys.
+
+    Texts and fields alternate, beginning and ending with a text.
+    """
+
+    parts: tuple[str, ...]
+
+    @property
+    def fields(self) -> tuple[str, ...]:
+        return tuple(name for name in self.parts[1::2] if name != "#")
+
+    def key_of(self, document: Mapping[str, Any], number: int) -> str:
+        """Raises RecordRefused."""
+        if len(self.parts) == 3 and not self.parts[0] and not self.parts[2]:
+            return _key_part(document, self.parts[1], number)
+        return "".join(
+            [
+                _key_part(document, part, number) if place % 2 else part
+                for place, part in enumerate(self.parts)
+            ]
+        )
+
+
+def key_rule(field_name: str | None, template: str | None) -> KeyRule | None:
+    """The rule that makes keys, or None if the lines contain them. Raises UsageError."""
+    if field_name is not None and template is not None:
+        raise UsageError("--key and --key-template exclude each other")
+    if field_name is not None:
+        return KeyRule(("", field_name, ""))
+    if template is None:
+        return None
+    parts = tuple(_placeholders.split(template))
+    if len(parts) == 1:
+        raise UsageError('--key-template needs a field in braces, such as "{carrier}-{flight}" or "{#}"')
+    return KeyRule(parts)
+
+
+def _key_part(document: Mapping[str, Any], name: str, number: int) -> str:
+    if name == "#":
+        return str(number)
+    value = _field(document, name)
+    if isinstance(value, str):
+        return value
+    if isinstance(value, int) and not isinstance(value, bool):
+        return str(value)
+    if isinstance(value, float) and value.is_integer() and abs(value) <= INTEGER_MAX:
+        return str(int(value))  # 7.0 is stored as 7.
+    if value is None:
+        found = "is not there"
+    elif isinstance(value, dict) and value:
+        found = f"is an object; name a field in it, such as '{name}.{next(iter(value))}'"
+    else:
+        found = "is neither text nor a whole number"
+    raise RecordRefused(f"the key's field {name!r} {found}")
+
+
+def _field(document: Mapping[str, Any], name: str) -> Any:
+    """The field with this name, or at this path, such as `_id.$oid`."""
+    if name in document:
+        return document[name]
+    first, _, rest = name.partition(".")
+    inner = document.get(first)
+    return _field(inner, rest) if rest and isinstance(inner, dict) else None

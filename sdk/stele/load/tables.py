@@ -1,0 +1,193 @@
+"""What CSV files, sheets and Parquet files have in common: named columns, and rows of texts."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, islice, repeat
+
+from stele.errors import InputError, UsageError
+from stele.load.cells import EMPTY_TEXT
+from stele.load.columns import ColumnType, Refuse
+from stele.load.options import LoadOptions
+from stele.rules.declaration import Field
+
+EMPTY_ROW = "is empty"
+PLACES_KEPT = 16_384
+"""More than the rows that are read ahead of the one that an error names."""
+
+_HEADER_SAMPLE_ROWS = 1_000
+_is_value = re.compile(r"\s*[+-]?[0-9][0-9.,:/TZ +-]*").fullmatch
+
+Row = tuple[int, list[str]]
+"""The line in which a row begins, and its cells. An empty row has none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Table:
+    """A table with named columns, and rows of equal width.
+
+    An empty row between others has empty cells, and is refused as EMPTY_ROW.
+    """
+
+    name: str
+    names: list[str]
+    rows: Iterator[list[str]]
+    delimiter: str | None = None
+    """Only CSV has one."""
+    types: Mapping[str, ColumnType] = field(default_factory=dict)
+    """The types that the file gives its columns."""
+    fields: Mapping[str, Field] = field(default_factory=dict)
+    """The declarations that the file's schema implies."""
+    notices: Sequence[str] = ()
+    lines: Sequence[int] = ()
+
+    def place(self, number: int) -> str:
+        """Where a record that was read recently begins."""
+        line = self.lines[number % PLACES_KEPT] if self.lines else number
+        return f"row {line}" if self.delimiter is None else f"line {line}"
+
+
+def table_of(
+    name: str, rows: Iterator[Row], options: LoadOptions, refuse: Refuse, delimiter: str | None = None
+) -> Table:
+    """A table from rows that begin with a header. Raises InputError; refuses rows of another width."""
+    first = next((row for row in rows if row[1]), None)
+    if first is None:
+        raise InputError(f"{name} is empty: it has no header line")
+    ahead = list(islice(rows, _HEADER_SAMPLE_ROWS))
+    rows, sample = chain(ahead, rows), [cells for _, cells in ahead if cells]
+    header = [cell.replace(EMPTY_TEXT, "").strip() for cell in first[1]]
+    notices = []
+    if options.no_header:
+        rows, header = chain([first], rows), [""] * len(header)
+    elif not options.header:
+        notices += _doubts_of_header(name, first[0], header, sample, options)
+    names, unnamed = names_of(header, options, name)
+    if unnamed and not options.no_header:
+        _check_unnamed(header, sample, name)
+        notices.append(f"without a name in the header: {listed(unnamed)}; --columns names all columns")
+    lines = [0] * PLACES_KEPT
+    even = _of_one_width(_numbered(rows), [] if options.no_header else header, len(names), lines, refuse)
+    return Table(name=name, names=names, rows=even, delimiter=delimiter, notices=notices, lines=lines)
+
+
+def _given_names(options: LoadOptions) -> list[str]:
+    return next(csv.reader([options.columns or ""], skipinitialspace=True), [])
+
+
+def _doubts_of_header(
+    name: str, line: int, header: list[str], sample: Sequence[list[str]], options: LoadOptions
+) -> list[str]:
+    """Notices about a header that may be a record. Raises InputError if --columns would drop a likely one."""
+    given = _given_names(options)
+    if {each.casefold() for each in given} & {each.casefold() for each in header}:
+        return []
+    advice = (
+        f"{name}: line {line} ({listed(header[:5])}) is taken for the header, but may be a record; give "
+        "--no-header for a file without a header, or --header if it is one"
+    )
+    values = [place for place, cell in enumerate(header) if _is_value(cell)]
+    if values and given:
+        raise InputError(advice)
+    below = {place for row in sample[:10] for place, cell in enumerate(row) if _is_value(cell)}
+    if any(header[place : place + 1] not in ([], [""]) for place in below.difference(values)):
+        return []  # A word above numbers is a name.
+    return [advice] if given or values else []
+
+
+def names_of(header: list[str], options: LoadOptions, name: str) -> tuple[list[str], list[str]]:
+    """The names of all columns, and which of them were generated."""
+    if given := _given_names(options):
+        if (repeated := _repeated(given)) is not None:
+            raise UsageError(f"--columns names {repeated!r} twice")
+        return given, []
+    if (repeated := _repeated(filter(None, header))) is not None:
+        raise InputError(f"{name}: two columns are named {repeated!r}; name all of them with --columns")
+    names: list[str] = []
+    unnamed: list[str] = []
+    for number, cell in enumerate(header, start=1):
+        made = cell or f"column{number}"
+        while not cell and made in header:
+            made += "_"
+        names.append(made)
+        if not cell:
+            unnamed.append(made)
+    return names, unnamed
+
+
+def _check_unnamed(header: list[str], sample: Sequence[list[str]], name: str) -> None:
+    """Raises InputError for unnamed columns, because the header may be further down.
+
+    Leading columns may be unnamed, as the index written by pandas or R.
+    """
+    named = next((place for place, cell in enumerate(header) if cell), len(header))
+    for place in range(named, len(header)):
+        if not header[place] and any(_has_cells(row[place : place + 1]) for row in sample):
+            raise InputError(
+                f"{name}: column {place + 1} has cells and no name; remove the lines above the header, "
+                "or name all columns with --columns"
+            )
+
+
+def _has_cells(cells: Iterable[str]) -> bool:
+    return any(cell and cell != EMPTY_TEXT for cell in cells)
+
+
+def _repeated(names: Iterable[str]) -> str | None:
+    seen: set[str] = set()
+    for name in names:
+        if name in seen:
+            return name
+        seen.add(name)
+    return None
+
+
+def _numbered(rows: Iterator[Row]) -> Iterator[Row]:
+    """Drop empty rows after the last record, but keep those in between.
+
+    If every record is followed by an empty line, as in some files from Windows, these are dropped too.
+    """
+    first = list(islice(rows, 3))
+    rows = chain(first, rows)
+    if [bool(cells) for _, cells in first] == [False, True, False]:
+        yield from (row for row in rows if row[1])
+        return
+    empty = 0
+    for row in rows:
+        if not row[1]:
+            empty += 1
+            continue
+        if empty:
+            yield from repeat((row[0], []), empty)
+            empty = 0
+        yield row
+
+
+def _of_one_width(
+    rows: Iterator[Row], header: list[str], width: int, lines: list[int], refuse: Refuse
+) -> Iterator[list[str]]:
+    rest = header[1:]
+    for number, (line, row) in enumerate(rows, start=1):
+        lines[number % PLACES_KEPT] = line
+        if rest and row[1:] == rest and row[0].removeprefix("\ufeff") == header[0]:
+            refuse(number, "repeats the header, as in files that were joined")
+            yield [""] * width
+        elif len(row) == width:
+            yield row
+        elif not row:
+            refuse(number, EMPTY_ROW)
+            yield [""] * width
+        elif len(row) > width and not _has_cells(row[width:]):
+            yield row[:width]  # Spreadsheets add delimiters after the last column.
+        else:
+            hint = "" if len(row) < width else "; name all columns with --columns if the header lacks one"
+            refuse(number, f"has {len(row)} cells, the header has {width}{hint}")
+            yield [""] * width
+
+
+def listed(names: Sequence[str]) -> str:
+    shown = ", ".join(repr(name[:80]) for name in names[:20])
+    return shown if len(names) <= 20 else f"{shown} and {len(names) - 20} more"

@@ -1,0 +1,31 @@
+"""`stele bulk` follows its table."""
+
+from tests.load.files import saved
+
+
+def stored(stele, ledger, table):
+    return [each["data"] for each in stele("document", "list", ledger, table, "-o", "json").json]
+
+
+def test_a_second_file_gets_the_types_of_the_first_or_is_refused(stele, ledger, tmp_path):
+    def load(text):
+        return stele("bulk", ledger, "t", saved(tmp_path, "id,zip,n\n" + text), "--key", "id")
+
+    assert (load("a,01067,9.50\n").code, load("b,10115,3\n").code) == (0, 0)
+    failed = load("c,80331,1\nd,80331,007\n")
+    assert (failed.code, "line 3" in failed.err, "'n'" in failed.err) == (1, True, True)
+    assert stored(stele, ledger, "t") == [
+        {"id": "a", "zip": "01067", "n": 9.5},
+        {"id": "b", "zip": "10115", "n": 3},
+    ]
+
+
+def test_a_file_loads_into_the_table_that_it_declares(stele, ledger, tmp_path):
+    path = saved(tmp_path, "id,order,check,net amount\na,1,x,9.5\nb,2,y,99999999999999.99\n")
+    statement = stele("bulk", ledger, "u", path, "--declare").out
+    assert stele("table", "show", ledger, "u").code == 3
+    assert stele("query", ledger, statement).code == 0
+    assert stele("bulk", ledger, "u", path, "--key", "id").code == 0
+    wrong = saved(tmp_path, "id,order,check,net amount\nc,3,z,1\nd,4,z,1.005\n")
+    assert stele("bulk", ledger, "u", wrong, "--key", "id").code == 1
+    assert [str(each["net amount"]) for each in stored(stele, ledger, "u")] == ["9.50", "99999999999999.99"]

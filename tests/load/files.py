@@ -1,0 +1,30 @@
+"""Read files without a server."""
+
+import json
+
+from stele.client.bulk_lines import chunks_of
+from stele.client.bulk_target import BulkTarget
+from stele.load import LoadOptions, Records
+
+
+def saved(tmp_path, content, name="x.csv"):
+    path = tmp_path / name
+    path.write_bytes(content.encode() if isinstance(content, str) else content)
+    return path
+
+
+def loaded(path, declaration=None, held=(), **flags):
+    """The documents that a load sends to such a table, and its notices."""
+    notices = []
+    records = Records(path, LoadOptions(**flags), warn=notices.append)
+    records.follow(BulkTarget("t", declaration, held))
+    text = b"".join(chunk.data for chunk in chunks_of(records))
+    assert records.reasons == {}
+    return [json.loads(line)["data"] for line in text.splitlines() if line], "\n".join(notices)
+
+
+def first_line(path, declaration=None, held=(), **flags):
+    """Raises if the file is refused before any of it is sent."""
+    records = Records(path, LoadOptions(**flags), warn=lambda _: None)
+    records.follow(BulkTarget("t", declaration, held))
+    return next(iter(records))

@@ -1,0 +1,147 @@
+"""xlsx and Parquet."""
+
+import gzip
+import sys
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+import xlsxwriter
+
+from stele.load import InputError, LoadOptions, Records, UsageError
+from stele.rules.declaration import field_text
+from tests.load.files import first_line, loaded, saved
+
+NOON = datetime.fromisoformat("2026-07-01T12:00:00")
+
+
+def parquet(tmp_path, **columns):
+    pq.write_table(pa.table(columns), tmp_path / "file", row_group_size=1)
+    return tmp_path / "file"
+
+
+def workbook(tmp_path, *sheets):
+    """A cell is a value, or a method of the sheet with its value, format and further arguments."""
+    with xlsxwriter.Workbook(tmp_path / "file", {"default_date_format": "yyyy-mm-dd hh:mm"}) as book:
+        for rows in sheets:
+            sheet = book.add_worksheet()
+            for row, cells in enumerate(rows, start=1):
+                for column, cell in enumerate(cells, start=1):
+                    value, shown, *rest = cell if isinstance(cell, tuple) else (cell, None)
+                    sheet.write(row, column, value, shown and book.add_format({"num_format": shown}), *rest)
+    return tmp_path / "file"
+
+
+def proposed(path, **flags):
+    return Records(path, LoadOptions(**flags), warn=lambda _: None).propose()
+
+
+def test_parquet_keeps_its_types(tmp_path):
+    path = parquet(
+        tmp_path,
+        code=pa.array(["12", ""]).dictionary_encode(),
+        amount=pa.array([Decimal("9.50"), Decimal("1E-8")], pa.decimal128(18, 8)),
+        rate=pa.array([0.1, None], pa.float32()),
+        day=[date(2026, 3, 29), None],
+        at=pa.array([1_000_000_001, -1_000], pa.timestamp("ns", "Europe/Berlin")),
+        ok=[True, None],
+        legs=[[{"n": Decimal("1.10"), "at": NOON.replace(tzinfo=UTC)}, None], []],
+        tags=pa.array([[(1, 2.5)], None], pa.map_(pa.int8(), pa.float64())),
+        took=[timedelta(minutes=2), None],
+    )
+    first = {"code": "12", "amount": 9.5, "rate": 0.1, "day": "2026-03-29", "ok": True, "took": "PT120S"}
+    first |= {"at": "1970-01-01T00:00:01.000000001Z", "tags": {"1": 2.5}}
+    first |= {"legs": [{"n": 1.1, "at": "2026-07-01T12:00:00.000000Z"}, None]}
+    second = {"code": "", "amount": 1e-8, "at": "1969-12-31T23:59:59.999999Z", "legs": []}
+    assert loaded(path) == ([first, second], "")
+    assert loaded(saved(tmp_path, gzip.compress(path.read_bytes()), "x.json"))[0] == [first, second]
+    assert loaded(path, proposed(path))[0][0]["legs"][0]["n"] == "1.10"
+
+
+def test_long_decimals_of_parquet_need_a_declaration(tmp_path):
+    path = parquet(tmp_path, n=pa.array([Decimal(1), Decimal("99999999999999.99")], pa.decimal128(20, 2)))
+    with pytest.raises(InputError, match=r"row 2: .*'n'.*--declare"):
+        first_line(path)
+    declaration = proposed(path)
+    assert field_text(declaration.fields[0]) == "n DECIMAL(20, 2) NOT NULL"
+    assert loaded(path, declaration)[0] == [{"n": "1.00"}, {"n": "99999999999999.99"}]
+
+
+def test_nan_is_refused_or_empty(tmp_path):
+    path = parquet(tmp_path, x=[1.5, float("nan")], nested=[[], [float("nan")]])
+    with pytest.raises(InputError, match=r"'x'.*NaN"):
+        first_line(path)
+    assert loaded(path, null="NaN")[0] == [{"x": 1.5, "nested": []}, {"nested": [None]}]
+
+
+@pytest.mark.parametrize("kind", ["parquet", "xlsx"])
+def test_a_time_gets_only_the_zone_that_is_named(tmp_path, kind):
+    times = [NOON.replace(hour=0), NOON]
+    path = parquet(tmp_path, at=times) if kind == "parquet" else workbook(tmp_path, [["at"], *zip(times)])
+    found, notices = loaded(path)
+    assert (found[1], "--timezone" in notices) == ({"at": "2026-07-01T12:00:00.000000"}, True)
+    zoned = [{"at": "2026-06-30T22:00:00.000000Z"}, {"at": "2026-07-01T10:00:00.000000Z"}]
+    assert loaded(path, timezone="Europe/Berlin") == (zoned, "")
+    declaration = proposed(path, timezone="Europe/Berlin")
+    assert loaded(path, declaration, timezone="Europe/Berlin")[0] == zoned
+    with pytest.raises(InputError, match=r"row \d: .*--timezone"):
+        first_line(path, declaration)
+
+
+def test_a_sheet_keeps_its_types(tmp_path):
+    path = workbook(
+        tmp_path,
+        [],
+        [
+            ["id", "code", "zip", "amount", "day", "hour", "ok"],
+            [1, "12", (1067, "00000"), 9.5, date(2026, 3, 29), (time(9), "hh:mm"), True],
+            [2, "13", (10115, "00000"), ("=0.1+0.2", None, 0.7000000000000001)],
+        ],
+    )
+    first = {"id": 1, "code": "12", "zip": "01067", "amount": 9.5, "day": "2026-03-29", "hour": "09:00:00"}
+    second = {"id": 2, "code": "13", "zip": "10115", "amount": 0.7}
+    assert loaded(path, key="id") == ([first | {"ok": True}, second], "")
+    assert loaded(path, proposed(path))[0][1] == second | {"amount": "0.7"}
+
+
+def test_one_of_several_sheets_must_be_named(tmp_path):
+    path = workbook(tmp_path, [["a"], [1]], [["b"], [2]])
+    with pytest.raises(InputError, match="'Sheet1', 'Sheet2'"):
+        first_line(path)
+    with pytest.raises(UsageError, match="'Sheet1', 'Sheet2'"):
+        first_line(path, sheet="other")
+    assert loaded(path, sheet="Sheet2")[0] == [{"b": 2}]
+
+
+def test_errors_and_formulas_without_results_refuse_a_sheet(tmp_path):
+    path = workbook(tmp_path, [["a", "b"], [1, ("=1/0", None, "#DIV/0!")]])
+    with pytest.raises(InputError, match="C3 holds the error #DIV/0!"):
+        first_line(path)
+    assert loaded(path, null="#DIV/0!")[0] == [{"a": 1}]
+    for formula in ("=B3*2", ("=B3*2", None, "")):
+        with pytest.raises(InputError, match="C3 was never computed"):
+            first_line(workbook(tmp_path, [["a", "b"], [1, formula]]))
+
+
+def test_a_sheet_that_is_too_large_is_refused(tmp_path):
+    with xlsxwriter.Workbook(tmp_path / "file") as book:
+        book.add_worksheet().write("XFD1048576", 1)
+    with pytest.raises(InputError, match="XFD1048576"):
+        first_line(tmp_path / "file")
+
+
+@pytest.mark.parametrize(("kind", "library"), [("parquet", "pyarrow"), ("xlsx", "python_calamine")])
+def test_a_damaged_file_and_a_missing_extra_are_named(tmp_path, monkeypatch, kind, library):
+    path = parquet(tmp_path, a=[1]) if kind == "parquet" else workbook(tmp_path, [["a"], [1]])
+    with pytest.raises(InputError, match="cannot be read"):
+        first_line(saved(tmp_path, path.read_bytes()[:-30]))
+    monkeypatch.delitem(sys.modules, f"stele.load.{kind}_file")
+    monkeypatch.setitem(sys.modules, library, None)
+    with pytest.raises(InputError, match=rf"\[{kind}\]"):
+        first_line(path)
+
+
+def test_a_header_may_begin_like_parquet(tmp_path):
+    assert loaded(saved(tmp_path, "PAR1,PAR2\n1,2\n"))[0] == [{"PAR1": 1, "PAR2": 2}]
