@@ -20,6 +20,7 @@ nav:
   - Start:
       - What and why: README.md
       - start/quick-start.md
+      - start/payments.md
       - start/console.md
   - Concepts:
       - concepts/data-model.md

@@ -23,6 +23,8 @@ CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
 """Rows and columns of a query's answer that a page shows."""
 
+_NOT_FACTS = ("rows", "types", "warnings")
+
 ROUTES = Routes("console", ROOT)
 
 
@@ -30,6 +32,7 @@ class _Answer(msgspec.Struct):
     """The answer of `POST …/query`: rows and further members."""
 
     rows: list[msgspec.Raw]
+    warnings: list[str] = []
 
 
 class StatementQuery(Query, kw_only=True, frozen=True):
@@ -124,5 +127,6 @@ def _table(answered: bytes) -> dict[str, Any]:
         "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
         "rows": [[preview(row[name]) if name in row else None for name in names] for row in rows],
         "count": len(answer.rows),
-        "others": {name: preview(value) for name, value in others.items() if name != "rows"},
+        "warnings": answer.warnings,
+        "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
     }

@@ -20,9 +20,12 @@ from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
-from storage.index.definition import key_of
+from storage.index.definition import Document as Members
+from storage.index.definition import key_in, surveyed
 from storage.index.encoding import end_of
+from storage.index.layout import Layout
 from storage.index.reading import IndexRange
+from storage.index.survey import Survey
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX
 from storage.view import Page, Revision, View
@@ -188,7 +191,7 @@ class Transaction:
         """
         page = self._view.index_range(table, index, wanted, limit, size_bytes_max)
         low, high, after, descending = wanted
-        fields = self._view.index_fields(table, index)
+        layout = self._view.index_layout(table, index)
         documents, end = [Document(each.key, each.payload, each) for each in page.revisions], page.after
         if table in self._writes:
 
@@ -201,8 +204,8 @@ class Transaction:
 
             written = self._writes[table]
             own = [Document(key, payload, None) for key, payload in written.items() if payload is not None]
-            placed = [(_place(fields, each), each) for each in documents if each.key not in written]
-            placed += [(place, each) for each in own if is_on_page(place := _place(fields, each))]
+            placed = [(_place(layout, each), each) for each in documents if each.key not in written]
+            placed += [(place, each) for each in own if is_on_page(place := _place(layout, each))]
             placed.sort(reverse=descending)
             documents = [each for _, each in placed]
             count = _fitting(documents, limit, size_bytes_max)
@@ -213,13 +216,23 @@ class Transaction:
             self.remember_index(table, index, low, high, last, descending=descending)
         return IndexedPage(documents, end)
 
+    def writes_to(self, table: str) -> bool:
+        return table in self._writes
+
+    def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
+        """A copy of an index's survey that has also seen the transaction's writes."""
+        found, layout = survey.copy(), self._view.index_layout(table, index)
+        for payload in filter(None, self._writes.get(table, {}).values()):
+            surveyed(found, layout, Members(payload))
+        return found
+
     def remember_index(
         self, table: str, index: str, low: bytes, high: bytes, last: bytes | None, *, descending: bool
     ) -> None:
         """Add a range of an index to the read set, up to the document `last`; None for the whole range."""
         if last is not None:
-            fields = self._view.index_fields(table, index)
-            place = key_of(fields, last)
+            layout = self._view.index_layout(table, index)
+            place = key_in(layout, last)
             low, high = (place, high) if descending else (low, end_of(place))
         self._reads.add_range(table, low, high, index)
 
@@ -340,6 +353,6 @@ def _fitting(documents: Sequence[Document], limit: int, size_bytes_max: int) -> 
     return len(documents)
 
 
-def _place(fields: tuple[str, ...], document: Document) -> bytes:
-    """The index entry of a document, for an index of these fields."""
-    return key_of(fields, document.payload) + document.key.encode()
+def _place(layout: Layout, document: Document) -> bytes:
+    """The index entry of a document, for an index with this layout."""
+    return key_in(layout, document.payload) + document.key.encode()

@@ -53,6 +53,12 @@ def check_definition(principal: Principal, ledger: str, change: Definition) -> N
     require(principal, "erase" if isinstance(change, Redaction) else "define", ledger, table)
 
 
+def _created(open_: Open) -> list[Table]:
+    """The tables that a transaction creates at its commit."""
+    changes = [each for _, each in open_.definitions if isinstance(each, CreateTable)]
+    return [Table(each.table, declaration=each.declaration) for each in changes]
+
+
 @dataclass
 class DriverStatements:
     views: Views
@@ -75,7 +81,7 @@ class DriverStatements:
         size_bytes_max = limits.QLDB_UNREAD_SIZE_BYTES_MAX
         ask = Ask(text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text)
         with reads.tables() as tables:
-            known = [*(each for each in tables if each.name not in open_.created), *map(Table, open_.created)]
+            known = [*(each for each in tables if each.name not in open_.created), *_created(open_)]
             found = await self.statements.evaluate(reads, known, ask)
         open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
         if found.schema_change is not None:

@@ -14,28 +14,32 @@ from msgspec import UNSET, UnsetType
 
 from node.stamps import next_id
 from stele.query.values.answers import document_of, json_of
+from stele.query.values.documents import read
 from stele.query.values.model import Literals, Value
+from stele.query.values.parameters import values_of
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration
+from stele.rules.value_types import Types
 
 CodecName = Literal["json", "ion"]
-
-_decode = msgspec.json.Decoder().decode
 
 
 class Codec(Protocol):
     @property
     def literals(self) -> Literals | None: ...
 
-    def document(self, payload: bytes) -> Value:
+    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
         """Decode a document from its canonical JSON."""
         ...
 
-    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
+    def revision(
+        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
+    ) -> Value:
         """Decode a revision with its metadata. `outlines` come with its page."""
         ...
 
-    def parameters(self, given: list[Any]) -> list[Value]:
+    def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         """Decode the parameters of a statement. Raises EvaluationFailed."""
         ...
 
@@ -50,12 +54,15 @@ class Codec(Protocol):
         """Encode a row of an answer, without line feeds."""
         ...
 
-    def stored(self, value: dict[str, Value]) -> bytes:
-        """Encode a new document as canonical JSON. Raises CanonicalError."""
+    def stored(self, value: dict[str, Value], declaration: Declaration | None = None) -> bytes:
+        """Encode a new document as canonical JSON. Raises CanonicalError and ConstraintViolated."""
         ...
 
-    def hash(self, value: dict[str, Value]) -> bytes:
-        """Additional data about a new document for the node: the Ion hash, or nothing."""
+    def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:
+        """Additional data about a new document for the node: the Ion hash, or nothing.
+
+        `converted` is what a declared table stores for `value`.
+        """
         ...
 
     def new_key(self) -> str:
@@ -82,19 +89,23 @@ _decode_revision = msgspec.json.Decoder(_Revision).decode
 class JsonCodec:
     literals = None
 
-    def document(self, payload: bytes) -> Value:
-        return _decode(payload)
+    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+        return read(payload, declaration)
 
-    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
+    def revision(
+        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
+    ) -> Value:
         found = _decode_revision(payload)
         metadata = {**found.metadata, "txTime": Timestamp.parse(found.metadata["txTime"])}
         value = {"blockAddress": found.blockAddress, "hash": found.hash, "metadata": metadata}
         if found.erased is not UNSET:
             return value | {"erased": found.erased}
-        return value if found.data is UNSET else value | {"data": self.document(bytes(found.data))}
+        return (
+            value if found.data is UNSET else value | {"data": self.document(bytes(found.data), declaration)}
+        )
 
-    def parameters(self, given: list[Any]) -> list[Value]:
-        return given
+    def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
+        return values_of(given, types)
 
     def indexed(self, wanted: Range) -> Range:
         return wanted
@@ -102,10 +113,10 @@ class JsonCodec:
     def row(self, value: Value) -> bytes:
         return json_of(value)
 
-    def stored(self, value: dict[str, Value]) -> bytes:
-        return document_of(value)
+    def stored(self, value: dict[str, Value], declaration: Declaration | None = None) -> bytes:
+        return document_of(value, declaration)
 
-    def hash(self, value: dict[str, Value]) -> bytes:
+    def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:
         return b""
 
     def new_key(self) -> str:

@@ -19,7 +19,8 @@ from amazon.ion.symbols import SymbolToken
 from node.query.qldb_blocks import decode_revision, parameter
 from node.stamps import next_id
 from stele.format.errors import CanonicalError
-from stele.qldb.document import from_json, split, to_json
+from stele.qldb import declared
+from stele.qldb.document import from_json, split
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue, read_text, write_binary, write_text
@@ -28,19 +29,23 @@ from stele.query.errors import EvaluationFailed
 from stele.query.values.model import MISSING, Double, Exact, Fields, Literals, Value, plain
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration
+from stele.rules.value_types import Types
 
 
 class IonCodec:
     def __init__(self) -> None:
         self.literals = Literals(_decimal, _literal, are_exact=True, edited=_edited)
 
-    def document(self, payload: bytes) -> Value:
-        return from_ion(from_json(payload))
+    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+        return from_ion(declared.typed(from_json(payload), declaration))
 
-    def revision(self, payload: bytes, outlines: Mapping[int, str]) -> Value:
-        return from_ion(decode_revision(payload).ion(outlines))
+    def revision(
+        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
+    ) -> Value:
+        return from_ion(decode_revision(payload).ion(outlines, declaration))
 
-    def parameters(self, given: list[Any]) -> list[Value]:
+    def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         try:
             return [from_ion(parameter(each)) for each in given]
         except InvalidIon as error:
@@ -63,15 +68,15 @@ class IonCodec:
         except InvalidIon as error:
             raise EvaluationFailed(f"a row has no form in Ion: {error}") from error
 
-    def stored(self, value: dict[str, Value]) -> bytes:
+    def stored(self, value: dict[str, Value], declaration: Declaration | None = None) -> bytes:
         try:
-            return to_json(to_ion(value))
+            return declared.stored(to_ion(value), declaration)
         except InvalidIon as error:
             raise CanonicalError("", "unsupported-type", str(error)) from error
 
-    def hash(self, value: dict[str, Value]) -> bytes:
+    def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:
         """The Ion hash, from which the node derives QLDB's revision hash."""
-        return ion_hash(to_ion(value))
+        return ion_hash(to_ion(value) if converted is None else from_json(converted))
 
     def new_key(self) -> str:
         return id_text(next_id())

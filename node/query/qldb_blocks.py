@@ -21,10 +21,12 @@ from amazon.ion.simple_types import IonPyDict
 from stele.format.canonical import canonicalize
 from stele.qldb import tree
 from stele.qldb.commit_digest import statement_digest
+from stele.qldb.declared import typed
 from stele.qldb.document import from_json
 from stele.qldb.ion import IonValue, read_binary, read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import REDACTED, with_documents
+from stele.rules.declaration import Declaration
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _OUTLINES_KEPT = 16
@@ -66,10 +68,11 @@ class Revision(msgspec.Struct, frozen=True):
     address: Address | None
     content: bytes
 
-    def ion(self, outlines: Mapping[int, str]) -> IonPyDict:
+    def ion(self, outlines: Mapping[int, str], declaration: Declaration | None = None) -> IonPyDict:
         """The revision in QLDB's format.
 
-        `outlines` are those of the blocks that QLDB's clients have written, by the block's number.
+        `outlines` are those of the blocks that QLDB's clients have written, by the block's number. Their
+        data stays as it was hashed; that of other clients gets the declared types.
         """
         has_content = self.content not in (b"", REDACTED)
         data = from_json(self.content) if has_content else None
@@ -81,6 +84,7 @@ class Revision(msgspec.Struct, frozen=True):
             metadata = _struct(
                 {"id": self.id, "version": self.version, "txTime": moment(self.at_us), "txId": self.tx}
             )
+            data = typed(data, declaration) if has_content else None
             content_hash = ion_hash(data) if has_content else b""
             known = {"hash": tree.dot(ion_hash(metadata), content_hash), "metadata": metadata}
         shown = {"hash": known["hash"], "metadata": known["metadata"]}

@@ -4,26 +4,31 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from node import limits
 from node.query.codec import Codec
+from node.query.index_entries import declared_in, entries_in
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.execute.run import Table as Documents
+from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Table
 from stele.query.values import ranges
+from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
 from stele.query.values.model import Value
-from stele.query.values.order import TEXT, order_key
+from stele.query.values.order import TEXT
 from stele.query.values.ranges import Bound, Range
-from storage.index import encoding
-from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
+from stele.rules.declaration import Declaration
+from storage.index.definition import layout_of
 
 QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
@@ -39,6 +44,9 @@ class Wanted(msgspec.Struct, frozen=True):
     in the range from `low` to `high` of an `index` (storage.index.encoding), after the entry `place`. `past`
     selects an earlier moment or revisions; in a history, `after` is the value from the previous page. `rows`
     is the largest number of documents.
+
+    Two requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
+    may read `rows` documents. `watched` are ranges to add to the transaction's read set.
     """
 
     table: str
@@ -52,19 +60,24 @@ class Wanted(msgspec.Struct, frozen=True):
     place: bytes = b""
     past: Past | None = None
     rows: int = 1
+    is_survey: bool = False
+    watched: tuple[tuple[bytes, bytes], ...] = ()
 
 
 class Page(msgspec.Struct, frozen=True):
     """Keys and documents.
 
     The next page begins after the key `after` or the index entry `place`. `outlines` are only for revisions
-    in QLDB's format (qldb_blocks.py).
+    in QLDB's format (qldb_blocks.py). A survey has `contents` if it is complete, or `after` if it can go on.
     """
 
     documents: list[tuple[str, bytes]]
     after: str | None = None
     place: bytes | None = None
     outlines: dict[int, str] = {}
+    contents: tuple[Contents, ...] | None = None
+    declaration: Declaration | UnsetType | None = UNSET
+    """That of a table of the past."""
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
@@ -99,6 +112,7 @@ class Tables(dict[str | Past, Documents]):
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
         """Documents read, by table and index."""
 
+        self._schemas = {each.name: each for each in found}
         for each in found:
             self[each.name] = self._documents(Wanted(each.name), each.documents, is_counted=each.is_counted)
 
@@ -124,16 +138,71 @@ class Tables(dict[str | Past, Documents]):
                 )
 
     def _documents(self, wanted: Wanted, size: int = 0, *, is_counted: bool = False) -> Documents:
-        reader = _Reader(wanted, self._read_pages, self._values)
+        schema = self._schemas.get(wanted.table) or Table(wanted.table)
+        indexes = _Indexes(schema, self._ask)
+        reader = _Reader(wanted, self._read_pages, self._values, schema.declaration, indexes)
         within = None if isinstance(wanted.past, History) else reader.within
-        return Documents(reader.all, reader.one, within, size, is_counted=is_counted)
+        found = IndexedTable(reader.all, reader.one, within, size, is_counted=is_counted)
+        found.indexes = indexes
+        return found
+
+
+class _Indexes:
+    """What the node knows of a table's indexes, as of one statement."""
+
+    def __init__(self, table: Table, ask: ReadPages) -> None:
+        self._table = table
+        self._ask = ask
+        self._indexes = {each.name: each for each in table.indexes}
+        self._contents = {each.name: each.contents for each in table.indexes}
+        self._can_survey: dict[str, bool] = {}
+        """For the indexes whose contents were requested: whether another request can help."""
+        self._declared: dict[str, list[Declared]] = {}
+
+    def declared(self, index: str) -> list[Declared]:
+        if index not in self._declared:
+            self._declared[index] = declared_in(
+                layout_of(self._indexes[index].fields, self._table.declaration)
+            )
+        return self._declared[index]
+
+    def fields(self, index: str) -> Sequence[IndexField]:
+        found = enumerate(self.declared(index))
+        return [IndexField(each, partial(self._contents_of, index, place)) for place, each in found]
+
+    def _contents_of(self, index: str, place: int, is_needed: bool) -> Contents:
+        """Each statement advances an incomplete survey by one page, or to its end if it needs the result."""
+        while (found := self._contents[index]) is None:
+            if index in self._can_survey and not (is_needed and self._can_survey[index]):
+                return ANYTHING
+            (page,) = self._ask(
+                [Wanted(self._table.name, index=index, rows=limits.QUERY_PAGE_ROWS, is_survey=True)]
+            )
+            self._contents[index], self._can_survey[index] = page.contents, page.after is not None
+        return found[place]
+
+    def is_watched(self, index: str) -> bool:
+        return self._indexes[index].is_watched
+
+    def watch(self, index: str, wanted: Sequence[Range]) -> None:
+        if entries := entries_in(wanted, self.declared(index)):
+            self._ask([Wanted(self._table.name, index=index, watched=tuple(entries))])
 
 
 class _Reader:
     """Reads the table that `wanted` names."""
 
-    def __init__(self, wanted: Wanted, read_pages: ReadPages, values: Codec) -> None:
+    def __init__(
+        self,
+        wanted: Wanted,
+        read_pages: ReadPages,
+        values: Codec,
+        declaration: Declaration | None,
+        indexes: _Indexes,
+    ) -> None:
         self._wanted = wanted
+        self._declaration = declaration
+        self._indexes = indexes
         self._read_pages = read_pages
         self._values = values
         past = wanted.past
@@ -149,7 +218,7 @@ class _Reader:
         self, index: str | None, wanted: Sequence[Range], descending: bool
     ) -> Iterator[tuple[str, Value]]:
         if index is not None:
-            entries = _disjoint([entries_of(self._values.indexed(each)) for each in wanted])
+            entries = entries_in(wanted, self._indexes.declared(index))
             entries = entries[::-1] if descending else entries
             part = replace(self._wanted, index=index, descending=descending)
             return self._pages([replace(part, low=low, high=high) for low, high in entries])
@@ -203,9 +272,12 @@ class _Reader:
             yield from self._decoded(page)
 
     def _decoded(self, page: Page) -> Iterator[tuple[str, Value]]:
+        declaration = self._declaration if page.declaration is UNSET else page.declaration
         if self._of_revisions:
-            return ((key, self._values.revision(each, page.outlines)) for key, each in page.documents)
-        return ((key, self._values.document(each)) for key, each in page.documents)
+            return (
+                (key, self._values.revision(each, page.outlines, declaration)) for key, each in page.documents
+            )
+        return ((key, self._values.document(each, declaration)) for key, each in page.documents)
 
 
 class Keys(NamedTuple):
@@ -230,44 +302,3 @@ def keys_of(wanted: Range) -> Keys | None:
 
 def _text(bound: Bound) -> str | None:
     return bound[1] if len(bound) > 1 and bound[0] == TEXT else None
-
-
-def _disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
-    """Merge overlapping ranges, in order.
-
-    A codec may widen ranges so that they overlap, and each document must be read once.
-    """
-    found: list[encoding.Range] = []
-    for each in sorted(wanted):
-        last = found[-1] if found else None
-        if last is None or (last.high and each.low >= last.high):
-            found.append(each)
-        elif last.high and (not each.high or each.high > last.high):
-            found[-1] = last._replace(high=each.high)
-    return found
-
-
-def entries_of(wanted: Range) -> encoding.Range:
-    """The index entries that a range covers. No entry has values as long as those cut off here."""
-    start = encoding.encode(wanted.equal)
-    low, high = _entry(start, wanted.span.low), _entry(start, wanted.span.high)
-    if len(high) > INDEX_VALUES_SIZE_BYTES_MAX:
-        high = encoding.end_of(high[:INDEX_VALUES_SIZE_BYTES_MAX])
-    return encoding.Range(low[:INDEX_VALUES_SIZE_BYTES_MAX], high)
-
-
-def _entry(start: bytes, bound: Bound) -> bytes:
-    """The first index entry after a bound of the field that follows `start`."""
-    if not bound:
-        return start
-    kind, *value = bound
-    if not value:
-        code = next((code for other, code in _CODES if other >= kind), None)
-        return encoding.end_of(start) if code is None else start + code
-    entry = start + encoding.encode(value[:1])
-    return entry if len(value) == 1 else encoding.end_of(entry)
-
-
-_FIRST: tuple[Value, ...] = (False, 0, "", [], {}, None)
-_CODES = [(order_key(value)[0], encoding.encode([value])[:1]) for value in _FIRST]
-"""The first byte of index entries of each type, in order."""

@@ -22,6 +22,7 @@ from time import monotonic
 from typing import Any, BinaryIO, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from node import limits
@@ -38,9 +39,12 @@ from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan, plan
 from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.tokens import without_literals
+from stele.query.values.answers import types_of
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
-from stele.rules.conversion import stored_payload
+from stele.rules.declaration import Declaration
+from stele.rules.errors import ConstraintViolated
+from stele.rules.value_types import Types
 
 HEAD = struct.Struct(">Q")
 """The header of each message: its size."""
@@ -97,6 +101,9 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
     new_keys: tuple[str, ...] = ()
     """Keys for documents that are inserted without one, in the order of their canonical JSON."""
 
+    types: dict[str, Any] | None = None
+    """The types of the parameters (stele.rules.value_types)."""
+
     conversion: bytes = b""
     """An encoded conversion (qldb_blocks.py) to execute in place of a statement. Its result takes the place
     of rows."""
@@ -117,7 +124,8 @@ class Given(msgspec.Struct, frozen=True, tag=True):
 class Rows(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: rows, a line of JSON each.
 
-    More rows, an answer or a refusal follow.
+    If a row's types differ from those of the row before, they follow it after a tab. More rows, an answer or
+    a refusal follow.
     """
 
     lines: bytes
@@ -166,10 +174,14 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     statement: str = ""
     """The statement for the journal, with its literals masked."""
 
+    warnings: tuple[str, ...] = ()
+
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):
-    kind: Literal["query-invalid", "query-too-large", "internal-error"]
+    kind: Literal["query-invalid", "query-too-large", "constraint-violation", "internal-error"]
     message: str
+    field: str | UnsetType = UNSET
+    rule: str | UnsetType = UNSET
 
 
 encode = msgspec.msgpack.encode
@@ -253,7 +265,7 @@ def _run(ask: Ask, read_pages: ReadPages, send: _Send) -> Answer | Refusal:
         planned = _planned if len(ask.statement) <= STATEMENT_KEPT_LENGTH_MAX else _planned.__wrapped__
         prepared = planned(ask.statement, tables, ask.codec, ask.strict)
         prepared.check_parameters(len(ask.parameters))
-        parameters = values.parameters(ask.parameters)
+        parameters = values.parameters(ask.parameters, ask.types)
         if prepared.schema_change is not None:
             return Answer(b"", schema_change=prepared.schema_change)
         lacking = {each.table: each.missing_index for each in prepared.readings if each.missing_index}
@@ -273,11 +285,14 @@ def _run(ask: Ask, read_pages: ReadPages, send: _Send) -> Answer | Refusal:
                 return replace(changed, documents_read=context.rows, statement=shown)
             for value in prepared.rows(readers, parameters, context):
                 found.add(value)
-            return Answer(found.take(), documents_read=context.rows, statement=shown)
+            warnings = tuple(context.warnings)
+            return Answer(found.take(), documents_read=context.rows, statement=shown, warnings=warnings)
         finally:
             send(Read(_observed(prepared.readings, readers)))
     except (_TooLarge, IndexMissing) as error:
         return Refusal("query-too-large", str(error))
+    except ConstraintViolated as error:
+        return Refusal("constraint-violation", str(error), error.field, error.rule)
     except QueryError as error:
         return Refusal("query-invalid", str(error))
     except MemoryError:
@@ -314,13 +329,29 @@ class _TooLarge(Exception):
     """The answer has too many rows or bytes."""
 
 
+class _Lines:
+    """Encodes the rows of one answer as in `Rows`, without their line feeds."""
+
+    def __init__(self, ask: Ask, values: Codec) -> None:
+        self._values = values
+        self._types: Types = None
+        # Only declarations give types, and looking for them takes time.
+        is_typed = ask.codec == "json" and any(each.declaration is not None for each in ask.tables)
+        self.of: Callable[[Value], bytes] = self._with_types if is_typed else values.row
+
+    def _with_types(self, value: Value) -> bytes:
+        before, self._types = self._types, types_of(value)
+        row = self._values.row(value)
+        return row if self._types == before else row + b"\t" + msgspec.json.encode(self._types)
+
+
 class _Found:
     """Batches rows for the node."""
 
     def __init__(self, ask: Ask, values: Codec, send: _Send) -> None:
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
-        self._values = values
+        self._line_of = _Lines(ask, values).of
         self._send = send
         self._waiting: list[bytes] = []
         self._waiting_size_bytes = 0
@@ -329,7 +360,7 @@ class _Found:
 
     def add(self, value: Value) -> None:
         """Add a row. Raises _TooLarge."""
-        row = self._values.row(value)
+        row = self._line_of(value)
         if len(row) > limits.PAGE_SIZE_BYTES_MAX:
             raise _TooLarge(f"a row has more than {limits.PAGE_SIZE_BYTES_MAX} bytes: select less")
         self._rows += 1
@@ -362,6 +393,8 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
     lines: list[bytes] = []
     unnamed: list[int] = []
     size_bytes = 0
+    line_of = _Lines(ask, values).of
+    declarations = {each.name: each.declaration for each in ask.tables}
     for table, given_key, value, returned in changes:
         if len(writes) == ask.writes_max:
             return Refusal(
@@ -372,11 +405,11 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
         if given_key is None and ask.new_keys:
             unnamed.append(len(writes))
         key = values.new_key() if given_key is None else given_key
-        document = None if value is MISSING else _canonical(value, table, given_key, values)
-        if document is not None and ask.codec == "ion":
-            _check_stored_form(document, table, ask.tables)
-        writes.append(Write(table, key, document, b"" if value is MISSING else values.hash(value)))
-        lines.append(values.row(returned[0] if returned else {"documentId": key}) + b"\n")
+        declaration = declarations.get(table)
+        document = None if value is MISSING else _canonical(value, table, given_key, values, declaration)
+        hashed = b"" if document is None else values.hash(value, None if declaration is None else document)
+        writes.append(Write(table, key, document, hashed))
+        lines.append(line_of(returned[0] if returned else {"documentId": key}) + b"\n")
         size_bytes += len(key) + len(document or b"") + (len(lines[-1]) if returned else 0)
         if size_bytes > ask.writes_size_bytes_max:
             return Refusal(
@@ -391,23 +424,17 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
     return Answer(b"".join(lines), writes)
 
 
-def _check_stored_form(document: bytes, table: str, tables: Sequence[Table]) -> None:
-    """Raises EvaluationFailed. QLDB's hash of a document that the leader converts would be wrong."""
-    declaration = next((each.declaration for each in tables if each.name == table), None)
-    if declaration is not None and stored_payload(declaration, document) is not document:
-        raise EvaluationFailed(
-            f"QLDB's drivers must write the DECIMAL and TIMESTAMP fields of table {table!r} as texts in "
-            "their stored form, such as '9.50' and '2026-03-29T09:00:00.000000Z'"
-        )
-
-
-def _canonical(value: Value, table: str, key: str | None, values: Codec) -> bytes:
-    """Encode a new document. Raises EvaluationFailed if it cannot be stored."""
+def _canonical(
+    value: Value, table: str, key: str | None, values: Codec, declaration: Declaration | None
+) -> bytes:
+    """Encode a new document. Raises EvaluationFailed if it cannot be stored, and ConstraintViolated."""
     what = f"the new document of {table!r}" if key is None else f"document {key!r} of {table!r}"
     try:
         if key is not None:
             check_document_key(key)
-        text = values.stored(value)
+        text = values.stored(value, declaration)
+    except ConstraintViolated as error:
+        raise error.within(table, key) from error
     except (CanonicalError, InvalidName) as error:
         raise EvaluationFailed(f"{what} cannot be stored: {error}") from error
     if len(text) > DOCUMENT_SIZE_BYTES_MAX:

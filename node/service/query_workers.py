@@ -205,7 +205,7 @@ class QueryWorkers:
             else:
                 await _end(process)
         if isinstance(found, Refusal):
-            raise Problem(found.kind, found.message)
+            raise Problem(found.kind, found.message, field=found.field, rule=found.rule)
         return found
 
     async def _converse(

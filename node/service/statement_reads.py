@@ -24,7 +24,7 @@ from stele.query.plan.past import USER_TABLES, History, Moment, Past
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Index, Table
 from storage.errors import TableUnknown
-from storage.index.reading import IndexRange
+from storage.index.reading import IndexInfo, IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id
 from storage.view import Revision, RevisionPlace, TableInfo, View
 
@@ -63,7 +63,7 @@ class StatementReads:
                 each.name,
                 tuple(
                     [
-                        Index(ready.name, ready.fields, ready.unique)
+                        self._with_contents(each.name, ready)
                         for ready in (self.view.hold_indexes(each.name) if each.state == "active" else ())
                     ]
                 ),
@@ -81,6 +81,22 @@ class StatementReads:
             yield [each for each in found if each.may_read or each.may_write]
         finally:
             self.view.release_indexes()
+
+    def _with_contents(self, table: str, index: IndexInfo) -> Index:
+        """An index, with its contents if they are known without reading anything."""
+        survey, transaction = self.view.index_survey(table, index.name), self.transaction
+        is_written = transaction is not None and transaction.writes_to(table)
+        contents = None if survey is None or survey.after is not None or is_written else survey.contents
+        return Index(index.name, index.fields, index.unique, contents, is_watched=transaction is not None)
+
+    async def _survey(self, wanted: Wanted, index: str) -> Page:
+        async with self.views.reads.turn():
+            survey = self.view.index_survey(wanted.table, index, wanted.rows)
+            if survey is None or survey.after is not None:
+                return Page([], None if survey is None else "")
+            if self.transaction is not None:
+                survey = self.transaction.with_writes(wanted.table, index, survey)
+        return Page([], contents=survey.contents)
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
@@ -109,6 +125,10 @@ class StatementReads:
         page = await self._revisions(view, wanted, past)
         if self.transaction is not None and moment is None:
             self._remember(self.transaction, wanted, page)
+        if page.documents and (isinstance(past, History) or moment is not None):
+            # The name may have meant another table then.
+            named = self.view if isinstance(past, History) else view
+            return msgspec.structs.replace(page, declaration=named.last_declaration(wanted.table))
         return page
 
     async def _revisions(self, view: View, wanted: Wanted, past: Past) -> Page:
@@ -145,6 +165,12 @@ class StatementReads:
         return Page([(each.key, each.payload) for each in page.documents], page.after)
 
     async def _by_index(self, wanted: Wanted, index: str) -> Page:
+        if wanted.is_survey:
+            return await self._survey(wanted, index)
+        if wanted.watched and self.transaction is not None:
+            for low, high in wanted.watched:
+                self.transaction.remember_index(wanted.table, index, low, high, None, descending=False)
+            return Page([])
         async with self.views.reads.turn():
             if self.transaction is None:
                 documents, place = self.view.index_contents(wanted.table, index, *_range(wanted))

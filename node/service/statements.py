@@ -72,7 +72,7 @@ _is_key_of_earlier_client = re.compile(
 class Done(NamedTuple):
     """The result of a statement.
 
-    `lines` are the rows, a line of JSON each. `seq` is the block that the statement created, or else read.
+    `lines` are the rows, as in `worker.Rows`. `seq` is the block that the statement created, or else read.
     `repeated`: an earlier request with the same idempotency key has created it. `reads` has the keys of the
     documents read, by table, if they were requested.
     """
@@ -81,6 +81,7 @@ class Done(NamedTuple):
     seq: int
     repeated: bool = False
     reads: dict[str, list[str]] | None = None
+    warnings: tuple[str, ...] = ()
 
 
 class Commit(NamedTuple):
@@ -138,10 +139,10 @@ class Statements:
                 found = await self.workers.whole(ask, (named or reads).page)
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
-        return Done(found.lines, view.seq, reads=keys)
+        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings)
 
-    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> None:
-        """As `query`, but pass any number of rows to `take` as they are found."""
+    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> tuple[str, ...]:
+        """As `query`, but pass any number of rows to `take` as they are found. Returns the warnings."""
         reads = StatementReads(sender, self.views, view)
 
         async def take_permitted(lines: bytes) -> None:
@@ -151,7 +152,7 @@ class Statements:
         with reads.tables() as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
-                await self.workers.answer(ask, reads.page, take_permitted)
+                return (await self.workers.answer(ask, reads.page, take_permitted)).warnings
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: Ask) -> Done:
         """Run a statement in an open transaction.
@@ -164,7 +165,7 @@ class Statements:
             raise Problem(
                 "query-invalid", "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
             )
-        return Done(found.lines, transaction.read_seq)
+        return Done(found.lines, transaction.read_seq, warnings=found.warnings)
 
     async def evaluate(self, reads: StatementReads, tables: list[Table], ask: Ask) -> Answer:
         """The rows and changes of a statement. The caller checks the sender again, and makes the changes."""
@@ -186,7 +187,8 @@ class Statements:
         check_permissions(sender.principal, transaction)
         for each in found.writes:
             transaction.write(each.table, each.key, each.document)
-        transaction.add_statement(found.statement, canonicalize([ask.statement, *ask.parameters]))
+        sent = ask.statement if ask.types is None else {"statement": ask.statement, "types": ask.types}
+        transaction.add_statement(found.statement, canonicalize([sent, *ask.parameters]))
         return found
 
     async def commit(self, sender: Sender, ask: Ask, wanted: Commit) -> Done:

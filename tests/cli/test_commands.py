@@ -341,7 +341,7 @@ def test_a_corrected_csv_is_finished_by_the_command_that_was_printed(
     finished = stele(*command, *flags, "-o", "json")
     assert (finished.code, finished.json["accepted"], finished.json["duplicates"]) == (0, 4, 3)
     assert stele("document", "get", ledger, "t", "3", "-o", "json").json["data"] == {"id": "3", "v": 3}
-    refused(stele(*command, *flags[:2]), 4, "a correction has changed the type of a CSV column")
+    assert stele(*command, *flags[:2], "-o", "json").json["duplicates"] == 4  # The table holds texts.
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from uuid import UUID
 import pytest
 
 from stele.client import BulkLine, Invalid, Put
-from stele.client.encoding import encode_json, query_parameters
+from stele.client.encoding import encode_json, parameter_members
 
 
 class SafeString(str):
@@ -207,9 +207,10 @@ def test_a_value_within_itself_is_refused() -> None:
         encode_json(cycle, "data")
 
 
-def test_a_decimal_is_no_parameter_but_may_be_in_a_document() -> None:
-    document = {"price": Decimal("9.50")}
-    assert query_parameters((1, document, [document])) == [1, document, [document]]
-    for given in (Decimal(9), [1, Decimal(9)]):
-        with pytest.raises(Invalid, match=r"parameter 2 is a Decimal, .* pass float\(value\)"):
-            query_parameters(("a", given))
+def test_only_decimal_parameters_need_a_new_node() -> None:
+    earlier = [1, date(2026, 3, 29), {"price": Decimal("9.50")}]
+    assert parameter_members(earlier) == {"parameters": earlier}
+    assert parameter_members(("a", Decimal(9), [1, Decimal(9)]))["types"] == {
+        "1": "decimal",
+        "2": {"1": "decimal"},
+    }

@@ -44,6 +44,7 @@ from stele.client.transactions import Transactions
 from stele.client.transport import Request
 from stele.verify import TrustPolicy as Policy
 from stele.verify import VerifierKey, verify_export
+from stele.verify.entry import Moment
 from stele.verify.errors import Unapproved, VerificationError
 from stele.verify.receipt import ReceiptVerifier
 from stele.wire.retention import TableRules
@@ -200,14 +201,14 @@ async def test_no_node_repeats_what_a_signed_statement_counts(
     signed = client.ledger(ledger, signer=ADA)
     await signed.put("cars", "a", {"n": 0})
     assert await signed.query("DELETE FROM cars BY id WHERE id = 'no/key'") == []
-    scan = Transaction.scan
+    scan = Transaction._scan
 
-    async def repeating(self: Transaction, table: str, **options: Any) -> AsyncGenerator[Any, None]:
-        async for each in scan(self, table, **options):
+    async def repeating(self: Transaction, *given: Any, **options: Any) -> AsyncGenerator[Any, None]:
+        async for each in scan(self, *given, **options):
             yield each
             yield each
 
-    monkeypatch.setattr(Transaction, "scan", repeating)
+    monkeypatch.setattr(Transaction, "_scan", repeating)
     with pytest.raises(VerificationFailed, match="repeats"):
         await signed.query("INSERT INTO cars VALUE {'n': (SELECT COUNT(*) FROM cars)}")
 
@@ -231,13 +232,13 @@ async def test_no_node_chooses_what_a_statement_signs(
 ) -> None:
     signed = client.ledger(ledger, signer=ADA)
     await signed.put("cars", "a", {"owner": "ada", "n": 0})
-    scan = Transaction.scan
+    scan = Transaction._scan
 
-    async def forged(self: Transaction, table: str, **options: Any) -> AsyncGenerator[Any, None]:
-        async for each in scan(self, table, **options):
+    async def forged(self: Transaction, *given: Any, **options: Any) -> AsyncGenerator[Any, None]:
+        async for each in scan(self, *given, **options):
             yield structs.replace(each, key=renamed or each.key, data={"owner": "eve", "n": 0})
 
-    monkeypatch.setattr(Transaction, "scan", forged)
+    monkeypatch.setattr(Transaction, "_scan", forged)
     renamed = ""
     await signed.query("UPDATE cars SET n = 1")
     assert (await signed.get("cars", "a")).data == {"owner": "ada", "n": 1}
@@ -281,13 +282,12 @@ async def test_no_node_denies_a_document_that_a_statement_changes(
     """It would otherwise be replaced, with the author's signature."""
     signed = client.ledger(ledger, signer=ADA)
     await signed.put("cars", "a", {"n": 1, "owner": "ada"})
-    get = signed.get
+    look = signed._look
 
-    async def denied(table: str, key: str, **options: Any) -> Any:
-        options["as_of_seq"] = 1_000
-        return await get(table, key, **options)
+    async def denied(table: str, key: str, moment: Moment, *options: Any) -> Any:
+        return await look(table, key, Moment(seq=1_000), *options)
 
-    monkeypatch.setattr(signed, "get", denied)
+    monkeypatch.setattr(signed, "_look", denied)
     with pytest.raises(VerificationFailed, match="then denies it"):
         await signed.query("INSERT INTO cars VALUE {'n': 2} AT 'a' ON CONFLICT DO UPDATE EXCLUDED")
 

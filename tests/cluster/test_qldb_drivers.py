@@ -1,19 +1,24 @@
-"""Amazon's own QLDB drivers transfer money between accounts while the leader is killed."""
+"""Amazon's own QLDB drivers: transfers while the leader is killed, and decimals beside PostgreSQL."""
 
 from __future__ import annotations
 
 import json
 import os
+import random
 import shutil
 import subprocess
 import sys
 from collections import Counter
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+import asyncpg
 import pytest
 
+from bench import postgres
+from stele.client import BlockingClient
 from tests.cluster.cluster import Cluster, Node, leader_of
 from tests.waiting import eventually
 
@@ -21,6 +26,7 @@ from tests.waiting import eventually
 PYTHON_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
 NODE_PACKAGES = ("amazon-qldb-driver-nodejs@3.1.0", "@aws-sdk/client-qldb-session@3.918.0")
 PYTHON_BANK = Path(__file__).with_name("qldb_bank.py")
+PYTHON_NUMBERS = Path(__file__).with_name("qldb_numbers.py")
 NODE_BANK = Path(__file__).with_name("qldb_bank.js")
 
 INSTALLED_WITHIN_S = 300
@@ -81,10 +87,15 @@ class Bank:
             "AWS_SECRET_ACCESS_KEY": "any",
         }
 
-    def run(self, command: str) -> str:
+    def run(self, command: str, given: str | None = None) -> str:
         """Execute a command, and return what it prints."""
         done = subprocess.run(
-            [*self._program, command], env=self._environment, stdout=subprocess.PIPE, text=True, check=True
+            [*self._program, command],
+            env=self._environment,
+            input=given,
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
         )
         return done.stdout
 
@@ -151,3 +162,72 @@ async def test_no_transfer_is_lost_or_doubled(drivers: Path, sound: Cluster) -> 
     for account, balances in enumerate(found["balances"]):
         assert len(balances) == 1 + changes[account]
         assert balances[-1] == 100 + 2 * received[account] - changes[account]
+
+
+def random_amounts(chance: random.Random) -> list[Decimal]:
+    """Distinct values of DECIMAL(38, 18). Half of them differ from another only in the last digit."""
+    units = [chance.choice((-1, 1)) * chance.randrange(10 ** chance.randint(1, 38) - 1) for _ in range(20)]
+    units += [chance.randrange(10**37, 10**38 - 1) for _ in range(4)]
+    return [Decimal(f"{each}E-18") for each in dict.fromkeys([*units, *(each + 1 for each in units), 0])]
+
+
+def questions_about(amounts: list[Decimal], chance: random.Random) -> list[tuple[str, str, list[Decimal]]]:
+    """Each has an expression, the clauses after FROM, and parameters."""
+    found = [(f"{name}(a)", "", []) for name in ("SUM", "MIN", "MAX")]
+    found += [("a", f"ORDER BY a {order}", []) for order in ("ASC", "DESC")]
+    for operator in ("=", "<>", "<", "<=", ">", ">="):
+        for _ in range(3):
+            found.append(("a", f"WHERE a {operator} ? ORDER BY a", [chance.choice(amounts)]))
+    for _ in range(3):
+        found.append(("SUM(a)", "WHERE a BETWEEN ? AND ?", sorted(chance.sample(amounts, 2))))
+        found += [(f"a {operator} ?", "ORDER BY a", [chance.choice(amounts)]) for operator in "+-*"]
+    return found + [("a", "WHERE a > ? ORDER BY a LIMIT 7", [last]) for last in sorted(amounts)[6::7]]
+
+
+async def answers_of_postgres(amounts: list[Decimal], questions: list[Any]) -> list[list[Decimal]]:
+    with postgres.running("fsync=off") as url:
+        connection = await asyncpg.connect(url)
+        await connection.execute("CREATE TABLE t (a numeric(38, 18))")
+        await connection.executemany("INSERT INTO t VALUES ($1)", [(each,) for each in amounts])
+        found = []
+        for shown, clauses, parameters in questions:
+            statement = f"SELECT {shown} FROM t {clauses}".replace("?", "$1", 1).replace("?", "$2")  # noqa: S608
+            found.append([row[0] for row in await connection.fetch(statement, *parameters)])
+        await connection.close()
+    return found
+
+
+@pytest.mark.skipif(postgres.programs() is None and "CI" not in os.environ, reason="needs PostgreSQL")
+async def test_decimals_agree_with_postgres(drivers: Path, tmp_path: Path) -> None:
+    chance = random.Random(42)
+    amounts = random_amounts(chance)
+    questions = questions_about(amounts, chance)
+    expected = await answers_of_postgres(amounts, questions)
+    with Cluster(tmp_path, 1).running() as cluster, BlockingClient(cluster.nodes()[0].http) as client:
+        driver = Bank(drivers, cluster.nodes()[0], drivers / "python/bin/python", PYTHON_NUMBERS)
+        client.create_ledger("books")
+        ledger = client.ledger("books")
+        tables = {"declared": "(a DECIMAL(38, 18))", "undeclared": ""}
+        tables |= {f"{name}_indexed": fields for name, fields in tables.items()}
+        for table, fields in tables.items():
+            ledger.query(f"CREATE TABLE {table} {fields}")
+            if table.endswith("_indexed"):
+                ledger.query(f"CREATE INDEX ON {table} (a)")
+                eventually(lambda: ledger.indexes(table)[0].state == "ready", "the index")  # noqa: B023
+        documents = ", ".join(["{'a': ?}"] * len(amounts))
+        asked = [(f"INSERT INTO {table} <<{documents}>>", amounts) for table in tables]
+        asked += [
+            (f"SELECT VALUE {shown} FROM {table} {clauses}", parameters)  # noqa: S608
+            for table in tables
+            for shown, clauses, parameters in questions
+        ]
+        by_driver = json.loads(driver.run("books", json.dumps(asked, default=str)))
+        wrong = []
+        for (statement, parameters), of_driver, right in zip(
+            asked[len(tables) :], by_driver[len(tables) :], expected * len(tables), strict=True
+        ):
+            for name, found in (("pyqldb", of_driver), ("API", ledger.query(statement, *parameters))):
+                if [each and Decimal(str(each)) for each in found] != right:
+                    wrong.append(f"{name}: {statement} {parameters}")
+        assert not wrong, "\n".join(wrong)
+        assert type(next(ledger.scan("declared")).data["a"]) is Decimal

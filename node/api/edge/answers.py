@@ -15,9 +15,11 @@ from node.api.edge.connection import PART_SIZE_BYTES, Connection
 from node.api.edge.problems import SERVER
 from node.api.edge.route import JSON, NDJSON, Call
 from node.problems import Problem
+from node.service.statement_reads import former_tables_of
 from stele.format.times import format_time
+from stele.rules.value_types import declared_types
 from stele.wire.members import as_sent
-from storage.view import Revision
+from storage.view import Revision, View
 
 HELD_ANSWER_SIZE_BYTES_MAX = 16 << 20
 """The largest part of an answer that is held back until the end of its request's body."""
@@ -209,10 +211,26 @@ async def begin_stream(
     return response
 
 
+def types_member(view: View, table: str) -> bytes:
+    """The member `types` for the documents of a table, after a comma; nothing if none is declared.
+
+    `table` is a name or an id.
+    """
+    info = view.table(table.partition("@")[0])
+    if info is not None and table not in (info.name, info.id):
+        info = next((each for each in former_tables_of(view) if each.id == table), None)
+    types = None if info is None or info.declaration is None else declared_types(info.declaration)
+    return b"" if types is None else b',"types":' + encode(types)
+
+
 def document_body(
-    revision: Revision, read_seq: int, proof: bytes | None = None, signers: Sequence[str] = ()
+    revision: Revision,
+    read_seq: int,
+    proof: bytes | None = None,
+    signers: Sequence[str] = (),
+    types: bytes = b"",
 ) -> bytes:
-    """The answer of GET document, as of block `read_seq`. `signers`: verifier keys."""
+    """The answer of GET document, as of block `read_seq`. `signers`: verifier keys. See `types_member`."""
     ending = b"}" if proof is None else b',"proof":' + proof + b"}"
     if signers:
         ending = b',"signers":' + encode(signers) + ending
@@ -227,6 +245,7 @@ def document_body(
             format_time(revision.at).encode(),
             revision.payload,
         )
+        + types
         + ending
     )
 

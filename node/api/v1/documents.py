@@ -16,6 +16,7 @@ from node.api.edge.answers import (
     encode,
     listed_document,
     listed_revision,
+    types_member,
     written_body,
 )
 from node.api.edge.bodies import Bodies
@@ -174,7 +175,9 @@ async def get_document(
     if matches_copy(call, etag):
         return web.Response(status=304, headers={"ETag": f'"{etag}"'})
     signers = views.store.journal(view.ledger).signers(revision)
-    return answer(document_body(revision, view.seq, signers=signers), etag=etag)
+    return answer(
+        document_body(revision, view.seq, signers=signers, types=types_member(view, table)), etag=etag
+    )
 
 
 @ROUTES(
@@ -297,6 +300,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
         b'{"documents":[',
         b",".join([listed_document(revision) for revision in page.revisions]),
         b'],"seq":%d,"read_seq":%d' % (view.seq, view.seq),
+        types_member(view, table),
     ]
     if page.after is not None:
         parts.append(b',"next":' + encode(f"{page.after}/{view.tag(table)}"))
@@ -352,7 +356,7 @@ async def _get_proved(
     shown, encoded = await proofs.document(call.reading(query), query, prove)
     revision, view = shown
     signers = views.store.journal(view.ledger).signers(revision)
-    body = document_body(revision, view.seq, encoded, signers)
+    body = document_body(revision, view.seq, encoded, signers, types_member(view, table))
     return answer(body, etag=view.etag(table, revision.version))
 
 
@@ -429,7 +433,7 @@ def _history_answer(
     shown: list[Revision], view: View, table: str, proof: bytes | None, journal: Journal
 ) -> WholeAnswer[schemas.Revisions]:
     listed = b",".join([listed_revision(revision, journal.signers(revision)) for revision in shown])
-    parts = [b'{"revisions":[', listed, b'],"read_seq":%d' % view.seq]
+    parts = [b'{"revisions":[', listed, b'],"read_seq":%d' % view.seq, types_member(view, table)]
     if shown and shown[-1].version > 0:
         parts.append(b',"next":"%b"' % view.etag(table, shown[-1].version).encode())
     if proof is not None:

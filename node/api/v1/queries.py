@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -12,15 +12,16 @@ from msgspec import Meta
 
 from node import limits
 from node.api.edge.answers import WholeAnswer, begin_stream, encode
-from node.api.edge.bodies import Bodies
+from node.api.edge.bodies import Bodies, document_problem
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
-from node.api.edge.parameters import ViewQuery
+from node.api.edge.parameters import ViewQuery, field_problem
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, JSON, NDJSON, REPLAYED, Call, Content, Routes
 from node.api.edge.sender import HttpSender
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.schemas import QueryAnswer, QueryBody, SignedDocument, StatementBody
+from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
 from node.query.worker import Ask
@@ -29,13 +30,18 @@ from node.service.statements import Commit, Done, Statements
 from node.service.views import Views
 from node.service.writer import Signatures
 from stele.format.deprecation import moved
+from stele.format.errors import CanonicalError
 from stele.format.names import OWN_LEDGERS
 from stele.query.syntax.tokens import may_change
+from stele.query.values.parameters import exact_request
 from storage.commands import SignedOperation
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
 
-_LAST_LINE = b'{"rows":%d,"read_seq":%d}\n'
+LONG_NUMBERS_SIZE_BYTES_MAX = 256 << 10
+"""The largest request whose parameters may be numbers with more digits than a float. It is parsed slowly."""
+
+Body = TypeVar("Body", bound=QueryBody)
 
 
 class StatementQuery(ViewQuery, kw_only=True, frozen=True):
@@ -80,6 +86,9 @@ class StatementQuery(ViewQuery, kw_only=True, frozen=True):
         "write-once",
         "check-incomplete",
         "unique-violation",
+        "constraint-violation",
+        "write-once",
+        "check-incomplete",
         "approval-required",
         "signature-invalid",
         "query-invalid",
@@ -103,10 +112,11 @@ async def post_query(
 
     With `Accept: application/x-ndjson`, rows are streamed as they are found, without a limit on their number,
     as lines `{"row": …}`. The last line is `{"rows": number, "read_seq": block}`, or `{"problem": …}` if the
-    answer is incomplete.
+    answer is incomplete. A row's line has `types` if they differ from those of the row before, and the last
+    line may have `warnings`.
     """
     in_lines = NDJSON in (call.header("Accept") or "")
-    asked, canonical = await bodies.parse(call, StatementBody)
+    asked, canonical = await parse_statement(call, bodies, StatementBody)
     changes = may_change(asked.statement)
     if query.reads and (changes or in_lines):
         detail = "only queries can list what they read, and only in an answer that is not streamed"
@@ -125,8 +135,26 @@ async def post_query(
     return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
 
 
+async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
+    """As `Bodies.parse`, but parameters keep all their digits."""
+    try:
+        return await bodies.parse(call, kind)
+    except Problem as problem:
+        if problem.slug != "invalid-number" or len(call.body or b"") > LONG_NUMBERS_SIZE_BYTES_MAX:
+            raise
+    try:
+        canonical = await on_thread(partial(exact_request, await bodies.read(call)))
+        return msgspec.json.decode(canonical, type=kind), canonical
+    except CanonicalError as error:
+        raise document_problem(error, call.route.body_size_bytes_max) from error
+    except msgspec.ValidationError as error:
+        raise field_problem(error) from error
+    except (ValueError, RecursionError) as error:
+        raise Problem("invalid-json", f"not JSON, or nested too deeply: {error}") from error
+
+
 def ask_of(body: QueryBody) -> Ask:
-    return Ask(body.statement, list(body.parameters), [], strict=body.strict)
+    return Ask(body.statement, list(body.parameters), [], strict=body.strict, types=body.types or None)
 
 
 def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
@@ -138,18 +166,39 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
 
 def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryAnswer]:
     if in_lines:
-        body = _rows_in_lines(done.lines) + _LAST_LINE % (done.lines.count(b"\n"), done.seq)
+        body = _rows_in_lines(done.lines) + _last_line(done.lines.count(b"\n"), done.seq, done.warnings)
     else:
-        rows = done.lines[:-1].replace(b"\n", b",")  # The JSON of a row has no line feeds.
         named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
-        body = b'{"rows":[%b],"read_seq":%d%b}' % (rows, done.seq, named)
+        body = b'{%b,"read_seq":%d%b}' % (_rows_at_once(done.lines), done.seq, named + _warned(done.warnings))
     headers = {"Content-Type": NDJSON if in_lines else JSON}
     if done.repeated:
         headers[REPLAYED] = "true"
     return WholeAnswer(body, 200, headers)
 
 
+def _rows_at_once(lines: bytes) -> bytes:
+    """The members `rows` and `types`. The JSON of a row has neither tabs nor line feeds."""
+    first, *runs = lines.split(b"\t")
+    rows, types, place = [first], [], first.count(b"\n")
+    for run in runs:
+        tree, _, following = run.partition(b"\n")
+        types.append(b'"%d":%b' % (place, tree))
+        rows.append(following)
+        place += 1 + following.count(b"\n")
+    member = b',"types":{%b}' % b",".join(types) if types else b""
+    return b'"rows":[%b]%b' % (b"\n".join(rows)[:-1].replace(b"\n", b","), member)
+
+
+def _warned(warnings: Sequence[str]) -> bytes:
+    return b',"warnings":' + encode(warnings) if warnings else b""
+
+
+def _last_line(rows: int, read_seq: int, warnings: Sequence[str]) -> bytes:
+    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, read_seq, _warned(warnings))
+
+
 def _rows_in_lines(lines: bytes) -> bytes:
+    lines = lines.replace(b"\t", b',"types":')
     return b'{"row":' + lines[:-1].replace(b"\n", b'}\n{"row":') + b"}\n" if lines else b""
 
 
@@ -163,7 +212,7 @@ def _check_present(call: Call, query: ViewQuery) -> None:
 
 
 async def _streamed(
-    call: Call, node_id: str, read_seq: int, run: Callable[[TakeRows], Awaitable[None]]
+    call: Call, node_id: str, read_seq: int, run: Callable[[TakeRows], Awaitable[Sequence[str]]]
 ) -> web.StreamResponse:
     """Stream the rows.
 
@@ -180,8 +229,8 @@ async def _streamed(
             await response.write(_rows_in_lines(lines))
 
     try:
-        await run(take)
-        ending = _LAST_LINE % (count, read_seq)
+        warnings = await run(take)
+        ending = _last_line(count, read_seq, warnings)
     except Exception as error:
         problem = problem_of(error)
         if response is None or problem is None:

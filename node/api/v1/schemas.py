@@ -176,6 +176,15 @@ class Written(transactions.Written, frozen=True):
     ledger: Name
 
 
+Types = Annotated[
+    dict[str, Any],
+    Meta(
+        description='The texts that stand for a "decimal", "date" or "timestamp": objects by member name or '
+        'array index, with these words as leaves. For an array, "*" is every element.'
+    ),
+]
+
+
 class DocumentAnswer(msgspec.Struct, kw_only=True, frozen=True):
     """A revision of a document. `seq` is the block that wrote it."""
 
@@ -186,6 +195,7 @@ class DocumentAnswer(msgspec.Struct, kw_only=True, frozen=True):
     tx: Hex32
     at: Moment
     data: Document
+    types: Types | UnsetType = UNSET
     signers: Signers = ()
     proof: DocumentProof | UnsetType = UNSET
 
@@ -202,6 +212,7 @@ class Documents(msgspec.Struct, kw_only=True, frozen=True):
     """A page of documents. `seq` equals `read_seq`."""
 
     documents: list[ListedDocument]
+    types: Types | UnsetType = UNSET
     seq: Count
     read_seq: ReadSeq
     next: str | UnsetType = UNSET
@@ -222,6 +233,7 @@ class ListedRevision(msgspec.Struct, kw_only=True, frozen=True):
 
 class Revisions(msgspec.Struct, kw_only=True, frozen=True):
     revisions: list[ListedRevision]
+    types: Types | UnsetType = UNSET
     read_seq: ReadSeq
     next: str | UnsetType = UNSET
     proof: DocumentProof | UnsetType = UNSET
@@ -390,14 +402,15 @@ class ProvedState(msgspec.Struct, kw_only=True, frozen=True):
 class QueryBody(Strict, kw_only=True, frozen=True):
     """A PartiQL statement.
 
-    `parameters` replace the question marks in order. With `strict`, a wrong type or a missing field is an
-    error instead of MISSING.
+    `parameters` replace the question marks in order, and `types` has their types by index. With `strict`, a
+    wrong type or a missing field is an error instead of MISSING.
     """
 
     statement: Annotated[str, Meta(min_length=1, max_length=QUERY_SIZE_BYTES_MAX)]
     parameters: Annotated[
         tuple[Any, ...], Meta(extra_json_schema={"items": {"$ref": "#/components/schemas/Value"}})
     ] = ()
+    types: Types | UnsetType = UNSET
     strict: bool = False
 
 
@@ -430,12 +443,15 @@ class QueryAnswer(msgspec.Struct, kw_only=True, frozen=True):
     """The rows of a statement.
 
     `read_seq` is the block that was read, or that the statement created. `reads` has the keys of the
-    documents that were read, by table.
+    documents that were read, by table. `types` has the index of each row whose types differ from those of the
+    row before, and its types, or null.
     """
 
     rows: Annotated[list[Any], Meta(extra_json_schema={"items": {"$ref": "#/components/schemas/Value"}})]
     read_seq: ReadSeq
     reads: dict[str, list[str]] | UnsetType = UNSET
+    types: Types | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 # --- operations -------------------------------------------------------------------

@@ -12,7 +12,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
-from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
+from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode, types_member
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
@@ -21,7 +21,7 @@ from node.api.edge.route import Call, Routes
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
-from node.api.v1.queries import answer_rows, ask_of, signatures_of
+from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of
 from node.api.v1.schemas import QueryAnswer, QueryBody
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
@@ -50,11 +50,13 @@ class SessionDocument(msgspec.Struct, kw_only=True, frozen=True):
     key: str
     data: schemas.Document
     version: schemas.Count | UnsetType = UNSET
+    types: schemas.Types | UnsetType = UNSET
 
 
 class SessionDocuments(msgspec.Struct, kw_only=True, frozen=True):
     documents: list[SessionDocument]
     next: str | UnsetType = UNSET
+    types: schemas.Types | UnsetType = UNSET
 
 
 class CommitBody(schemas.Strict, kw_only=True, frozen=True):
@@ -144,7 +146,7 @@ async def get_session_document(
     """Read a document in a transaction."""
     _, _, table, key = call.names
     async with transactions.of(call, query) as transaction:
-        return answer(_encoded(_found(transaction, table, key)))
+        return answer(_encoded(_found(transaction, table, key), types_member(transaction.view, table)))
 
 
 @ROUTES(
@@ -166,6 +168,7 @@ async def list_session_documents(
     async with transactions.of(call, query) as transaction, reads.turn():
         page = transaction.scan(table, query.prefix, query.after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
     following = b"" if page.after is None else b',"next":' + encode(page.after)
+    following += types_member(transaction.view, table)
     return answer(b'{"documents":[%b]%b}' % (b",".join(map(_encoded, page.documents)), following))
 
 
@@ -226,6 +229,8 @@ async def delete_session_document(
         "write-once",
         "unique-violation",
         "index-value-too-large",
+        "constraint-violation",
+        "write-once",
         "approval-required",
         "signature-invalid",
     ),
@@ -286,6 +291,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
         "table-unknown",
         "table-dropped",
         "transaction-too-large",
+        "constraint-violation",
         "query-invalid",
         "query-too-large",
     ),
@@ -298,7 +304,7 @@ async def query_session(
     statements: Statements,
 ) -> WholeAnswer[QueryAnswer]:
     """Run a PartiQL statement in a transaction."""
-    asked, _ = await bodies.parse(call, QueryBody)
+    asked, _ = await parse_statement(call, bodies, QueryBody)
     async with transactions.of(call, query) as transaction:
         sender = HttpSender(call, transactions.writer, transactions.gate.check)
         return answer_rows(await statements.run_in(sender, transaction, ask_of(asked)))
@@ -318,9 +324,9 @@ def _found(transaction: Transaction, table: str, key: str) -> Document:
     return found
 
 
-def _encoded(document: Document) -> bytes:
+def _encoded(document: Document, types: bytes = b"") -> bytes:
     version = b"" if document.revision is None else b',"version":%d' % document.revision.version
-    return b'{"key":%b,"data":%b%b}' % (encode(document.key), document.payload, version)
+    return b'{"key":%b,"data":%b%b%b}' % (encode(document.key), document.payload, version, types)
 
 
 def _begin_again(refused: Refused) -> Refused:

@@ -110,7 +110,7 @@ class Connection:
 
     def _how(self) -> dict[str, Any]:
         """The arguments of a client that do not depend on the command."""
-        return {"token": self.token(), "tls": self.tls(), "timeout_s": self.timeout_s}
+        return {"token": self.token(), "tls": self.tls(), "timeout_s": self.timeout_s, "typed": False}
 
     def token(self) -> str | None:
         """The API token.

@@ -47,7 +47,7 @@ COMMANDS = {
     "import": ("imports:import_app", "Import an export into another cluster."),
     "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
     "transact": ("transactions:transact", "Commit a transaction over several documents: all of it, or none."),
-    "bulk": ("bulk:bulk", "Load many documents from JSON or CSV, optionally compressed with gzip."),
+    "bulk": ("bulk:bulk", "Load many documents from CSV, JSON, xlsx or Parquet."),
     "watch": (
         "watch:watch",
         "Print each change as it is committed, one block per line of JSON, until Ctrl-C.",

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+import warnings
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import msgspec
@@ -11,6 +13,7 @@ import msgspec
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
 from stele.cli.exits import UsageError, complain
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.client import QueryWarning
 from stele.load.sources import read_whole
 from stele.query.syntax.tokens import first_word, may_change
 
@@ -55,7 +58,7 @@ def query(
     view = {**moment.options(), "strict": strict}
     values = [*map(_value_of, parameters)]
     signer = author.key() if may_change(text) else None
-    with session.open(first_use=verify) as client:
+    with session.open(first_use=verify) as client, showing_warnings():
         found = client.ledger(ledger, signer=signer)
         if verify:
             session.trusted_key(client, ledger)
@@ -66,6 +69,16 @@ def query(
                 warn_of_unproved_rows(text)
             rows = found.rows(text, *values, **view)
         session.printer().rows(rows, columns_of(text))
+
+
+@contextmanager
+def showing_warnings() -> Iterator[None]:
+    """Print the warnings of the queries in this context, after their rows."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", QueryWarning)
+        yield
+    for each in caught:
+        complain(f"warning: {each.message}")
 
 
 def warn_of_unproved_rows(statement: str) -> None:

@@ -60,6 +60,7 @@ from stele.client.models import (
     Unchanged,
     VersionIs,
 )
+from stele.client.results import QueryWarning, Rows
 from stele.client.transaction import Transaction
 from stele.client.trust import SignedCheckpoint, TrustPolicy
 from stele.format.deprecation import moved
@@ -101,6 +102,8 @@ __all__ = [
     "Refusal",
     "Acknowledgement",
     "Read",
+    "Rows",
+    "QueryWarning",
     "Document",
     "Revision",
     "Written",

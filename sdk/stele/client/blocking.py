@@ -262,6 +262,7 @@ class BlockingClient(Bridged):
         timeout_s: float = TIMEOUT_S_DEFAULT,
         headers: Mapping[str, str] | None = None,
         only_these: bool = False,
+        typed: bool = True,
     ) -> None:
         client = Client(
             endpoints,
@@ -272,6 +273,7 @@ class BlockingClient(Bridged):
             timeout_s=timeout_s,
             headers=headers,
             only_these=only_these,
+            typed=typed,
         )
         super().__init__(client, LoopThread(client.close, timeout_s))
 

@@ -37,7 +37,8 @@ class Client(AccessControl):
     the deadline of a call including retries; streams have their own. `only_these`: send requests only to the
     given endpoints, not to nodes learned from the cluster; an endpoint may still forward them to the leader.
     `token`: an API token, for a cluster with access control. `tls`: for a private certificate authority or a
-    client certificate: `ssl.create_default_context(cafile="ca.pem")`.
+    client certificate: `ssl.create_default_context(cafile="ca.pem")`. `typed`: return declared
+    decimals and times as Decimal, date and datetime, and not as their stored texts.
 
         async with Client(["http://127.0.0.1:7400"], trust=TrustPolicy(key)) as client:
             document = await client.ledger("cars").get("default", "VIN-1")
@@ -54,6 +55,7 @@ class Client(AccessControl):
         timeout_s: float = TIMEOUT_S_DEFAULT,
         headers: Mapping[str, str] | None = None,
         only_these: bool = False,
+        typed: bool = True,
     ) -> None:
         addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         if token is not None:
@@ -64,6 +66,7 @@ class Client(AccessControl):
         self._trust = None if trust is None else TrustPolicy.of(trust)
         self._memory = memory if memory is not None else InProcessMemory()
         self._written: dict[str, int] = {}
+        self._typed = typed
 
     async def __aenter__(self) -> Client:
         return self
@@ -87,7 +90,9 @@ class Client(AccessControl):
 
         With a `signer`, all writes are signed with its key. Raises Invalid for a name no ledger can have.
         """
-        return Ledger(self._transport, name, self._trust, self._memory, self._written, signer)
+        return Ledger(
+            self._transport, name, self._trust, self._memory, self._written, signer, typed=self._typed
+        )
 
     async def create_ledger(
         self, name: str, *, deletion_protection: bool | None = None, quota_size_bytes: int | None = None

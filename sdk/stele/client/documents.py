@@ -16,6 +16,7 @@ from stele.client.ledger_base import idempotency_key_of, name_and_id
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from stele.client.models import Delete, Document, DocumentPage, Json, Put, Revision, RevisionPage
 from stele.client.proved import ProvedReads, Question
+from stele.client.results import typed_document, types_in
 from stele.client.signed_writes import SignedWrites
 from stele.client.tables import Tables
 from stele.client.times import moment_of
@@ -114,7 +115,8 @@ class Documents(Tables, SignedWrites, ProvedReads):
             query["version"] = str(version)
         path = self._document_path(table, key)
         if not self._verifies(verify):
-            return (await self._call(Request("GET", path, query=query))).decode(Document)
+            answer = await self._call(Request("GET", path, query=query))
+            return typed_document(answer.decode(Document), types_in(answer) if self._typed else None)
         floor = await self.floor(strong=consistency == "strong", min_seq=min_seq)
         return await self.get_proved(path, query, asked, floor)
 
@@ -147,8 +149,9 @@ class Documents(Tables, SignedWrites, ProvedReads):
             if after is not None:
                 query["after"] = after
             page = (await self._call(Request("GET", path, query=query))).decode(RevisionPage)
+            types = page.types if self._typed else None
             for revision in page.revisions:
-                yield replace(revision, read_seq=page.read_seq)
+                yield typed_document(replace(revision, read_seq=page.read_seq), types)
             if page.next is None:
                 return
             after = str(page.next)
@@ -180,8 +183,9 @@ class Documents(Tables, SignedWrites, ProvedReads):
             if after is not None:
                 query["after"] = after
             page = (await self._call(Request("GET", path, query=query))).decode(DocumentPage)
+            types = page.types if self._typed else None
             for document in page.documents:
-                yield replace(document, read_seq=page.read_seq)
+                yield typed_document(replace(document, read_seq=page.read_seq), types)
             if page.next is None:
                 return
             after = page.next

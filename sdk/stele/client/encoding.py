@@ -39,22 +39,26 @@ def encode_json(value: Any, name: str = "") -> bytes:
     return bytes(buffer)
 
 
-def query_parameters(parameters: Iterable[object]) -> list[object]:
-    """Check the parameters of a statement.
+def parameter_members(parameters: Iterable[object]) -> dict[str, Any]:
+    """The members of a request for the parameters of a statement.
 
-    A Decimal alone or in a list raises Invalid: sent as text, it would be compared by its characters. In a
-    dict, it is part of a document.
+    A Decimal, alone or in a list, is a text with the type "decimal". In a dict, it is part of a document, and
+    only a text. Times need no type: statements read a text as a time where they need one.
     """
     found = list(parameters)
-    for place, given in enumerate(found, start=1):
-        for each in given if isinstance(given, list | tuple) else (given,):
-            if isinstance(each, Decimal):
-                raise Invalid(
-                    f"parameter {place} is a Decimal, which can mean a number or text: pass float(value) to "
-                    "compare with numbers. For a field that was stored from a Decimal, which is text, write "
-                    "CAST(field AS DECIMAL) in the statement"
-                )
-    return found
+    types = _decimals_in(found, DOCUMENT_DEPTH_MAX)
+    return {"parameters": found} if types is None else {"parameters": found, "types": types}
+
+
+def _decimals_in(value: object, depth_left: int) -> str | dict[str, Any] | None:
+    if isinstance(value, Decimal):
+        return "decimal"
+    if not isinstance(value, list | tuple) or _SCALARS.issuperset(map(type, value)):
+        return None
+    if not depth_left:
+        raise Invalid("a parameter is nested too deeply, or contains itself")
+    found = {str(place): _decimals_in(each, depth_left - 1) for place, each in enumerate(value)}
+    return {place: types for place, types in found.items() if types is not None} or None
 
 
 def append_json(value: Any, buffer: bytearray, name: str = "") -> None:

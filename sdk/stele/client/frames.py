@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 from importlib import import_module
 from typing import Any, Literal
 
 FrameLibrary = Literal["pandas", "polars"]
+_POLARS_DIGITS_MAX = 38
 
 
 def frame_of(rows: Sequence[Any], library: FrameLibrary) -> Any:
@@ -42,6 +44,9 @@ def _have_one_type(values: Sequence[Any]) -> bool:
     """Whether all known values have the same JSON type, and so have those in them."""
     known = [each for each in values if each is not None]
     types = {float if type(each) is int else type(each) for each in known}
+    if types == {Decimal}:  # A column has one scale, and 38 digits.
+        scale = max(0, *(-each.as_tuple().exponent for each in known))
+        return scale + max(0, *(each.adjusted() + 1 for each in known)) <= _POLARS_DIGITS_MAX
     if types == {list}:
         return _have_one_type([item for each in known for item in each])
     if types == {dict}:

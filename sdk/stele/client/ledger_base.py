@@ -128,6 +128,8 @@ class LedgerBase:
         memory: CheckpointMemory,
         written: dict[str, int],
         signer: SigningKey | None = None,
+        *,
+        typed: bool = True,
     ) -> None:
         """`written`: the newest block that the server has acknowledged to this client, by ledger."""
         try:
@@ -138,6 +140,7 @@ class LedgerBase:
         self._trust = trust
         self.verifies = trust is not None
         self._signer = signer
+        self._typed = typed
         self._memory = memory
         self._known_guard: Guard | None = None
         self._written = written

@@ -112,18 +112,24 @@ class DocumentPage(msgspec.Struct, frozen=True):
     documents: list[Document]
     read_seq: int = msgspec.field(name="seq")  # Nodes of the first release lack the member read_seq.
     next: str | None = None
+    types: Any = None
 
 
 class QueryRows(msgspec.Struct, frozen=True):
+    """`types` has those of the rows from each position on."""
+
     rows: list[Any]
     read_seq: int
     reads: dict[str, list[str]] = {}
+    types: dict[str, Any] = {}
+    warnings: tuple[str, ...] = ()
 
 
 class RevisionPage(msgspec.Struct, frozen=True):
     revisions: list[Revision]
     next: str | int | None = None
     read_seq: int = -1
+    types: Any = None
 
 
 class ChangedRevision(msgspec.Struct, frozen=True, omit_defaults=True):

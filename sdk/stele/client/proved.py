@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncGenerator, Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
@@ -24,8 +24,11 @@ from stele.client.ledger_base import LedgerBase
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.memory import Remembered
 from stele.client.models import Document, Revision, RevisionPage
+from stele.client.results import typed_document
 from stele.client.transport import Request
 from stele.client.trust import Guard, forget_hint
+from stele.rules.declaration import Declaration
+from stele.rules.value_types import declared_types
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.document import Found, found_in, verify_absence, verify_document
 from stele.verify.entry import Fact, Moment
@@ -68,6 +71,13 @@ class Floor:
         return {} if self.seq is None else {"min_seq": str(self.seq)}
 
 
+class _Table(NamedTuple):
+    """The table of a history, as its first page proves it."""
+
+    id: str | None
+    declaration: Declaration | None
+
+
 UNPROVED = ("ledger-unknown", "block-unknown")
 """Problems that come without a proof. Only what the client has seen before can refute them."""
 
@@ -87,15 +97,28 @@ class ProvedReads(LedgerBase):
 
         Raises NotFound and Gone if proved, otherwise VerificationFailed.
         """
-        return await self.with_quorum(lambda: self._get_proved(path, query, asked, floor))
+        document, declaration = await self.get_stored(path, query, asked, floor)
+        if isinstance(document, NotFound):
+            raise document
+        return typed_document(document, declared_types(declaration) if self._typed else None)
 
-    async def _get_proved(self, path: str, query: dict[str, str], asked: Question, floor: Floor) -> Document:
+    async def get_stored(
+        self, path: str, query: dict[str, str], asked: Question, floor: Floor
+    ) -> tuple[Document | NotFound, Declaration | None]:
+        """As `get_proved`, but the stored document or its absence, and the declaration of its table."""
+        found = await self.with_quorum(lambda: self._get_proved(path, query, asked, floor))
+        if isinstance(found[0], NotFound):
+            self._drop_unproved_guard()
+        return found
+
+    async def _get_proved(
+        self, path: str, query: dict[str, str], asked: Question, floor: Floor
+    ) -> tuple[Document | NotFound, Declaration | None]:
         guard = await self.guard()
         try:
             answer = await self._call(Request("GET", path, query=query | guard.query() | floor.query()))
         except NotFound as error:
-            await self.check_absence(error, asked, floor)
-            raise
+            return error, await self.check_absence(error, asked, floor)
         members = answer.decode(dict[str, Any])
         document = _converted(members, Document)
         note = note_of(members.get("proof"))
@@ -109,14 +132,14 @@ class ProvedReads(LedgerBase):
             ),
         )
         await self.admit_covering(guard, note, proven.checkpoint, floor)
-        return msgspec.structs.replace(document, read_seq=_proved_seq(proven, asked))
+        return msgspec.structs.replace(document, read_seq=_proved_seq(proven, asked)), proven.declaration
 
-    async def check_absence(self, error: NotFound, asked: Question, floor: Floor) -> None:
-        """Verify that a NotFound answer is proved. Raises VerificationFailed."""
+    async def check_absence(self, error: NotFound, asked: Question, floor: Floor) -> Declaration | None:
+        """Verify a NotFound answer, and return the table's declaration. Raises VerificationFailed."""
         guard = await self.guard()
         if error.slug in UNPROVED:
             await self.check_unproved(error.slug, asked.moment, floor)
-            return
+            return None
         proof = None if error.problem is None else error.problem.proof
         if proof is None:
             raise VerificationFailed(f"the server says there is no {asked}, and does not prove it")
@@ -132,6 +155,7 @@ class ProvedReads(LedgerBase):
         _check_said(error, asked, found_in(proven), note)
         error.read_seq = _proved_seq(proven, asked)
         await self.admit_covering(guard, note, proven.checkpoint, floor)
+        return proven.declaration
 
     async def check_unproved(self, slug: str | None, moment: Moment | None, floor: Floor) -> None:
         """Check that the server may deny the ledger or a block, given the problem's slug in `UNPROVED`.
@@ -174,7 +198,7 @@ class ProvedReads(LedgerBase):
     ) -> AsyncGenerator[Revision, None]:
         """The verified revisions of a document, newest first, without gaps between pages."""
         floor = await self.floor(strong=True)
-        table_id: str | None = None
+        table: _Table | None = None
         last: Fact | None = None
         after: str | int | None = None
         left = limit
@@ -182,12 +206,11 @@ class ProvedReads(LedgerBase):
             query = floor.query() | {"limit": str(min(left or PAGE_SIZE_MAX, PAGE_SIZE_MAX))}
             if after is not None:
                 query["after"] = str(after)
-            read = partial(
-                self._history_page, Request("GET", path, query=query), asked, floor, table_id, last
-            )
-            table_id, facts, revisions, note, after = await self.with_quorum(read)
+            read = partial(self._history_page, Request("GET", path, query=query), asked, floor, table, last)
+            table, facts, revisions, note, after = await self.with_quorum(read)
+            types = declared_types(table.declaration) if self._typed else None
             for revision in revisions:
-                yield revision
+                yield typed_document(revision, types)
             if not facts and last is not None:
                 raise VerificationFailed(
                     f"the history of {asked} ends at version {last.version}, not at 0", seen=note
@@ -200,31 +223,31 @@ class ProvedReads(LedgerBase):
             left = None if left is None else left - len(facts)
 
     async def _history_page(
-        self, request: Request, asked: Question, floor: Floor, table_id: str | None, last: Fact | None
-    ) -> tuple[str | None, tuple[Fact, ...], list[Revision], str, str | int | None]:
+        self, request: Request, asked: Question, floor: Floor, table: _Table | None, last: Fact | None
+    ) -> tuple[_Table, tuple[Fact, ...], list[Revision], str, str | int | None]:
         """Read and verify one page of a history.
 
-        Returns the table's id, the proved revisions, the revisions as served, the checkpoint's note, and the
+        Returns the table, the proved revisions, the revisions as served, the checkpoint's note, and the
         start of the next page.
         """
         guard = await self.guard()
         try:
             answer = await self._call(replace(request, query={**(request.query or {}), **guard.query()}))
         except NotFound as error:
-            if last is not None and error.problem is not None and error.slug == "table-dropped":
-                await self._check_replaced(error.problem.proof, asked, floor, table_id)
+            if table is not None and error.problem is not None and error.slug == "table-dropped":
+                await self._check_replaced(error.problem.proof, asked, floor, table.id)
             else:
                 await self._check_no_history(error, asked, floor, last)
             raise
         page = answer.decode(RevisionPage)
         proof = with_contents(_proof_of(answer), answer)
         note = note_of(proof)
-        table_id, facts, checkpoint = self._page(guard, proof, asked, table_id, last)
+        table, facts, checkpoint = self._page(guard, proof, asked, table, last)
         _check_page(page.revisions, facts, asked, note)
         await self.admit_covering(guard, note, checkpoint, floor)
         read_seq = checkpoint.size - 1
         return (
-            table_id,
+            table,
             facts,
             [msgspec.structs.replace(each, read_seq=read_seq) for each in page.revisions],
             note,
@@ -232,15 +255,15 @@ class ProvedReads(LedgerBase):
         )
 
     def _page(
-        self, guard: Guard, proof: dict[str, Any], asked: Question, table_id: str | None, last: Fact | None
-    ) -> tuple[str | None, tuple[Fact, ...], Checkpoint]:
-        def verify() -> tuple[str | None, tuple[Fact, ...], Checkpoint]:
-            if last is not None and table_id is not None:
-                checkpoint, older = guard.verifier.older(proof, table_id, asked.key, last)
-                return table_id, older, checkpoint
+        self, guard: Guard, proof: dict[str, Any], asked: Question, table: _Table | None, last: Fact | None
+    ) -> tuple[_Table, tuple[Fact, ...], Checkpoint]:
+        def verify() -> tuple[_Table, tuple[Fact, ...], Checkpoint]:
+            if last is not None and table is not None and table.id is not None:
+                checkpoint, older = guard.verifier.older(proof, table.id, asked.key, last)
+                return table, older, checkpoint
             proven = guard.verifier.history(proof, asked.table, asked.key)
             newest = () if proven.revision is None else (proven.revision, *proven.older)
-            return proven.table, newest, proven.checkpoint
+            return _Table(proven.table, proven.declaration), newest, proven.checkpoint
 
         guard.check_origin(note_of(proof))
         return checked(f"the history of {asked} is not what the journal holds", note_of(proof), verify)
@@ -267,10 +290,10 @@ class ProvedReads(LedgerBase):
                 raise VerificationFailed(f"the server hides the rest of the history of {asked}")
             return
         guard = await self.guard()
-        table_id, facts, checkpoint = self._page(guard, proof, asked, None, None)
+        table, facts, checkpoint = self._page(guard, proof, asked, None, None)
         if facts:
             raise VerificationFailed(f"the server hides the history of {asked}", seen=note_of(proof))
-        _check_said(error, asked, "table-unknown" if table_id is None else "not-found", note_of(proof))
+        _check_said(error, asked, "table-unknown" if table.id is None else "not-found", note_of(proof))
         error.read_seq = checkpoint.size - 1
         await self.admit_covering(guard, note_of(proof), checkpoint, floor)
 

@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
+from types import MappingProxyType
 from typing import Any
 
-import msgspec
-
 from stele.client.errors import Invalid
+from stele.client.evaluation import document_value, parameter_values, result_row
 from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.needed_tables import check_unambiguous, needed_tables
+from stele.client.results import Rows, rows_with
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.errors import QueryError
-from stele.query.execute.run import Table
+from stele.query.execute.run import RunContext, Table
 from stele.query.plan.statement import plan
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tree import Define, Delete, Explain, Insert, Name, Update, names_in
-from stele.query.values.answers import json_of
+from stele.rules.declaration import Declaration
 
 Prove = Callable[[str, str], Awaitable[dict[str, Any] | None]]
 """Returns the document of a table with a key, or None for a proved absence."""
@@ -45,18 +46,22 @@ def provable_names(statement: str) -> set[Name]:
 
 async def proved_rows(
     statement: str,
-    parameters: Sequence[Any],
+    parameters: Sequence[object],
     reads: Mapping[str, Sequence[str]],
     prove: Prove,
     *,
     strict: bool = False,
-) -> list[Any]:
+    declarations: Mapping[str, Declaration | None] = MappingProxyType({}),
+    typed: bool = True,
+) -> Rows:
     """Evaluate a query over the documents named in `reads`, by table.
 
     Each is proved when it is read. Documents whose keys the query itself states are read even if `reads` does
-    not name them. Raises Invalid, and the errors of `prove`.
+    not name them. `declarations` are proved, and `typed` is as for Client. Raises Invalid, and the errors of
+    `prove`.
     """
-    documents = _Documents(prove)
+    documents = _Documents(prove, declarations)
+    context = RunContext()
 
     def evaluate() -> list[Any]:
         needed = needed_tables(statement, reads)
@@ -67,11 +72,12 @@ async def proved_rows(
         }
         prepared = plan(statement, tables, strict=strict)
         prepared.check_parameters(len(parameters))
-        return [msgspec.json.decode(json_of(row)) for row in prepared.rows(tables, parameters)]
+        found = prepared.rows(tables, parameter_values(parameters), context)
+        return [result_row(row, typed=typed) for row in found]
 
     try:
         # In a thread: evaluation is slow, and blocks while documents are proved.
-        return await asyncio.to_thread(evaluate)
+        return rows_with(await asyncio.to_thread(evaluate), context.warnings)
     except QueryError as error:
         raise Invalid(str(error)) from error
     finally:
@@ -81,9 +87,10 @@ async def proved_rows(
 class _Documents:
     """Proved documents for a thread that evaluates a query. Create it on the event loop of `prove`."""
 
-    def __init__(self, prove: Prove) -> None:
+    def __init__(self, prove: Prove, declarations: Mapping[str, Declaration | None]) -> None:
         self.is_wanted = True
         self._prove = prove
+        self._declarations = declarations
         self._loop = asyncio.get_running_loop()
         self._known: dict[tuple[str, str], dict[str, Any] | None] = {}
 
@@ -95,7 +102,8 @@ class _Documents:
                 raise InterruptedError("the query was cancelled")
             asyncio.run_coroutine_threadsafe(self._learn(table, some), self._loop).result()
             found = [(key, self._known[table, key]) for key in some]
-            yield from [(key, document) for key, document in found if document is not None]
+            declaration = self._declarations.get(table)
+            yield from [(key, document_value(data, declaration)) for key, data in found if data is not None]
 
     def one(self, table: str, key: str) -> Iterator[tuple[str, Any]]:
         try:

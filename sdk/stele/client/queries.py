@@ -14,7 +14,7 @@ from msgspec import UNSET, UnsetType
 
 from stele.client import retry
 from stele.client.documents import Documents, ReadConsistency, view_query
-from stele.client.encoding import encode_json, query_parameters
+from stele.client.encoding import encode_json, parameter_members
 from stele.client.errors import (
     Invalid,
     NotFound,
@@ -29,27 +29,34 @@ from stele.client.frames import FrameLibrary, frame_of
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.models import QueryRows
-from stele.client.proved import UNPROVED, Floor
+from stele.client.proved import UNPROVED, Floor, Question
+from stele.client.results import Rows, decode_exactly, exact_number, may_have_long_numbers, rows_of, warn
 from stele.client.times import moment_of
-from stele.client.transaction import ANY_KEY, Transaction
+from stele.client.transaction import ANY_KEY, Looked, Transaction
 from stele.client.transactions import Transactions
 from stele.client.transport import LEDGER_ID, Request
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
+from stele.rules.declaration import Declaration
+from stele.rules.value_types import Types, with_types
 from stele.verify.entry import Moment
 
 
 class _Line(msgspec.Struct):
     """A line of a streamed answer.
 
-    It has a row, the final number of rows, or an error that ends the stream.
+    It has a row, the final number of rows, or an error that ends the stream. `types` hold until a later
+    line has others.
     """
 
     row: Any = UNSET
+    types: Any = UNSET
+    warnings: tuple[str, ...] = ()
     rows: int | UnsetType = UNSET
     problem: Problem | UnsetType = UNSET
 
 
 _decode_line = msgspec.json.Decoder(_Line).decode
+_decode_long_line = msgspec.json.Decoder(_Line, float_hook=exact_number).decode
 
 
 class Queries(Documents, Transactions):
@@ -66,13 +73,16 @@ class Queries(Documents, Transactions):
         strict: bool = False,
         verify: bool = False,
         idempotency_key: str | None = None,
-    ) -> list[Any]:
+    ) -> Rows:
         """Run a PartiQL statement and return its rows, at most 10,000.
 
         They are all as of one block. `parameters` replace the question marks. A statement that writes is one
         transaction, and returns `{"documentId": key}` for each document. Raises Invalid for a wrong statement
         and for one that exceeds a node's limits, and ConditionFailed when concurrent writes keep changing
         what it reads. With a signer, the client evaluates what a statement writes: see Transaction.query.
+
+        Declared decimals and times are Decimal, date and datetime, as are numbers that a float would round.
+        The result's `warnings` are also issued as QueryWarning.
 
         `strict`: a wrong type or a missing field is an error instead of MISSING.
 
@@ -96,24 +106,24 @@ class Queries(Documents, Transactions):
             if moment is not None or strict:
                 raise Invalid("a signed statement that writes takes neither a time nor `strict`")
 
-            async def change(transaction: Transaction) -> list[Any]:
+            async def change(transaction: Transaction) -> Rows:
                 transaction.commit_again = partial(self._commit_signed, statement, parameters)
                 return await transaction.query(statement, *parameters)
 
             return await self.transact(change)
         view = view_query(moment, consistency, min_seq)
         request = self._query_request(statement, parameters, view, strict=strict, repeat_key=idempotency_key)
-        found = (await self._call(request)).decode(QueryRows)
+        found = decode_exactly((await self._call(request)).body, QueryRows)
         if request.writes:
             self.note_written(found.read_seq)
-        return found.rows
+        return rows_of(found, typed=self._typed)
 
     async def _commit_signed(
         self, statement: str, parameters: tuple[object, ...], signed: dict[str, Any]
     ) -> None:
         """Let a node evaluate a statement, and commit it if it makes exactly the signed changes."""
         request = self._query_request(statement, parameters, {}, strict=False, signed=signed)
-        self.note_written((await self._call(request)).decode(QueryRows).read_seq)
+        self.note_written(decode_exactly((await self._call(request)).body, QueryRows).read_seq)
 
     async def begin(self) -> Transaction:
         """As Transactions.begin. Statements that are signed change only documents that are proved."""
@@ -124,9 +134,7 @@ class Queries(Documents, Transactions):
         transaction.look = partial(self._look_in_block, floor)
         return transaction
 
-    async def _look_in_block(
-        self, floor: Floor, table: str, key: str, seq: int
-    ) -> tuple[bool, dict[str, Any] | None]:
+    async def _look_in_block(self, floor: Floor, table: str, key: str, seq: int) -> Looked:
         await self._check_recent(seq, floor)
         return await self._look(table, key, Moment(seq=seq), "strong")
 
@@ -137,26 +145,20 @@ class Queries(Documents, Transactions):
         moment: Moment,
         consistency: ReadConsistency,
         min_seq: int | None = None,
-    ) -> tuple[bool, dict[str, Any] | None]:
-        """Whether there is such a table, and the document; both are proved.
-
-        The server has named the moment, so it cannot deny it.
-        """
-        try:
-            document = await self.get(
-                table,
-                key,
-                as_of_seq=moment.seq,
-                as_of=moment.at,
-                consistency=consistency,
-                min_seq=min_seq,
-                verify=True,
-            )
-        except NotFound as error:
-            if error.problem is None or error.problem.slug in UNPROVED:
-                raise VerificationFailed(f"the server answers as of {moment}, then denies it") from error
-            return error.problem.slug not in ("table-unknown", "table-dropped"), None
-        return True, document.data
+    ) -> Looked:
+        """Prove a document and its table. The server has named the moment, so it cannot deny it."""
+        floor = await self.floor(strong=consistency == "strong", min_seq=min_seq)
+        found, declaration = await self.get_stored(
+            self._document_path(table, key),
+            view_query(moment, consistency, min_seq),
+            Question(table, key, moment=moment),
+            floor,
+        )
+        if not isinstance(found, NotFound):
+            return Looked(True, found.data, declaration)
+        if found.problem is None or found.problem.slug in UNPROVED:
+            raise VerificationFailed(f"the server answers as of {moment}, then denies it") from found
+        return Looked(found.problem.slug not in ("table-unknown", "table-dropped"), None, declaration)
 
     async def _proved_query(
         self,
@@ -167,7 +169,7 @@ class Queries(Documents, Transactions):
         min_seq: int | None,
         *,
         strict: bool,
-    ) -> list[Any]:
+    ) -> Rows:
         # Importing the evaluator takes a tenth of a second, so only verified queries do it.
         from stele.client.proved_rows import provable_names, proved_rows
 
@@ -176,7 +178,7 @@ class Queries(Documents, Transactions):
         view = view_query(moment, consistency, None) | floor.query() | {"reads": "true"}
         request = self._query_request(statement, parameters, view, strict=strict)
         try:
-            found = (await self._call(request)).decode(QueryRows)
+            found = decode_exactly((await self._call(request)).body, QueryRows)
         except NotFound as error:
             if error.slug in UNPROVED:
                 await self.check_unproved(error.slug, moment, floor)
@@ -188,11 +190,13 @@ class Queries(Documents, Transactions):
         # The state after a block never changes. That at a time may lack blocks after an old checkpoint.
         fresh: ReadConsistency = "snapshot" if moment.at is None else consistency
 
-        async def look(table: str, key: str) -> tuple[bool, dict[str, Any] | None]:
+        async def look(table: str, key: str) -> Looked:
             return await self._look(table, key, moment, fresh, None if moment.at is None else min_seq)
 
+        declarations: dict[str, Declaration | None] = {}
+
         async def prove(table: str, key: str) -> dict[str, Any] | None:
-            exists, data = await look(table, key)
+            exists, data, declarations[table] = await look(table, key)
             if not exists:
                 raise VerificationFailed(f"the server reads table {table!r}, which does not exist")
             return data
@@ -205,14 +209,12 @@ class Queries(Documents, Transactions):
             await prove(table, keys[0] if keys else ANY_KEY)
         # A table whose name differs in case is meant only if there is none with the very name.
         for text in {each.text for each in names} - reads.keys():
-            if text.lower() in map(str.lower, reads) and (await look(text, ANY_KEY))[0]:
+            if text.lower() in map(str.lower, reads) and (await look(text, ANY_KEY)).exists:
                 raise VerificationFailed(f"the server reads another table than {text!r}")
 
-        try:
-            given = msgspec.json.decode(encode_json(query_parameters(parameters)))
-        except (msgspec.DecodeError, RecursionError) as error:  # Of ready JSON text, msgspec.Raw.
-            raise Invalid(f"a parameter is not JSON, or nested too deeply: {error}") from error
-        return await proved_rows(statement, given, reads, prove, strict=strict)
+        return await proved_rows(
+            statement, parameters, reads, prove, strict=strict, declarations=declarations, typed=self._typed
+        )
 
     async def _check_recent(self, read_seq: int, floor: Floor) -> None:
         """Raise Rollback for an answer older than a block acknowledged or shown before."""
@@ -261,7 +263,7 @@ class Queries(Documents, Transactions):
 
         Their number is not limited. The node pauses the query while the caller does not read, and aborts it
         after 30 seconds in total. Closing the generator cancels it. An error after some rows means that they
-        are incomplete: Invalid, or Unavailable when the connection broke.
+        are incomplete: Invalid, or Unavailable when the connection broke. Warnings come at the end.
         """
         together = self.rows_together(
             statement,
@@ -295,18 +297,25 @@ class Queries(Documents, Transactions):
         headers = {"Accept": "application/x-ndjson"}
         request = self._query_request(statement, parameters, view, headers, strict=strict)
         count = 0
+        types: Types = None
         try:
             async with AsyncExitStack() as stack:
                 response = await open_stream(self._transport, self._of_this_ledger(request), stack)
                 self._note_ledger(response.headers.get(LEDGER_ID))
                 pieces = await stack.enter_async_context(aclosing(lines_together(response, QUERY_TIMEOUT_S)))
                 async for lines in pieces:
-                    found = [_parsed(line) for line in lines]
+                    found = _parsed(lines)
                     end = None if found[-1].row is not UNSET else found.pop()
                     count += len(found)
-                    yield [each.row for each in found]
+                    rows = []
+                    for each in found:
+                        if each.types is not UNSET and self._typed:
+                            types = each.types
+                        rows.append(each.row if types is None else with_types(each.row, types))
+                    yield rows
                     if end is not None:
                         _check_end(end, count)
+                        warn(end.warnings)
                         return
                 raise ConnectionResetError("the connection was closed")
         except retry.CONNECTION_ERRORS as error:
@@ -328,8 +337,7 @@ class Queries(Documents, Transactions):
         changes = may_change(statement)
         # An idempotency key does not cover table definitions: a repeated DROP could drop a new table.
         defines = first_word(statement) in DEFINING
-        parts = {"statement": statement, "parameters": query_parameters(parameters)}
-        body: dict[str, Any] = {**parts, **signed}
+        body = {"statement": statement, **parameter_members(parameters), **signed}
         return Request(
             "POST",
             f"{self.path}/query",
@@ -351,8 +359,8 @@ def _check_end(end: _Line, count: int) -> None:
         raise ServerFailed(f"the answer has {count} rows, and should have {end.rows}")
 
 
-def _parsed(text: bytes) -> _Line:
+def _parsed(lines: list[bytes]) -> list[_Line]:
     try:
-        return _decode_line(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        return [*map(_decode_long_line if may_have_long_numbers(b"".join(lines)) else _decode_line, lines)]
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ArithmeticError) as error:
         raise ServerFailed(f"a line of the answer cannot be read: {error}") from error

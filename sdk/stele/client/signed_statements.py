@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from functools import partial
+from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from stele.client.encoding import encode_json, query_parameters
-from stele.client.errors import Invalid
+from stele.client.errors import Invalid, Problem, error_of
+from stele.client.evaluation import document_value, parameter_values, result_row
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import Delete, Operation, Put
 from stele.client.needed_tables import needed_tables
@@ -25,9 +26,11 @@ from stele.query.execute.run import Documents, RunContext, Table
 from stele.query.plan.statement import plan
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tree import Name, Node, Source, names_in
-from stele.query.values.answers import document_of, json_of
-from stele.query.values.model import MISSING
+from stele.query.values.answers import document_of
+from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration
+from stele.rules.errors import ConstraintViolated
 
 T = TypeVar("T")
 Read = tuple[str, dict[str, Any]]
@@ -89,8 +92,27 @@ def _parsed(statement: str) -> Node:
         raise Invalid(str(error)) from error
 
 
+def _stored(value: Value, declaration: Declaration | None, table: str, key: str | None) -> bytes:
+    """Raises CanonicalError, and ConstraintViolation as a node would."""
+    try:
+        return document_of(value, declaration)
+    except ConstraintViolated as error:
+        detail = str(error.within(table, key))
+        kind = "urn:stele:problem:constraint-violation"
+        raise error_of(
+            Problem(kind, status=422, detail=detail, field=error.field, rule=error.rule)
+        ) from error
+
+
 async def operations_of(
-    statement: str, parameters: Sequence[object], tables: Sequence[str], get: Get, page: Page
+    statement: str,
+    parameters: Sequence[object],
+    tables: Sequence[str],
+    get: Get,
+    page: Page,
+    declarations: Mapping[str, Declaration | None] = MappingProxyType({}),
+    *,
+    typed: bool = True,
 ) -> Evaluated:
     """Evaluate an INSERT, UPDATE or DELETE.
 
@@ -109,13 +131,13 @@ async def operations_of(
 
     def one(table: str, key: str) -> Documents:
         found = wait(get(table, key))
-        return () if found is None else (found,)
+        return () if found is None else ((key, document_value(found[1], declarations.get(table))),)
 
     def all_of(table: str) -> Iterator[tuple[str, object]]:
         after = ""
         while True:
             found = wait(page(table, after))
-            yield from found
+            yield from [(key, document_value(data, declarations.get(table))) for key, data in found]
             if len(found) < PAGE_SIZE_MAX:
                 return
             after = found[-1][0]
@@ -133,15 +155,15 @@ async def operations_of(
         prepared = plan(statement, readable)
         prepared.check_parameters(len(parameters))
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()
-        given = msgspec.json.decode(encode_json(query_parameters(parameters)))
+        given = parameter_values(parameters)
         context = RunContext(now=Timestamp.at(now_us))
         for table, given_key, value, returned in prepared.changed(readable, given, context):
             key = secrets.token_hex(ID_SIZE_BYTES) if given_key is None else given_key
-            row = msgspec.json.decode(json_of(returned[0])) if returned else {"documentId": key}
+            row = result_row(returned[0], typed=typed) if returned else {"documentId": key}
             if value is MISSING:
                 made.append((Delete(table, key), row))
             else:
-                document = document_of(value)
+                document = _stored(value, declarations.get(table), table, given_key)
                 made.append((Put(table, key, msgspec.Raw(document)), row))
                 if given_key is None:
                     unnamed.append((document, key))

@@ -6,15 +6,15 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from itertools import pairwise
 from types import TracebackType
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from stele.client.answer import Answer
-from stele.client.encoding import encode_json, query_parameters
+from stele.client.encoding import encode_json, parameter_members
 from stele.client.errors import (
     ConditionFailed,
     Invalid,
@@ -35,10 +35,13 @@ from stele.client.limits import (
     RERUN_WAIT_MAX_S,
 )
 from stele.client.models import Delete, Json, Operation, Put, QueryRows, TransactionDocument
+from stele.client.results import Rows, decode_exactly, rows_of, typed_document, types_in
 from stele.client.transport import Request
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
+from stele.rules.declaration import Declaration
+from stele.wire.ledgers import TableInfo
 from stele.wire.transactions import Begun, Committed, SessionCommitted
 
 ANY_KEY = "-"
@@ -48,6 +51,15 @@ ANY_KEY = "-"
 class _Page(msgspec.Struct, frozen=True):
     documents: list[TransactionDocument]
     next: str | None = None
+    types: Any = None
+
+
+class Looked(NamedTuple):
+    """What is proved of a key: whether its table exists, its stored document, and the table's declaration."""
+
+    exists: bool
+    data: dict[str, Any] | None
+    declaration: Declaration | None = None
 
 
 class Transaction:
@@ -68,18 +80,20 @@ class Transaction:
         written: Callable[[int], None],
         sign: Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
         | None = None,
+        *,
+        typed: bool = True,
     ) -> None:
         """`written` is called with the block that the commit makes.
 
         `sign` makes the signatures with which the writes are committed. It gets each with the block as of
-        which its document was proved, None for a write that does not depend on it.
+        which its document was proved, None for a write that does not depend on it. `typed` is as for Client.
         """
         self.id = begun.session
         self.read_seq = begun.read_seq
         self.committed: Committed | None = None
         self.failure: SteleError | None = None
         """Why the transaction cannot be committed. Nothing was written, and running it again may help."""
-        self.look: Callable[[str, str, int], Awaitable[tuple[bool, dict[str, Any] | None]]] | None = None
+        self.look: Callable[[str, str, int], Awaitable[Looked]] | None = None
         """Proves whether a table exists as of a block, and the content of a document in it.
 
         For statements that are signed.
@@ -95,6 +109,8 @@ class Transaction:
         self._is_partial = False
         """Whether a signed statement has made only some of its writes."""
         self._path = f"{ledger_path}/sessions/{begun.session}"
+        self._ledger_path = ledger_path
+        self._typed = typed
         self._send = call
         self._written = written
         self._sign = sign
@@ -122,7 +138,11 @@ class Transaction:
 
     async def get(self, table: str, key: str) -> TransactionDocument:
         """A document. Raises NotFound, also for a deleted one."""
-        return (await self._call("GET", document_path(self._path, table, key))).decode(TransactionDocument)
+        return await self._get(table, key, typed=self._typed)
+
+    async def _get(self, table: str, key: str, *, typed: bool) -> TransactionDocument:
+        answer = await self._call("GET", document_path(self._path, table, key))
+        return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
 
     async def put(self, table: str, key: str, data: Json) -> None:
         """Write a document."""
@@ -157,20 +177,26 @@ class Transaction:
         `prefix` selects keys that begin with it, `after` is exclusive. The commit then fails if any key with
         `prefix` has changed, including newly created ones.
         """
-        left = limit
-        query = {"prefix": prefix, "after": after or ""}
+        async with aclosing(self._scan(table, prefix, after or "", limit, typed=self._typed)) as documents:
+            async for document in documents:
+                yield document
+
+    async def _scan(
+        self, table: str, prefix: str, after: str, left: int | None, *, typed: bool
+    ) -> AsyncGenerator[TransactionDocument, None]:
+        query = {"prefix": prefix, "after": after}
         while left is None or left > 0:
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
             answer = await self._call("GET", table_path(self._path, table) + "/documents", query=query)
             page = answer.decode(_Page)
             for document in page.documents:
-                yield document
+                yield typed_document(document, page.types if typed else None)
             if page.next is None:
                 return
             query["after"] = page.next
             left = None if left is None else left - len(page.documents)
 
-    async def query(self, statement: str, *parameters: object) -> list[Any]:
+    async def query(self, statement: str, *parameters: object) -> Rows:
         """Run a PartiQL statement and return its rows.
 
         `parameters` replace the question marks. If the ledger has a signer, INSERT, UPDATE and DELETE are
@@ -182,12 +208,13 @@ class Transaction:
                 return await self._change(statement, parameters)
             return await self._query(statement, parameters)
 
-    async def _query(self, statement: str, parameters: Sequence[object] = ()) -> list[Any]:
-        body = encode_json({"statement": statement, "parameters": query_parameters(parameters)})
+    async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
+        body = encode_json({"statement": statement, **parameter_members(parameters)})
         # Not retried: the statement may write.
-        return (await self._call("POST", f"{self._path}/query", body, repeat=False)).decode(QueryRows).rows
+        answer = await self._call("POST", f"{self._path}/query", body, repeat=False)
+        return rows_of(decode_exactly(answer.body, QueryRows), typed=self._typed)
 
-    async def _change(self, statement: str, parameters: Sequence[object]) -> list[Any]:
+    async def _change(self, statement: str, parameters: Sequence[object]) -> Rows:
         """Evaluate a statement that writes, and write its changes. Returns as `query`."""
         # Importing the evaluator takes a tenth of a second.
         from stele.client.signed_statements import Read, operations_of, tables_named
@@ -198,14 +225,14 @@ class Transaction:
             except InvalidName:
                 return None
             try:
-                data = (await self.get(table, key)).data
+                data = (await self._get(table, key, typed=False)).data
             except NotFound:
                 data = None
             data = await self._proved(table, key, data)
             return None if data is None else (key, data)
 
         async def page(table: str, after: str) -> list[Read]:
-            found = [each async for each in self.scan(table, after=after or None, limit=PAGE_SIZE_MAX)]
+            found = [each async for each in self._scan(table, "", after, PAGE_SIZE_MAX, typed=False)]
             keys = [after.encode(), *(each.key.encode() for each in found)]
             if any(key >= following for key, following in pairwise(keys)):
                 raise VerificationFailed(f"the server repeats or reorders documents of {table!r}")
@@ -222,12 +249,13 @@ class Transaction:
         tables = await self._query(
             "SELECT VALUE name FROM information_schema.user_tables WHERE status = 'ACTIVE'"
         )
-        if self.look is not None:
-            for name in tables_named(statement, tables):
-                exists, _ = await self.look(name, ANY_KEY, self.read_seq)
-                if exists != (name in tables):
-                    raise VerificationFailed(f"the server {'hides' if exists else 'invents'} table {name!r}")
-        changes, now, new_keys = await operations_of(statement, parameters, tables, get, page)
+        declarations = {
+            name: await self._declaration(name, is_shown=name in tables)
+            for name in tables_named(statement, tables)
+        }
+        changes, now, new_keys = await operations_of(
+            statement, parameters, tables, get, page, declarations, typed=self._typed
+        )
         self._evaluated = {"now": now, "new_keys": new_keys}
         was_partial = self._is_partial
         for each, _ in changes:
@@ -237,7 +265,18 @@ class Transaction:
                 await self._delete(each.table, each.key)
             self._is_partial = True
         self._is_partial = was_partial
-        return [row for _, row in changes]
+        return Rows(row for _, row in changes)
+
+    async def _declaration(self, table: str, *, is_shown: bool) -> Declaration | None:
+        """The declaration of a table. With a trust policy, it is proved, as is whether the table exists."""
+        if self.look is not None:
+            exists, _, declaration = await self.look(table, ANY_KEY, self.read_seq)
+            if exists != is_shown:
+                raise VerificationFailed(f"the server {'hides' if exists else 'invents'} table {table!r}")
+            return declaration
+        if not is_shown:
+            return None
+        return (await self._call("GET", table_path(self._ledger_path, table))).decode(TableInfo).declaration
 
     async def _proved(self, table: str, key: str, shown: dict[str, Any] | None) -> dict[str, Any] | None:
         """The content of a document in this transaction, None without one.
@@ -250,7 +289,7 @@ class Transaction:
         own = self._writes.get((table, key))
         if own is None:
             self._proved_keys.add((table, key))
-            return (await self.look(table, key, self.read_seq))[1]
+            return (await self.look(table, key, self.read_seq)).data
         return msgspec.json.decode(encode_json(own.data)) if isinstance(own, Put) else None
 
     async def commit(self) -> None:

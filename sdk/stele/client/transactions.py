@@ -95,7 +95,7 @@ class Transactions(SignedWrites):
         """
         begun = (await self._call(Request("POST", self.path + "/sessions", only_reads=True))).decode(Begun)
         sign = None if self._signer is None else self.signatures_of
-        return Transaction(self._call, self.path, begun, self.note_written, sign)
+        return Transaction(self._call, self.path, begun, self.note_written, sign, typed=self._typed)
 
     async def write(
         self,

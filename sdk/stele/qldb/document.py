@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable
 from datetime import UTC
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from amazon.ion.core import IonType, Timestamp, TimestampPrecision
@@ -45,7 +45,15 @@ More = Any
 
 _TIMESPECS = {0: "seconds", 3: "milliseconds"}
 _is_decimal = re.compile(r"-?[0-9]+\.[0-9]*").fullmatch
+_is_plain_number = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]*)?").fullmatch
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+class StoredText(NamedTuple):
+    """The text that a declared table stores for a value, and the type that it represents."""
+
+    text: str
+    type: str
 
 
 def to_json(document: IonValue) -> bytes:
@@ -86,6 +94,8 @@ def split(value: IonValue, depth: int = 1) -> tuple[Any, More]:
     kind = type(value)
     if kind is str or kind is bool or value is None:
         return value, None
+    if kind is StoredText:
+        return value.text, value.type
     if kind is int:
         return (value, None) if -INTEGER_MAX <= value <= INTEGER_MAX else (str(value), "int")
     if depth > _DEPTH_MAX and isinstance(value, list | dict | IonPyDict):
@@ -251,10 +261,17 @@ def _of_type(kind: type) -> Callable[[str], IonValue]:
     return read
 
 
+def _read_decimal(text: str) -> IonValue:
+    """A declared DECIMAL without decimals has no point, unlike in Ion."""
+    if len(text) <= NUMBER_DIGITS_MAX and _is_plain_number(text):
+        return Decimal(text)
+    return _of_type(Decimal)(text)
+
+
 _FROM_TEXT: dict[str, Callable[[str], IonValue]] = {
     "int": _of_type(int),
     "float": _of_type(float),
-    "decimal": _of_type(Decimal),
+    "decimal": _read_decimal,
     "timestamp": _of_type(Timestamp),
     "symbol": lambda text: SymbolToken(text, None),
     "blob": lambda text: base64.b64decode(text, validate=True),

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from node.service import declaring
+from node.service import declaring, offenders
 from stele.client import BlockingClient, ConstraintViolation
 from storage import limits
 from tests.node.api.test_bulk import load
@@ -64,13 +64,14 @@ def by_session(node, ledger, key, text):
     )
 
 
-def test_a_statement_converts_and_obeys(node, books):
-    assert sql(node, books, "INSERT INTO cars VALUE {'amount': 9.5} AT 'a'").status == 200
-    assert node.ask("GET", path_of(books, "a")).json["data"] == {"amount": "9.5" + "0" * 17}
-    assert sql(node, books, "INSERT INTO cars VALUE {'amount': -1}").json["rule"] == "amount_check"
+def by_statement(node, ledger, key, text):
+    value = text.replace('"', "'")
+    return problem_of(
+        sql(node, ledger, f"INSERT INTO cars VALUE {value} AT '{key}' ON CONFLICT DO REPLACE EXCLUDED")
+    )
 
 
-@pytest.mark.parametrize("write", [by_put, by_large_put, by_transaction, by_load, by_session])
+@pytest.mark.parametrize("write", [by_put, by_large_put, by_transaction, by_load, by_session, by_statement])
 def test_every_way_of_writing_converts_and_obeys(node, books, write):
     assert write(node, books, "a", f'{{"amount": {LONG}, "booked": "2026-03-29T11:00:00+02:00"}}') is None
     assert write(node, books, "b", '{"amount": 9.5}') is None
@@ -154,6 +155,7 @@ def test_altering_names_an_offender_and_rewrites_nothing(node, ledger):
     assert sql(node, ledger, statement).status == 200
     found = node.ask("GET", path_of(ledger, "k000")).json
     assert (found["version"], found["data"]) == (0, {"amount": 9.5})
+    assert sql(node, ledger, "SELECT VALUE SUM(amount) FROM cars").json["rows"] == ["7590.50"]
 
 
 def test_a_long_check_continues_and_sees_later_writes(node, ledger, monkeypatch):
@@ -191,6 +193,20 @@ def test_writes_go_on_while_a_table_is_altered(node, ledger):
         for each in writers:
             each.join()
     assert problems == []
+
+
+def test_a_unique_index_cannot_be_broken_by_a_declaration(node, ledger, monkeypatch):
+    for key, amount in [("a", 9.5), ("b", "9.50"), ("c", None), ("d", None), ("e", 1)]:
+        node.ask("PUT", path_of(ledger, key), {"amount": amount})
+    assert sql(node, ledger, "CREATE UNIQUE INDEX once ON cars (amount)").status == 200
+    fields = ["amount DECIMAL(9, 2)"]
+    assert patch(node, ledger, fields=fields).slug == "unique-violation"
+    node.ask("DELETE", path_of(ledger, "b"))
+    with monkeypatch.context() as patched:
+        patched.setattr(offenders, "UNIQUE_VALUES_MAX", 1)
+        assert patch(node, ledger, fields=fields).slug == "rule-refused"
+    assert patch(node, ledger, fields=fields).status == 200
+    assert node.ask("PUT", path_of(ledger, "b"), {"amount": "9.500"}).slug == "unique-violation"
 
 
 @pytest.mark.parametrize("at_once", [1, 100])

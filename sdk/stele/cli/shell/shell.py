@@ -15,7 +15,7 @@ from stele.cli.documents import REVISION_COLUMNS
 from stele.cli.exits import UsageError, complain
 from stele.cli.ledgers import TABLE_COLUMNS
 from stele.cli.output import Format, Printer, item_of
-from stele.cli.queries import can_be_proved, columns_of, warn_of_unproved_rows
+from stele.cli.queries import can_be_proved, columns_of, showing_warnings, warn_of_unproved_rows
 from stele.cli.shell.pager import paged
 from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
@@ -165,7 +165,7 @@ class Shell:
                 count += 1
                 yield row
 
-        with paged() if self._is_interactive else nullcontext():
+        with showing_warnings(), paged() if self._is_interactive else nullcontext():
             self._printer().rows(counted(), columns_of(statement))
             if self._is_interactive and self._format == "table":
                 sys.stdout.write(f"({count} row{'' if count == 1 else 's'})\n")

@@ -1,0 +1,72 @@
+"""Convert ranges of values to ranges of an index's keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+
+from stele.query.values.decimals import digits_of
+from stele.query.values.indexed import Declared
+from stele.query.values.model import Value, is_number
+from stele.query.values.order import TIME, order_key
+from stele.query.values.ranges import Bound, Range
+from stele.query.values.timestamps import Timestamp
+from storage.index import encoding
+from storage.index.layout import Layout
+from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
+
+_DECLARED: dict[str, Declared] = {"DECIMAL": "number", "DATE": "time", "TIMESTAMP": "time"}
+
+
+def declared_in(layout: Layout) -> list[Declared]:
+    """What an index holds by value in each field."""
+    found = map(layout.declared.get, range(len(layout.paths)))
+    return ["" if each is None else _DECLARED.get(each.type, "inside") for each in found]
+
+
+def entries_in(wanted: Sequence[Range], declared: Sequence[Declared]) -> list[encoding.Range]:
+    """The entries that ranges cover, in order, and each once."""
+    found: list[encoding.Range] = []
+    for each in sorted([_entries(each, declared) for each in wanted]):
+        last = found[-1] if found else None
+        if last is None or (last.high and each.low >= last.high):
+            found.append(each)
+        elif last.high and (not each.high or each.high > last.high):
+            found[-1] = last._replace(high=each.high)
+    return found
+
+
+def _entries(wanted: Range, declared: Sequence[Declared]) -> encoding.Range:
+    """The entries that a range covers. No entry has values as long as those cut off here."""
+    start = encoding.encode([*map(_held, wanted.equal, declared)])
+    next_field = declared[len(wanted.equal)] if len(wanted.equal) < len(declared) else ""
+    low, high = (_entry(start, each, next_field) for each in wanted.span)
+    if len(high) > INDEX_VALUES_SIZE_BYTES_MAX:
+        high = encoding.end_of(high[:INDEX_VALUES_SIZE_BYTES_MAX])
+    return encoding.Range(low[:INDEX_VALUES_SIZE_BYTES_MAX], high)
+
+
+def _held(value: Value, declared: Declared) -> Value:
+    """A value as a key has it."""
+    if is_number(value) or isinstance(value, Decimal):
+        return Decimal(digits_of(value)) if declared == "number" else float(value)
+    return encoding.Instant(value.instant_ns) if type(value) is Timestamp else value
+
+
+def _entry(start: bytes, bound: Bound, declared: Declared) -> bytes:
+    """The first index entry after a bound of the field that follows `start`."""
+    if not bound:
+        return start
+    kind, *value = bound
+    if not value:
+        code = next((code for other, code in _CODES if other >= kind), None)
+        return encoding.end_of(start) if code is None else start + code
+    entry = start + encoding.encode(
+        [encoding.Instant(value[0]) if kind == TIME else _held(value[0], declared)]
+    )
+    return entry if len(value) == 1 else encoding.end_of(entry)
+
+
+_FIRST: tuple[Value, ...] = (False, 0, Timestamp(1), "", [], {}, None)
+_CODES = [(order_key(value)[0], encoding.encode([_held(value, "")])[:1]) for value in _FIRST]
+"""The first byte of index entries of each type, in order."""
