@@ -89,9 +89,9 @@ def wheel_content(project_folder: Path, into: Path) -> set[str]:
         return {name for name in archive.namelist() if ".dist-info/" not in name}
 
 
-def test_the_server_ships_its_three_packages_and_nothing_else(source: Path, tmp_path: Path) -> None:
+def test_the_server_ships_its_three_packages_and_the_pytest_plugin(source: Path, tmp_path: Path) -> None:
     content = wheel_content(source, tmp_path)
-    assert {name.split("/")[0] for name in content} == {"node", "consensus", "storage"}
+    assert {name.split("/")[0] for name in content} == {"node", "consensus", "storage", "pytest_stele.py"}
     assert {"node/py.typed", "consensus/py.typed", "storage/py.typed", "node/cli/main.py"} <= content
     assert {"node/console/templates/base.html", "node/console/assets/verify.js"} <= content
 
