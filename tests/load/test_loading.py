@@ -1,11 +1,13 @@
 """Files are loaded from Python, with both clients."""
 
+from decimal import Decimal
 from types import SimpleNamespace
 
 import pytest
 
 from stele.client import BlockingClient, Client, Forbidden
-from stele.load import InputError, LoadOptions, Records, read_target
+from stele.client.bulk_target import read_target
+from stele.load import InputError, LoadOptions, Records
 from stele.rules.declaration import Declaration, Field
 from tests.node.served import ServedNode
 
@@ -29,6 +31,24 @@ async def test_a_file_is_loaded_and_repeated(tmp_path):
             assert again.duplicates == 2
             with pytest.raises(InputError):
                 await client.ledger(name).bulk(Records(tmp_path / "absent.csv"), table="cars")
+
+
+async def test_both_clients_follow_the_table(tmp_path):
+    path = tmp_path / "sums.csv"
+    path.write_text("id,zip,amount\na,10115,99999999999999.99\n")
+    with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
+        ledger = client.ledger(node.ledger("shop"))
+        for table in "ab":
+            ledger.create_table(table, ["zip STRING", "amount DECIMAL(38, 2)"])
+        ledger.bulk(Records(path, LoadOptions(key="id")), table="a")
+        async with Client(node.url) as other:
+            await other.ledger(ledger.name).bulk(Records(path, LoadOptions(key="id")), table="b")
+        for table in "ab":
+            assert ledger.get(table, "a").data == {
+                "id": "a",
+                "zip": "10115",
+                "amount": Decimal("99999999999999.99"),
+            }
 
 
 async def test_a_writer_who_may_not_read_still_gets_the_declaration():

@@ -14,13 +14,14 @@ from stele.cli.exits import Exit, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, OutcomeUnknown
+from stele.client.bridge import blocking
 from stele.client.bulk_lines import Line
+from stele.client.bulk_target import read_target
 from stele.client.ledger_base import idempotency_key_of
 from stele.errors import InputError
 from stele.format.visible import make_visible
 from stele.load.options import DEFAULTS, LoadOptions
 from stele.load.records import Records
-from stele.load.target import read_target_blocking
 from stele.query.syntax.declarations import create_table_text
 
 REFUSALS_SHOWN_MAX = 10
@@ -87,7 +88,7 @@ def bulk(
             session.open() as client,
         ):
             reached = client.ledger(ledger, signer=signer)
-            records.follow(read_target_blocking(reached, table))
+            records.follow(blocking(read_target, stepwise=True)(reached, table))
             report = reached.bulk(
                 sent(records.lines(source)),
                 table=table,

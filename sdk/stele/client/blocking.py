@@ -20,6 +20,7 @@ from stele.client.bridge import (
 )
 from stele.client.bulk import BulkReport, Load, LoadEnded, OnAcknowledged, flush
 from stele.client.bulk_lines import Chunk, ChunkBuilder, Line
+from stele.client.bulk_target import Following, read_target
 from stele.client.client import Client
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
@@ -219,6 +220,8 @@ class BlockingLedger(Bridged):
         `on_acknowledged` is called in the client's thread and must not block.
         """
         load: Load = self._inner.bulk_load(table, idempotency_key, on_acknowledged)
+        if isinstance(lines, Following):
+            lines.follow(self._loop.call(read_target(self._inner, table)))
         builder, lock = ChunkBuilder(), threading.Lock()
 
         def take() -> Chunk:

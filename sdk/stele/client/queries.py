@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from stele.client import retry
-from stele.client.documents import Documents, ReadConsistency, view_query
+from stele.client.documents import ReadConsistency, view_query
 from stele.client.encoding import encode_json, parameter_members
 from stele.client.errors import (
     Invalid,
@@ -59,7 +59,7 @@ _decode_line = msgspec.json.Decoder(_Line).decode
 _decode_long_line = msgspec.json.Decoder(_Line, float_hook=exact_number).decode
 
 
-class Queries(Documents, Transactions):
+class Queries(Transactions):
     """Running PartiQL statements."""
 
     async def query(

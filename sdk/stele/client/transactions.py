@@ -10,12 +10,13 @@ import msgspec
 
 from stele.client.bulk import BulkLoad, BulkReport, Load, OnAcknowledged, load
 from stele.client.bulk_lines import Line
+from stele.client.bulk_target import Following, read_target
+from stele.client.documents import Documents
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.models import Condition, Delete, Operation, Put, Read
 from stele.client.signed_load import SignedLoad
-from stele.client.signed_writes import SignedWrites
 from stele.client.transaction import Reruns, Transaction
 from stele.client.transport import Request
 from stele.format.deprecation import warn_replaced
@@ -37,7 +38,7 @@ class _DeleteText(msgspec.Struct, tag_field="op", tag="delete", forbid_unknown_f
     key: str
 
 
-class Transactions(SignedWrites):
+class Transactions(Documents):
     """Writing several documents at once."""
 
     async def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
@@ -168,7 +169,10 @@ class Transactions(SignedWrites):
         `on_acknowledged` gets every acknowledgement in order, in batches. To finish an interrupted load,
         repeat it with the same lines and `idempotency_key`. With a signer, each line is signed.
         """
-        return await load(self.bulk_load(table, idempotency_key, on_acknowledged), lines)
+        loading = self.bulk_load(table, idempotency_key, on_acknowledged)
+        if isinstance(lines, Following):
+            lines.follow(await read_target(self, table))
+        return await load(loading, lines)
 
     def bulk_load(
         self, table: str, idempotency_key: str | None, on_acknowledged: OnAcknowledged | None

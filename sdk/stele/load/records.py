@@ -86,7 +86,7 @@ class Records:
                 yield line
 
     def follow(self, target: BulkTarget) -> None:
-        """Convert records to the types of a table, as `read_target` returns it."""
+        """Convert records to the types of a table. `Ledger.bulk` calls it."""
         self._target = target
 
     @contextmanager
