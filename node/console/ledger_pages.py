@@ -94,7 +94,11 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         limit=limits.CONSOLE_PAGE_ROWS,
     )
     rows = [(each, preview(each.data)) for each in found.documents]
-    return await show_of_ledger(call, api, "table.html", table=table, rows=rows, query=query, next=found.next)
+    # As of an earlier block, the name may mean a table with other rules.
+    rules = {} if query.block.strip() else await api.get(call, "ledgers", ledger, "tables", table)
+    return await show_of_ledger(
+        call, api, "table.html", table=table, rules=rules, rows=rows, query=query, next=found.next
+    )
 
 
 @ROUTES(

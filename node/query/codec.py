@@ -17,7 +17,6 @@ from stele.query.values.answers import document_of, json_of
 from stele.query.values.documents import read
 from stele.query.values.model import Literals, Value
 from stele.query.values.parameters import values_of
-from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration
 from stele.rules.value_types import Types
@@ -41,13 +40,6 @@ class Codec(Protocol):
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         """Decode the parameters of a statement. Raises EvaluationFailed."""
-        ...
-
-    def indexed(self, wanted: Range) -> Range:
-        """Convert a range to JSON values, which indexes contain.
-
-        The result may be wider, but never narrower.
-        """
         ...
 
     def row(self, value: Value) -> bytes:
@@ -106,9 +98,6 @@ class JsonCodec:
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         return values_of(given, types)
-
-    def indexed(self, wanted: Range) -> Range:
-        return wanted
 
     def row(self, value: Value) -> bytes:
         return json_of(value)

@@ -20,14 +20,13 @@ from node.query.qldb_blocks import decode_revision, parameter
 from node.stamps import next_id
 from stele.format.errors import CanonicalError
 from stele.qldb import declared
-from stele.qldb.document import from_json, split
+from stele.qldb.document import from_json
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue, read_text, write_binary, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.query.errors import EvaluationFailed
-from stele.query.values.model import MISSING, Double, Exact, Fields, Literals, Value, plain
-from stele.query.values.ranges import Range
+from stele.query.values.model import MISSING, Double, Exact, Fields, Literals, Value
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration
 from stele.rules.value_types import Types
@@ -50,17 +49,6 @@ class IonCodec:
             return [from_ion(parameter(each)) for each in given]
         except InvalidIon as error:
             raise EvaluationFailed(f"a parameter cannot be read: {error}") from error
-
-    def indexed(self, wanted: Range) -> Range:
-        # Only leading equal values that have the same form in JSON narrow the range. Timestamps, and some
-        # numbers, are strings there.
-        equal: list[Value] = []
-        for value in map(plain, wanted.equal):
-            found = None if isinstance(value, list | dict | Timestamp) else split(to_ion(value))[0]
-            if found is None or (type(found) is str and type(value) is not str):
-                break
-            equal.append(found)
-        return Range(tuple(equal))
 
     def row(self, value: Value) -> bytes:
         try:

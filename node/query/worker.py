@@ -14,7 +14,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from math import inf
 from os import nice
 from pathlib import Path
@@ -279,6 +279,7 @@ def _run(ask: Ask, read_pages: ReadPages, send: _Send) -> Answer | Refusal:
             send(Read([replace(each, statements=0) for each in used]))
         try:
             if prepared.changes is not None:
+                context.as_stored = partial(_as_stored, ask.tables, values)
                 changed = _changed(prepared.changed(readers, parameters, context), ask, values)
                 if isinstance(changed, Refusal):
                     return changed
@@ -422,6 +423,13 @@ def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Ref
         lines[place] = lines[place].replace(writes[place].key.encode(), key.encode())
         writes[place] = replace(writes[place], key=key)
     return Answer(b"".join(lines), writes)
+
+
+def _as_stored(tables: Sequence[Table], values: Codec, table: str, key: str | None, value: Value) -> Value:
+    declaration = next((each.declaration for each in tables if each.name == table), None)
+    if declaration is None:
+        return value
+    return values.document(_canonical(value, table, key, values, declaration), declaration)
 
 
 def _canonical(

@@ -12,6 +12,7 @@ from tests.audit.test_auditor import audited, served
 from tests.client.log import Log
 from tests.client.served import serving
 from tests.commands import stele
+from tests.verify.journal import Write
 
 SEQ = 3
 CHANGES = {
@@ -86,3 +87,17 @@ def test_a_newer_record_hides_no_tampering(log):
 def test_a_newer_export():
     with pytest.raises(NewerFormat):
         verify_export([json.dumps(Log().journal.start() | {"export": 2}).encode()], None)
+
+
+def test_an_export_with_a_newer_type_in_a_declaration():
+    log = Log()
+    entry = {
+        "name": "t",
+        "indexes": [],
+        "state": "active",
+        "declaration": {"fields": [{"type": "UUID", "name": "a"}]},
+    }
+    log.journal.append([Write("$tables@0", "t", entry)])
+    log.put("later", {})
+    with pytest.raises(NewerFormat):
+        verify_export(log.journal.export(), VerifierKey.parse(log.key.verifier_key()))

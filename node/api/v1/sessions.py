@@ -229,8 +229,6 @@ async def delete_session_document(
         "write-once",
         "unique-violation",
         "index-value-too-large",
-        "constraint-violation",
-        "write-once",
         "approval-required",
         "signature-invalid",
     ),

@@ -46,7 +46,7 @@ def _have_one_type(values: Sequence[Any]) -> bool:
     types = {float if type(each) is int else type(each) for each in known}
     if types == {Decimal}:  # A column has one scale, and 38 digits.
         scale = max(0, *(-each.as_tuple().exponent for each in known))
-        return scale + max(0, *(each.adjusted() + 1 for each in known)) <= _POLARS_DIGITS_MAX
+        return bool(scale + max(0, *(each.adjusted() + 1 for each in known)) <= _POLARS_DIGITS_MAX)
     if types == {list}:
         return _have_one_type([item for each in known for item in each])
     if types == {dict}:

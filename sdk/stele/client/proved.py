@@ -207,8 +207,8 @@ class ProvedReads(LedgerBase):
             if after is not None:
                 query["after"] = str(after)
             read = partial(self._history_page, Request("GET", path, query=query), asked, floor, table, last)
-            table, facts, revisions, note, after = await self.with_quorum(read)
-            types = declared_types(table.declaration) if self._typed else None
+            proved, facts, revisions, note, after = await self.with_quorum(read)
+            table, types = proved, declared_types(proved.declaration) if self._typed else None
             for revision in revisions:
                 yield typed_document(revision, types)
             if not facts and last is not None:

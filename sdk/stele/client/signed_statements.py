@@ -27,6 +27,7 @@ from stele.query.plan.statement import plan
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tree import Name, Node, Source, names_in
 from stele.query.values.answers import document_of
+from stele.query.values.documents import read
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration
@@ -133,6 +134,10 @@ async def operations_of(
         found = wait(get(table, key))
         return () if found is None else ((key, document_value(found[1], declarations.get(table))),)
 
+    def as_stored(table: str, key: str | None, value: Value) -> Value:
+        declaration = declarations.get(table)
+        return value if declaration is None else read(_stored(value, declaration, table, key), declaration)
+
     def all_of(table: str) -> Iterator[tuple[str, object]]:
         after = ""
         while True:
@@ -157,6 +162,7 @@ async def operations_of(
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()
         given = parameter_values(parameters)
         context = RunContext(now=Timestamp.at(now_us))
+        context.as_stored = as_stored
         for table, given_key, value, returned in prepared.changed(readable, given, context):
             key = secrets.token_hex(ID_SIZE_BYTES) if given_key is None else given_key
             row = result_row(returned[0], typed=typed) if returned else {"documentId": key}

@@ -123,7 +123,8 @@ def _struct(fields: Sequence[Field], value: IonValue, convert: _Convert, path: s
         return value
     members = dict(value.items())
     is_plain = len(members) == len(value) and None not in members and (path or ION not in members)
-    if not is_plain or getattr(value, "ion_annotations", ()):
+    annotations = getattr(value, "ion_annotations", ())
+    if annotations or not is_plain:
         return _irregular(value, convert, path)
     found = IonPyDict()
     for name, member in (members | changed).items():

@@ -12,17 +12,15 @@ from stele.format.errors import InvalidSignedWrite
 from stele.rules import changes
 from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.table import Table, TableEntry
+from stele.verify import shape
 from stele.verify.errors import InvalidSignature, Malformed, Unapproved
 
-_decode_entry = msgspec.json.Decoder(TableEntry).decode
+_entry_decoder = msgspec.json.Decoder(TableEntry)
 
 
 def parse_table(name: str, payload: bytes, seq: int, prev_seq: int | None) -> Table:
     """Decode a revision of the catalogue in block `seq`. Raises VerificationError."""
-    try:
-        entry = _decode_entry(payload)
-    except msgspec.MsgspecError as error:
-        raise Malformed(f"block {seq}: entry of table {name!r}: {error}") from None
+    entry = shape.decode(_entry_decoder, payload, f"block {seq}: entry of table {name!r}")
     return table_of(name, entry, seq, prev_seq)
 
 

@@ -12,8 +12,6 @@ from stele.qldb import tree
 from stele.qldb.export.block import check_block
 from stele.qldb.ion import read_text, write_text
 from stele.qldb.ion_hash import ion_hash
-from stele.query.syntax.declarations import parse_declaration
-from storage.commands import CreateDeclaredTable
 from tests.node.qldb.driver import Driver, client
 
 FIELDS = [
@@ -46,15 +44,10 @@ STORED = {
 @pytest.fixture
 def books(node, ledger):
     """A ledger with the declared, closed table `books`."""
-
-    async def create():
-        writer = node.node.services.writer
-        at_us = writer.stamps.now_us()
-        origin = writer.origin(writer.stamps.transaction_id(at_us), at_us, "", b"")
-        declaration = parse_declaration(FIELDS, closed=True)
-        await writer.committer.submit(CreateDeclaredTable(ledger, "books", *origin, declaration))
-
-    node.run(create())
+    assert (
+        node.ask("PUT", f"/v1/ledgers/{ledger}/tables/books", {"fields": FIELDS, "closed": True}).status
+        == 201
+    )
     return ledger
 
 
@@ -176,3 +169,29 @@ def test_decimals_of_drivers_stay_decimals_for_other_clients(node, ledger):
         query("UPDATE cars SET bal = bal + 5 WHERE n = 1")
         assert query("SELECT VALUE n FROM cars WHERE bal > 50") == [2]
     assert [*map(str, driver.run("SELECT VALUE bal / 2 FROM cars WHERE n = 1"))] == ["7.50"]
+
+
+@pytest.mark.parametrize("signs", [False, True])
+def test_returning_shows_what_was_stored(node, books, signs):
+    signer = SigningKey("ada", Ed25519PrivateKey.generate()) if signs else None
+    with BlockingClient(node.url) as opened:
+        ledger = opened.ledger(books, signer=signer)
+        (row,) = ledger.query(
+            "INSERT INTO books VALUE {'legs': [{'part': 9.5}], 'due': '2026-03-29'} RETURNING *"
+        )
+        assert (str(row["legs"][0]["part"]), row["due"]) == ("9.50", date(2026, 3, 29))
+        (row,) = ledger.query("UPDATE books SET units = '7' RETURNING units + 1 AS n")
+        assert row == {"n": Decimal(8)}
+
+
+def test_a_limited_write_takes_times_in_the_order_of_a_query(node, ledger):
+    with BlockingClient(node.url) as opened:
+        found = opened.ledger(ledger)
+        found.put("cars", "later", {"seen": "2026-03-29T09:00:00Z"})
+        found.put("cars", "first", {"seen": "2026-03-29T10:00:00+02:00"})
+        assert found.query("DELETE FROM cars ORDER BY seen LIMIT 1") == [{"documentId": "first"}]
+
+
+def test_drivers_cannot_alter_a_table(node, books):
+    with pytest.raises(ClientError, match="BadRequestException"):
+        Driver(node.url, books).run("ALTER TABLE books ADD other INT")

@@ -73,12 +73,33 @@ def test_a_statement_that_writes_is_shown_with_its_block(node: ServedNode) -> No
     assert "INSERT INTO memos VALUE" in block
 
 
+def test_a_table_shows_its_declaration(node: ServedNode) -> None:
+    node.ledger("books", "plain")
+    fields = ["legs ARRAY<INT> NOT NULL"]
+    node.ask("PUT", "/v1/ledgers/books/tables/entries", {"fields": fields, "write_once": True})
+    declared, plain = (
+        node.ask("GET", f"/console/ledgers/books/tables/{each}").body for each in ("entries", "plain")
+    )
+    assert b"legs ARRAY&lt;INT&gt; NOT NULL" in declared
+    assert (b"Write-once" in declared, b"Write-once" in plain) == (True, False)
+
+
+def test_a_query_shows_its_warnings(node: ServedNode) -> None:
+    node.ledger("texts", "t")
+    node.ask("PUT", "/v1/ledgers/texts/tables/t/documents/k", {"amount": "25.10"})
+    form = urlencode({"statement": "SELECT * FROM t WHERE amount > 20"})
+    assert (
+        b"DECIMAL"
+        in node.ask("POST", "/console/ledgers/texts/query", form.encode(), {"Origin": node.url}).body
+    )
+
+
 def test_no_parameter_is_rounded(node: ServedNode) -> None:
     node.ledger("sums", "memos")
     size = node.size("sums")
     form = urlencode({"statement": "INSERT INTO memos VALUE {'n': ?}", "parameters": "99999999999999.99"})
     answer = node.ask("POST", "/console/ledgers/sums/query", form.encode(), {"Origin": node.url})
-    assert "A number that cannot be stored exactly" in answer.body.decode()
+    assert "99999999999999.99 has more digits" in answer.body.decode()
     assert node.size("sums") == size
 
 

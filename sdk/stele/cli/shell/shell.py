@@ -21,6 +21,7 @@ from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.times import time_text
 from stele.query.syntax.tokens import first_word, spans
+from stele.rules.declaration import Declaration
 from stele.wire.ledgers import IndexInfo
 
 SAMPLE_DOCUMENTS = 100
@@ -82,11 +83,13 @@ class Shell:
         self.tables = self._active_tables()
         self.commands = {
             "as-of": Command("[BLOCK | TIME]", "query the past, or the present again", self._set_as_of),
-            "d": Command("TABLE", "show the fields of the documents in a table", self._describe),
+            "d": Command("TABLE", "show the fields and the declaration of a table", self._describe),
             "explain": Command(_STATEMENT, "show what a statement, or the last one, reads", self._explain),
             "help": Command("", "show this list", self._help),
             "history": Command("[TABLE] KEY", "show all revisions of a document", self._history),
-            "output": Command("table | json | csv", "choose how answers are shown", self._set_format),
+            "output": Command(
+                "table | json | csv | raw-csv", "choose how answers are shown", self._set_format
+            ),
             "quit": Command("", "leave, as Ctrl-D does", self._leave),
             "tables": Command("", "list the tables", self._list_tables),
             "timing": Command("", "show how long each query takes, or stop that", self._toggle_timing),
@@ -191,24 +194,35 @@ class Shell:
         self.as_of = int(moment) if moment.isdecimal() else time_text(moment) if moment else None
 
     def _describe(self, table: str) -> None:
-        fields: dict[str, Counter[str]] = {}
+        info = self._ledger.table(table)
+        declaration = info.declaration or Declaration()
+        declared = dict(zip([each.name for each in declaration.fields], info.definitions or (), strict=False))
+        fields = {name: Counter[str]() for name in declared}
         documents = 0
         for document in self._ledger.scan(table, limit=SAMPLE_DOCUMENTS, **self._moment()):
             documents += 1
             for name, value in document.data.items():
                 fields.setdefault(name, Counter())[_type_of(value)] += 1
-        indexes = self._ledger.indexes(table)
         items = [
             {
                 "field": name,
                 "types": ", ".join(types),
                 "documents": f"{types.total()} of {documents}",
-                "indexes": ", ".join(_shown(each) for each in indexes if name in _names_in(each.fields))
+                "indexes": ", ".join(_shown(each) for each in info.indexes if name in _names_in(each.fields))
                 or None,
             }
+            | ({"declared": declared.get(name)} if declared else {})
             for name, types in fields.items()
         ]
-        self._printer().items(items, ("field", "types", "documents", "indexes"))
+        self._printer().items(
+            items, ("field", "types", "documents", "indexes", *["declared"] * bool(declared))
+        )
+        for check in (info.definitions or [])[len(declared) :]:
+            complain(check)
+        if declaration.closed:
+            complain("closed: other fields are refused")
+        if info.write_once_seq is not None:
+            complain(f"write-once since block {info.write_once_seq}")
 
     def _explain(self, statement: str = "") -> None:
         self._query(f"EXPLAIN {statement or self._last_statement}")

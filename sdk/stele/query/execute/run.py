@@ -90,13 +90,15 @@ class RunContext:
     Includes rows between joins. The time is that of the start, unless given.
     """
 
-    __slots__ = ("now", "rows", "transaction", "warnings")
+    __slots__ = ("as_stored", "now", "rows", "transaction", "warnings")
 
     def __init__(self, transaction: str | None = None, now: Timestamp | None = None) -> None:
         self.transaction = transaction
         self.now = Timestamp.at(time_ns() // 1_000) if now is None else now
         self.rows = 0
         self.warnings: list[str] = []
+        self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document
+        """A new document as later reads of its table return it, for RETURNING."""
 
     def warn(self, message: str) -> None:
         """Add a warning for the sender of the statement, once."""

@@ -50,8 +50,8 @@ class Change(NamedTuple):
 
 
 Changes = Callable[[Row], Iterator[Change]]
-_Returned = Callable[[Row, Value, Value], tuple[Value, ...]]
-"""Returns the row of RETURNING for a document before and after the change."""
+_Returned = Callable[[Row, Value, Change], Change]
+"""Adds the row of RETURNING to a change, given the document before it."""
 
 
 class ChangeCompiler:
@@ -92,7 +92,7 @@ class ChangeCompiler:
         """`slot` is that of the document, whose key has the name `key`."""
         returning = node.returning
         if returning is None:
-            return lambda row, before, after: ()
+            return lambda row, before, change: change
         columns = returning.columns
         if isinstance(columns, Star):
             variable = next(each.name for each in inner.levels[0] if each.slot == slot)
@@ -100,7 +100,10 @@ class ChangeCompiler:
             columns = (Column(Name(variable, is_quoted=True, text=variable), spread=True), *named)
         query = self._compiler.collection(Select(columns, at=returning.at), inner)
 
-        def returned(row: Row, before: Value, after: Value) -> tuple[Value, ...]:
+        def returned(row: Row, before: Value, change: Change) -> Change:
+            table, key, after, _ = change
+            if after is not MISSING:
+                after = row[0].context.as_stored(table, key, after)
             shown, other = (before, after) if returning.is_old else (after, before)
             whole, fields = plain(shown), plain(other)
             if returning.only_modified and isinstance(whole, dict) and isinstance(fields, dict):
@@ -109,7 +112,7 @@ class ChangeCompiler:
                     for name, value in whole.items()
                     if name not in fields or order_key(fields[name]) != order_key(value)
                 }
-            return (query((*row[:slot], shown, *row[slot + 1 :]))[0],)
+            return change._replace(returned=(query((*row[:slot], shown, *row[slot + 1 :]))[0],))
 
         return returned
 
@@ -125,7 +128,7 @@ class ChangeCompiler:
 
         def changes(row: Row) -> Iterator[Change]:
             for each in inserted(row):
-                yield each._replace(returned=returned((*row, None), MISSING, each.document))
+                yield returned((*row, None), MISSING, each)
 
         def inserted(row: Row) -> Iterator[Change]:
             found = value(row)
@@ -176,7 +179,7 @@ class ChangeCompiler:
             # With other tables, there can be several rows per document.
             for name, found in groupby(rows(row), itemgetter(key)):
                 each = next(found)
-                yield Change(table, name, MISSING, returned(each, each[slot], MISSING))
+                yield returned(each, each[slot], Change(table, name, MISSING))
 
         return changes
 
@@ -190,8 +193,7 @@ class ChangeCompiler:
             # The join with nested collections or other tables yields several rows per document.
             for name, found in groupby(rows(row), itemgetter(key)):
                 elements = [*found]
-                document = edited(name, elements)
-                yield Change(table, name, document, returned(elements[0], elements[0][slot], document))
+                yield returned(elements[0], elements[0][slot], Change(table, name, edited(name, elements)))
 
         return changes
 
@@ -233,7 +235,7 @@ class ChangeCompiler:
         checks.check_absent(self.binder, node, inner)
         limit = None if node.limit is None else self._compiler.compile(node.limit, scope)
         sorts = () if ranged.is_ordered else limited
-        keys = [self._compiler.compile(each.expression, inner) for each in sorts]
+        keys = [self._compiler.sort_key(each.expression, inner) for each in sorts]
 
         def matching(row: Row) -> Iterable[Row]:
             found = rows(row) if where is None else filter(where, rows(row))

@@ -1,0 +1,43 @@
+"""The commands show declarations, write-once tables and warnings."""
+
+import json
+
+import pytest
+
+
+@pytest.fixture
+def books(stele, ledger):
+    fields = "--field", "amount DECIMAL(9, 2) CHECK (amount > 0)", "--field", "note STRING"
+    assert stele("table", "create", ledger, "postings", "--write-once", *fields).code == 0
+    for table in ("postings", "t"):
+        assert stele("document", "put", ledger, table, "k", '{"amount": "25.10"}').code == 0
+    return ledger
+
+
+def test_the_shell_describes_a_declared_table(stele, books, tmp_path):
+    (tmp_path / "script").write_text("\\d postings")
+    done = stele("shell", books, "-f", tmp_path / "script", "-o", "json")
+    assert "amount DECIMAL(9, 2)" in done.out
+    assert "note STRING" in done.out
+    assert "amount > 0" in done.err
+    assert "write-once" in done.err
+
+
+def test_receipts_and_reports_name_write_once_tables(stele, books, policy, tmp_path):
+    for table in ("postings", "t"):
+        assert (
+            stele("receipt", "get", books, table, "k", "-o", tmp_path / table, "--policy", policy).code == 0
+        )
+        shown = stele("verify", tmp_path / table, "--policy", policy, "-o", "json").json
+        assert ("write_once" in shown) == (table == "postings")
+    options = "--begin", "2020-01-01", "--file", tmp_path / "report", "--policy", policy
+    assert stele("report", "create", books, *options).code == 0
+    assert "write-once" in (tmp_path / "report.html").read_text()
+    (found,) = json.loads((tmp_path / "report.json").read_text())["journal"]["write_once_tables"]
+    assert found.startswith("postings@")
+
+
+def test_a_query_prints_its_warnings(stele, books):
+    for table, rows in (("postings", [25]), ("t", [])):
+        done = stele("query", books, f"SELECT VALUE 25 FROM {table} WHERE amount > 20", "-o", "json")  # noqa: S608
+        assert (done.code, done.json, "warning" in done.err) == (0, rows, not rows)
