@@ -21,7 +21,7 @@ from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
 from storage.apply.approved import changed_rules, misnamed, rules_replaced
 from storage.apply.erasure import find_table
-from storage.apply.index_building import build, give_up
+from storage.apply.index_building import build, give_up, redeclare
 from storage.apply.transact import append_block
 from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
