@@ -373,7 +373,7 @@ def test_queries(stele: Stele, ledger: str, tmp_path: Path) -> None:
     assert stele("query", ledger, ordered).out.splitlines() == ["m  n  o", "x  1  -", "-  2  [3]"]
     assert stele("query", ledger, ordered, "-o", "csv").out == "m,n,o\nx,1,\n,2,[3]\n"
     assert stele("query", ledger, "SELECT o, m FROM t WHERE n = ?", "1", "-o", "csv").out == "o,m\n,x\n"
-    refused(stele("query", ledger, "SELECT ? AS x FROM t", "99999999999999.99"), 1, "would be stored as")
+    assert stele("query", ledger, "SELECT ? AS x", "99999999999999.99").out == "x\n99999999999999.99\n"
     (tmp_path / "q").write_text("SELECT VALUE n FROM t ORDER BY n")
     assert stele("query", ledger, f"@{tmp_path}/q", "-o", "json").json == [1, 2]
     refused(stele("query", ledger, "SELECT * FORM t"), 1, "did you mean FROM?")

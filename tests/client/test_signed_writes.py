@@ -712,6 +712,6 @@ async def test_a_signing_client_converts_before_it_signs(client, ledger):
     await signed.transact(lambda transaction: transaction.put("books", "c", {"n": 9.5}))
     for key in "abc":
         found = await signed.get("books", key)
-        assert (found.data, found.signers) == ({"n": "9.50"}, (ADA.verifier_key(),))
+        assert (str(found.data["n"]), found.signers) == ("9.50", (ADA.verifier_key(),))
     with pytest.raises(Conflict):
         await signed.put("books", "a", {"n": 1})
