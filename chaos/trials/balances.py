@@ -1,82 +1,216 @@
-"""Transfers by the SDK under "unchanged since I read it", while others move the same money.
+"""Transfers by the SDK between declared accounts, each with a posting in a write-once table.
 
-Expected: the sum of all accounts never changes.
+Expected: what checkers/postings.py checks, and that every forbidden write is refused. Clients never test a
+balance: only the table's CHECK prevents overdrafts.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from decimal import Context, Decimal
+from functools import partial
+from typing import Any, NamedTuple
 
+from chaos import limits
+from chaos.checkers import postings
 from chaos.checkers.anomaly import Anomaly
+from chaos.checkers.journal import Journal, Revision
+from chaos.checkers.postings import ACCOUNTS, POSTINGS
 from chaos.lab.access import TOKEN
-from chaos.trials.trial import nodes_at, until
-from stele.client import Client, Put, SteleError, Unchanged
+from chaos.trials.trial import again_and_again, journal_of, nodes_at, until
+from stele.client import (
+    BulkLine,
+    Client,
+    ConstraintViolation,
+    Invalid,
+    Ledger,
+    Put,
+    SteleError,
+    Transaction,
+    Unchanged,
+    WriteOnceViolation,
+)
 
-_LEDGER, _TABLE = "trial-balances", "accounts"
-_ACCOUNTS = ("0", "1", "2", "3")
-_OPENING_BALANCE = 100
+_LEDGER = "trial-balances"
+_OPENING_CENTS = dict.fromkeys(("0", "1", "2", "3"), 10**32 + 1)
+"""Far more digits than a float has, or Python's default context for decimals."""
+_ACCOUNT_FIELDS = ("balance DECIMAL(38, 2) NOT NULL CHECK (balance >= 0)",)
+_POSTING_FIELDS = ("payer STRING NOT NULL", "payee STRING NOT NULL", "amount DECIMAL(38, 2) NOT NULL")
+_EXACT = Context(prec=40)
 _CLIENTS = 3
-_PAUSE_S = 0.2
+_PAUSE_S = 0.1
+_FORBIDDEN_PAUSE_S = 0.3
+
+
+class _Transfer(NamedTuple):
+    key: str
+    payer: str
+    payee: str
+    amount: Decimal
+
+    @property
+    def posting(self) -> dict[str, Any]:
+        return {"payer": self.payer, "payee": self.payee, "amount": self.amount}
+
+    @property
+    def changes(self) -> dict[str, Decimal]:
+        return {self.payer: self.amount.copy_negate(), self.payee: self.amount}
+
+
+async def _if_unchanged(ledger: Ledger, transfer: _Transfer) -> None:
+    """Two reads, one after the other, and a transaction that relies on both."""
+    read = {name: await ledger.get(ACCOUNTS, name) for name in transfer.changes}
+    accounts = [
+        Put(ACCOUNTS, name, {"balance": _EXACT.add(read[name].data["balance"], change)})
+        for name, change in transfer.changes.items()
+    ]
+    await ledger.write(
+        [*accounts, Put(POSTINGS, transfer.key, transfer.posting)],
+        conditions=[Unchanged(ACCOUNTS, name) for name in read],
+        reads=read.values(),
+    )
+
+
+async def _in_steps(ledger: Ledger, transfer: _Transfer) -> None:
+    async def work(transaction: Transaction) -> None:
+        for name, change in transfer.changes.items():
+            account = await transaction.get(ACCOUNTS, name)
+            await transaction.put(ACCOUNTS, name, {"balance": _EXACT.add(account.data["balance"], change)})
+        await transaction.put(POSTINGS, transfer.key, transfer.posting)
+
+    await ledger.transact(work)
+
+
+async def _by_statements(ledger: Ledger, transfer: _Transfer) -> None:
+    """The cluster computes the balances."""
+
+    async def work(transaction: Transaction) -> None:
+        for name, change in transfer.changes.items():
+            await transaction.query(
+                "UPDATE accounts AS a BY id SET a.balance = a.balance + ? WHERE id = ?", change, name
+            )
+        await transaction.put(POSTINGS, transfer.key, transfer.posting)
+
+    await ledger.transact(work)
+
+
+_WAYS = (_if_unchanged, _in_steps, _by_statements)
+"""The ways to make a transfer. Each changes both balances and writes the posting, in one block."""
+
+
+async def _load_again(ledger: Ledger, done: _Transfer) -> None:
+    report = await ledger.bulk([BulkLine(done.key, done.posting)], table=POSTINGS)
+    if report.refused:
+        raise WriteOnceViolation(str(report.refusals))
+
+
+_FORBIDDEN: dict[str, Callable[[Ledger, _Transfer], Awaitable[object]]] = {
+    "overwrite a posting": lambda ledger, done: ledger.put(POSTINGS, done.key, done.posting | {"amount": 1}),
+    "delete a posting": lambda ledger, done: ledger.delete(POSTINGS, done.key),
+    "load a posting again": _load_again,
+    "UPDATE a posting": lambda ledger, done: ledger.query(
+        "UPDATE postings AS p BY id SET p.amount = 1 WHERE id = ?", done.key
+    ),
+    "DELETE a posting": lambda ledger, done: ledger.query(
+        "DELETE FROM postings AS p BY id WHERE id = ?", done.key
+    ),
+    "repeat a transfer": _in_steps,
+    "add a field": lambda ledger, done: ledger.put(POSTINGS, "unfit", done.posting | {"amont": "lots"}),
+    "omit the balance": lambda ledger, done: ledger.put(ACCOUNTS, done.payer, {}),
+    "store a text": lambda ledger, done: ledger.put(ACCOUNTS, done.payer, {"balance": "lots"}),
+    "split a cent": lambda ledger, done: ledger.put(ACCOUNTS, done.payer, {"balance": Decimal("1.005")}),
+    "overdraw": lambda ledger, done: ledger.put(ACCOUNTS, done.payer, {"balance": Decimal("-0.01")}),
+}
+"""Writes that must be refused, given an acknowledged transfer."""
+
+
+def _amount(cents: int) -> Decimal:
+    return _EXACT.scaleb(cents, -2)
 
 
 class Balances:
-    """Two reads, one after the other, and a transaction that relies on both."""
+    """Clients move the same money in all ways, while another one tries what the tables forbid."""
 
     name = "transfers by the SDK"
 
     def __init__(self, endpoints: Sequence[str], rng: random.Random) -> None:
         self._endpoints = endpoints
         self._rng = rng
+        self._numbers = itertools.count()
+        self._forbidden = itertools.cycle(_FORBIDDEN.items())
+        self._done: list[_Transfer] = []
+        self._refused: set[str] = set()
+        self._found: list[Anomaly] = []
         self.judged = 0
 
     async def work(self, stopped: asyncio.Event) -> None:
         async with Client(self._endpoints, token=TOKEN) as client:
-            await until(stopped, self._open(client))
+            ledger = client.ledger(_LEDGER)
+            await until(stopped, self._open(ledger))
+            acts = [(self._transfer, _PAUSE_S)] * _CLIENTS + [(self._try_forbidden, _FORBIDDEN_PAUSE_S)]
             async with asyncio.TaskGroup() as tasks:
-                for _ in range(_CLIENTS):
-                    tasks.create_task(self._transfers(client, stopped))
+                for act, pause_s in acts:
+                    tasks.create_task(again_and_again(stopped, partial(act, ledger), pause_s, self._rng))
 
-    async def _open(self, client: Client) -> None:
+    async def _open(self, ledger: Ledger) -> None:
         async with nodes_at(self._endpoints, self._rng) as nodes:
-            await nodes.create(_LEDGER, _TABLE)
+            await nodes.create(_LEDGER)
+        opened = [Put(ACCOUNTS, name, {"balance": _amount(cents)}) for name, cents in _OPENING_CENTS.items()]
         while True:
             with suppress(SteleError):
-                ledger = client.ledger(_LEDGER)
-                await ledger.write(
-                    [Put(_TABLE, account, {"balance": _OPENING_BALANCE}) for account in _ACCOUNTS],
-                    idempotency_key="opening",
-                )
+                await ledger.create_table(ACCOUNTS, _ACCOUNT_FIELDS)
+                await ledger.create_table(POSTINGS, _POSTING_FIELDS, closed=True, write_once=True)
+                await ledger.write(opened, idempotency_key="opening")
                 return
+            await asyncio.sleep(limits.POLL_S)
 
-    async def _transfers(self, client: Client, stopped: asyncio.Event) -> None:
-        while not stopped.is_set():
-            # Refused when another client was faster.
-            with suppress(SteleError):
-                await until(stopped, self._transfer(client))
-            await until(stopped, asyncio.sleep(self._rng.uniform(0, _PAUSE_S)))
+    async def _transfer(self, ledger: Ledger) -> None:
+        way, (payer, payee) = self._rng.choice(_WAYS), self._rng.sample(list(_OPENING_CENTS), 2)
+        cents = self._rng.randint(1, self._rng.choice((100, _OPENING_CENTS[payer])))
+        transfer = _Transfer(f"{way.__name__[1:]}-{next(self._numbers)}", payer, payee, _amount(cents))
+        # Another client was faster, or a fault has left the outcome open.
+        with suppress(SteleError):
+            try:
+                await way(ledger, transfer)
+            except (Invalid, WriteOnceViolation) as error:
+                self._refused.add(transfer.key)
+                if not (isinstance(error, ConstraintViolation) and error.rule == "balance_check"):
+                    self._found.append(Anomaly("only an overdraft is invalid", f"{transfer}: {error!r}"))
+            else:
+                self._done.append(transfer)
+                self.judged += 1
 
-    async def _transfer(self, client: Client) -> None:
-        ledger = client.ledger(_LEDGER)
-        names = self._rng.sample(_ACCOUNTS, 2)
-        payer, payee = [await ledger.get(_TABLE, name) for name in names]
-        amount = self._rng.randint(1, 50)
-        balances = payer.data["balance"] - amount, payee.data["balance"] + amount
-        await ledger.write(
-            [Put(_TABLE, name, {"balance": now}) for name, now in zip(names, balances, strict=True)],
-            conditions=[Unchanged(_TABLE, name) for name in names],
-            reads=[payer, payee],
-        )
-        self.judged += 1
+    async def _try_forbidden(self, ledger: Ledger) -> None:
+        if not self._done:
+            return
+        (what, write), done = next(self._forbidden), self._rng.choice(self._done)
+        # If a fault leaves the outcome open, the journal shows it.
+        with suppress(SteleError):
+            try:
+                await write(ledger, done)
+            except (ConstraintViolation, WriteOnceViolation):
+                self.judged += 1
+            except Invalid as error:
+                self._found.append(Anomaly("a refusal names the broken rule", f"{what}: {error!r}"))
+            else:
+                self._found.append(Anomaly("no forbidden write succeeds", f"{what}, after {done}"))
 
     async def judge(self) -> list[Anomaly]:
+        """Reads the ledger's journal."""
         if not self.judged:
-            return []
-        async with Client(self._endpoints, token=TOKEN) as client:
-            ledger = client.ledger(_LEDGER)
-            found = [(await ledger.get(_TABLE, account)).data["balance"] for account in _ACCOUNTS]
-        if sum(found) == _OPENING_BALANCE * len(_ACCOUNTS):
-            return []
-        return [Anomaly("money is neither made nor lost", f"balances {found} after {self.judged} transfers")]
+            return self._found
+        revisions = [
+            Revision(block["header"]["seq"], table, leaf["key"], leaf["version"], each.get("data"))
+            async for block in journal_of(self._endpoints[0], _LEDGER)
+            for each in block["revisions"]
+            if (table := (leaf := each["leaf"])["table"].partition("@")[0]) in (ACCOUNTS, POSTINGS)
+        ]
+        acknowledged = {each.key: each.posting | {"amount": str(each.amount)} for each in self._done}
+        return [
+            *self._found,
+            *postings.check(Journal(revisions), _OPENING_CENTS, acknowledged, self._refused),
+        ]

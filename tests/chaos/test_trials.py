@@ -34,7 +34,7 @@ LOAD_WITH_QUERIES_S = 40.0
 """A node's first query starts processes, which takes its time on a busy machine."""
 TRIALS: dict[type[Trial], str] = {
     Approvals: "approvals_forgotten",
-    Balances: "",
+    Balances: "write_once_forgotten",
     Consumers: "stream_goes_on_too_late",
     Heavy: "",
     Imports: "import_forgets_a_document",

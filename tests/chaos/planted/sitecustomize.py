@@ -189,6 +189,13 @@ def approvals_forgotten() -> None:
     approved._rule_refusal = lambda *of: None if next(calls) % 3 == 0 else refusal(*of)
 
 
+def write_once_forgotten() -> None:
+    """Every key counts as new."""
+    declared: Any = import_module("storage.apply.declared")
+    check = declared.check_revision
+    declared.check_revision = lambda *of, is_first: check(*of, is_first=True)
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio
