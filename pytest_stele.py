@@ -7,6 +7,7 @@ is used, and it is not part of `node`, whose import would hide a project's own m
 from __future__ import annotations
 
 import ctypes
+import json
 import os
 import signal
 import socket
@@ -62,20 +63,35 @@ def stele_ledger_name(stele_endpoint: str) -> Iterator[str]:
 
 
 @pytest.fixture
-def stele_blocking_ledger(stele_endpoint: str, stele_ledger_name: str) -> Iterator[BlockingLedger]:
+def stele_policy(stele_endpoint: str, stele_ledger_name: str) -> str:
+    """The text of a trust policy for the test's ledger: its log key and the node's key."""
+    from stele.client import BlockingClient
+
+    with BlockingClient(stele_endpoint) as client:
+        log_key = client.ledger(stele_ledger_name).info().verifier_key
+        node_key = client.keys().replicas[0].verifier_keys[0]
+    return f"log {log_key}\nwitness test {node_key}\nquorum test\n"
+
+
+@pytest.fixture
+def stele_blocking_ledger(
+    stele_endpoint: str, stele_ledger_name: str, stele_policy: str
+) -> Iterator[BlockingLedger]:
     """The test's ledger as a BlockingLedger that verifies its reads."""
     from stele.client import BlockingClient, TrustPolicy
 
-    with BlockingClient(stele_endpoint, trust=TrustPolicy.on_first_use()) as client:
+    with BlockingClient(stele_endpoint, trust=TrustPolicy.parse(stele_policy)) as client:
         yield client.ledger(stele_ledger_name)
 
 
 @_async_fixture
-async def stele_ledger(stele_endpoint: str, stele_ledger_name: str) -> AsyncIterator[Ledger]:
+async def stele_ledger(
+    stele_endpoint: str, stele_ledger_name: str, stele_policy: str
+) -> AsyncIterator[Ledger]:
     """The test's ledger as a Ledger that verifies its reads. Needs pytest-asyncio."""
     from stele.client import Client, TrustPolicy
 
-    async with Client(stele_endpoint, trust=TrustPolicy.on_first_use()) as client:
+    async with Client(stele_endpoint, trust=TrustPolicy.parse(stele_policy)) as client:
         yield client.ledger(stele_ledger_name)
 
 
@@ -147,9 +163,11 @@ def _wait_until_ready(process: subprocess.Popen[bytes], port: int) -> str | None
 
 
 def _is_ready(port: int) -> bool:
+    """Whether the node serves and has recorded its key, which policies name."""
     try:
         with closing(HTTPConnection(_HOST, port, timeout=5)) as connection:
-            connection.request("GET", "/readyz")
-            return connection.getresponse().status == 200
+            connection.request("GET", "/v1/cluster/keys")
+            response = connection.getresponse()
+            return response.status == 200 and bool(json.load(response)["replicas"])
     except (OSError, HTTPException):
         return False
