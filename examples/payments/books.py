@@ -1,0 +1,110 @@
+"""Double-entry books in one currency. The tables enforce the rules, for this program and any other."""
+
+from decimal import Decimal
+from typing import Any
+
+from stele.client import Ledger, NotFound, Transaction
+
+TABLES = (
+    # An external account stands for money outside, such as a bank. Only it may be negative.
+    """CREATE TABLE IF NOT EXISTS accounts (
+        balance DECIMAL(38, 2) NOT NULL,
+        external BOOL NOT NULL,
+        last_posting INT NOT NULL,
+        CONSTRAINT no_overdraft CHECK (balance >= 0 OR external = TRUE)
+    ) WITH (closed = TRUE)""",
+    # The key is the payment's reference, so a reference is used once.
+    """CREATE TABLE IF NOT EXISTS entries (
+        legs ARRAY<OBJECT<account STRING NOT NULL, amount DECIMAL(38, 2) NOT NULL> NOT NULL> NOT NULL,
+        CONSTRAINT balanced CHECK (SUM(legs[*].amount) = 0 AND LENGTH(legs) >= 2)
+    ) WITH (closed = TRUE, write_once = TRUE)""",
+    # A line of a statement. An account's postings are numbered in commit order; times could tie.
+    """CREATE TABLE IF NOT EXISTS postings (
+        account STRING NOT NULL,
+        number INT NOT NULL,
+        reference STRING NOT NULL,
+        amount DECIMAL(38, 2) NOT NULL,
+        balance DECIMAL(38, 2) NOT NULL
+    ) WITH (closed = TRUE, write_once = TRUE)""",
+)
+
+# The ledger adds: it never rounds, whereas Python's Decimal does beyond 28 digits.
+POST = """UPDATE accounts BY id SET balance = balance + ?, last_posting = last_posting + 1
+    WHERE id = ? RETURNING balance, last_posting"""
+
+STATEMENT = """SELECT number, reference, amount, balance FROM postings
+    WHERE account = ? AND number > ? ORDER BY number LIMIT ?"""
+
+
+class Refused(Exception):
+    """The payment or account breaks a rule. Nothing was written."""
+
+
+class AlreadyUsed(Refused):
+    """The reference or name belongs to another payment or account."""
+
+
+async def create_tables(ledger: Ledger) -> None:
+    """Create the missing tables and the index for statements."""
+    for table in TABLES:
+        await ledger.query(table)
+    await ledger.create_index("postings", "by_account", ["account", "number"])
+
+
+async def open_account(ledger: Ledger, name: str, *, external: bool = False) -> bool:
+    """Open an account; return False if it is already open. Raises AlreadyUsed."""
+
+    async def work(transaction: Transaction) -> bool:
+        if earlier := await _find(transaction, "accounts", name):
+            if earlier["external"] != external:
+                raise AlreadyUsed(f"{name} is another kind of account")
+            return False
+        await transaction.put("accounts", name, {"balance": 0, "external": external, "last_posting": 0})
+        return True
+
+    return await ledger.transact(work)
+
+
+async def transfer(ledger: Ledger, reference: str, payer: str, payee: str, amount: Decimal) -> bool:
+    """Book a payment; return False if it is already booked.
+
+    Raises Refused, and ConstraintViolation for an overdraft or a fraction of a cent.
+    """
+    if payer == payee or not amount.is_finite() or amount <= 0:
+        raise Refused("a payment needs two different accounts and a positive amount")
+    legs = [{"account": payer, "amount": amount.copy_negate()}, {"account": payee, "amount": amount}]
+
+    async def work(transaction: Transaction) -> bool:
+        if earlier := await _find(transaction, "entries", reference):
+            if earlier["legs"] != legs:
+                raise AlreadyUsed(f"{reference} is the reference of another payment")
+            return False
+        await transaction.put("entries", reference, {"legs": legs})
+        for leg in legs:
+            changed = await transaction.query(POST, leg["amount"], leg["account"])
+            if not changed:
+                raise Refused(f"there is no account {leg['account']}")
+            number, balance = changed[0]["last_posting"], changed[0]["balance"]
+            posting = {**leg, "number": number, "reference": reference, "balance": balance}
+            await transaction.put("postings", f"{leg['account']}:{number}", posting)
+        return True
+
+    return await ledger.transact(work)
+
+
+async def statement(ledger: Ledger, account: str, *, after: int, limit: int) -> list[dict[str, Any]]:
+    """The postings that follow number `after`, oldest first. Raises NotFound."""
+    await ledger.get("accounts", account)
+    return await ledger.query(STATEMENT, account, after, limit)
+
+
+async def receipt(ledger: Ledger, reference: str) -> bytes:
+    """The proof of a payment, for `stele verify`. Raises NotFound."""
+    return await ledger.receipt("entries", reference, version=0)
+
+
+async def _find(transaction: Transaction, table: str, key: str) -> dict[str, Any] | None:
+    try:
+        return (await transaction.get(table, key)).data
+    except NotFound:
+        return None
