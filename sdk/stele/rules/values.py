@@ -171,7 +171,7 @@ def _float(value: Any) -> int | float:
     number = _number(value)
     nearest = float(number)
     if not isfinite(nearest) or Decimal(repr(nearest)) != number:
-        raise Unfit("has more digits than a 64-bit float")
+        raise Unfit("has more digits than a 64-bit float: round it first")
     return int(nearest) if nearest.is_integer() and abs(nearest) <= INTEGER_MAX else nearest
 
 

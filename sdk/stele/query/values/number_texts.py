@@ -13,8 +13,8 @@ from stele.query.values.functions import EXTREMES
 from stele.query.values.model import Value
 
 COMPARED = (
-    "a text of digits is compared with a number, and never matches it: declare the field as DECIMAL with "
-    "ALTER TABLE, or write CAST(… AS DECIMAL)"
+    "a text of digits is compared with a number, and never matches it: give both one type, by "
+    "declaring the field as DECIMAL with ALTER TABLE, or with CAST(… AS DECIMAL)"
 )
 MISORDERED = (
     "these values are texts, whose characters are in another order than their numbers: declare the field as "
