@@ -32,6 +32,10 @@ class DemoFailed(Exception):
     """The demo cluster cannot run; the message says why."""
 
 
+class _Conflict(DemoFailed):
+    """The ledger's state refuses a request."""
+
+
 def run_demo(
     *,
     data: Path,
@@ -317,16 +321,29 @@ class DemoCluster:
         return False
 
     async def _make_ledger(self, session: aiohttp.ClientSession, with_sample: bool) -> str:
-        """Create the ledger and its table if they are missing; return its verifier key."""
+        """Create the ledger and its tables if they are missing; return its verifier key."""
         ledger_url = f"/v1/ledgers/{sample.LEDGER}"
         described = await self._until_done(session, "PUT", ledger_url)
         await self._until_done(session, "PUT", f"{ledger_url}/tables/{sample.TABLE}")
         if with_sample:
-            once = {"Idempotency-Key": sample.IDEMPOTENCY_KEY}
-            lines = b"".join(sample.lines())
-            if b'"error"' in await self._until_done(session, "POST", f"{ledger_url}/bulk", lines, once):
-                _say("the sample ledger refuses to load the sample again, and keeps its documents")
+            await self._load(session, sample.lines(), sample.IDEMPOTENCY_KEY)
+            await self._add_declared_tables(session)
         return str(json.loads(described)["verifier_key"])
+
+    async def _add_declared_tables(self, session: aiohttp.ClientSession) -> None:
+        try:
+            for table, declaration in sample.DECLARED_TABLES.items():
+                path = f"/v1/ledgers/{sample.LEDGER}/tables/{table}"
+                await self._until_done(session, "PUT", path, json.dumps(declaration).encode())
+        except _Conflict as error:  # The user has changed or dropped a table, or has one of that name.
+            _say(f"the sample ledger keeps its tables as they are: {error}")
+        else:
+            await self._load(session, sample.declared_lines(), sample.DECLARED_IDEMPOTENCY_KEY)
+
+    async def _load(self, session: aiohttp.ClientSession, lines: Iterator[bytes], key: str) -> None:
+        path, once = f"/v1/ledgers/{sample.LEDGER}/bulk", {"Idempotency-Key": key}
+        if b'"error"' in await self._until_done(session, "POST", path, b"".join(lines), once):
+            _say("the sample ledger refuses to load the sample again, and keeps its documents")
 
     async def _write_policy(self, session: aiohttp.ClientSession, verifier_key: str) -> None:
         """Write a trust policy for the sample ledger: the log key, a majority of voters."""
@@ -368,7 +385,8 @@ class DemoCluster:
                 if response.status < 300 and b'"retryable":true' not in answer:
                     return answer
                 if response.status not in (200, 503):
-                    raise DemoFailed(f"{method} {path} was answered {response.status}: {answer.decode()}")
+                    failure = _Conflict if response.status == 409 else DemoFailed
+                    raise failure(f"{method} {path} was answered {response.status}: {answer.decode()}")
             await asyncio.sleep(0.1)
 
 

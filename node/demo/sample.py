@@ -1,12 +1,16 @@
 """The sample ledger of the demo: a fictitious vehicle registry.
 
 Its content is always the same. Every vehicle is registered, and some are sold, which gives them a history.
+Declared tables have the price of each sale, and each owner's totals. `vehicles` accepts any document.
 """
 
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from collections.abc import Iterator
+from datetime import date, timedelta
+from decimal import Decimal
 
 import msgspec
 
@@ -14,6 +18,28 @@ LEDGER = "sample"
 TABLE = "vehicles"
 IDEMPOTENCY_KEY = "stele-demo-sample-1"
 
+DECLARED_TABLES = {
+    "sales": {
+        "fields": [
+            "vin STRING NOT NULL",
+            "seller STRING NOT NULL",
+            "buyer STRING NOT NULL",
+            "price DECIMAL(12, 2) NOT NULL CHECK (price > 0)",
+            "sold DATE NOT NULL",
+        ],
+        "closed": True,
+        "write_once": True,
+    },
+    "owners": {
+        "fields": [
+            "spent DECIMAL(14, 2) NOT NULL CHECK (spent >= 0)",
+            "earned DECIMAL(14, 2) NOT NULL CHECK (earned >= 0)",
+        ]
+    },
+}
+DECLARED_IDEMPOTENCY_KEY = "stele-demo-sample-declared-1"
+
+_FIRST_SALE = date(2026, 1, 5)
 _VEHICLES = 200
 _SALES = 150
 _SEED = 1886  # the year of Benz's patent
@@ -72,19 +98,39 @@ def lines() -> Iterator[bytes]:
             "owner": _person(chance),
             "mileage_km": chance.randrange(10, 240_000),
         }
-        yield _line(vin, vehicles[vin])
+        yield _line(TABLE, vin, vehicles[vin])
     for number in range(_SALES):
         vin = FIRST_VIN if number % 50 == 0 else chance.choice(tuple(vehicles))
         sold = vehicles[vin]
         mileage = sold["mileage_km"]
         driven = chance.randrange(500, 30_000)
         vehicles[vin] = {**sold, "owner": _person(chance), "mileage_km": int(str(mileage)) + driven}
-        yield _line(vin, vehicles[vin])
+        yield _line(TABLE, vin, vehicles[vin])
+
+
+def declared_lines() -> Iterator[bytes]:
+    """The NDJSON for the declared tables: each sale of `lines`, then each owner's totals."""
+    chance = random.Random(_SEED)
+    owners: dict[str, str] = {}
+    totals: dict[str, dict[str, Decimal]] = defaultdict(lambda: {"spent": Decimal(0), "earned": Decimal(0)})
+    for number, line in enumerate(lines(), start=1 - _VEHICLES):
+        vehicle = msgspec.json.decode(line)["data"]
+        vin, buyer = vehicle["vin"], vehicle["owner"]
+        if seller := owners.get(vin):
+            price = Decimal(chance.randrange(80_000, 6_000_000)).scaleb(-2)
+            sold = _FIRST_SALE + timedelta(days=number - 1)
+            sale = {"vin": vin, "seller": seller, "buyer": buyer, "price": price, "sold": sold}
+            yield _line("sales", f"{number:04}", sale)
+            totals[buyer]["spent"] += price
+            totals[seller]["earned"] += price
+        owners[vin] = buyer
+    for name, total in totals.items():
+        yield _line("owners", name, total)
 
 
 def _person(chance: random.Random) -> str:
     return f"{chance.choice(_GIVEN_NAMES)} {chance.choice(_FAMILY_NAMES)}"
 
 
-def _line(vin: str, vehicle: dict[str, object]) -> bytes:
-    return msgspec.json.encode({"table": TABLE, "key": vin, "data": vehicle}) + b"\n"
+def _line(table: str, key: str, data: object) -> bytes:
+    return msgspec.json.encode({"table": table, "key": key, "data": data}) + b"\n"

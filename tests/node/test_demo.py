@@ -16,6 +16,7 @@ import pytest
 
 from node.demo import sample
 from node.trust.keys.signing_keys import load_log_keys
+from stele.client import BlockingClient, WriteOnceViolation
 from tests.node.served import STARTED_WITHIN_S
 from tests.node.test_config import steled
 from tests.ports import free_demo_port
@@ -117,6 +118,22 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
     node_pid = demo.node_pid
     demo.signal(signal.SIGKILL)
     eventually(lambda: not alive(node_pid), "the node outlived its supervisor")
+
+
+def test_the_sample_has_exact_amounts_and_keeps_what_a_user_did_to_its_tables(demo: Demo) -> None:
+    with BlockingClient(demo.start()["nodes"][0]["http"]) as client:
+        ledger = client.ledger(sample.LEDGER)
+        prices = [each.data["price"] for each in ledger.scan("sales")]
+        assert len(prices) == 150
+        totals = ledger.query("SELECT SUM(spent) AS spent, SUM(earned) AS earned FROM owners")
+        assert totals == [{"spent": sum(prices), "earned": sum(prices)}]
+        with pytest.raises(WriteOnceViolation):
+            ledger.delete("sales", "0001")
+        ledger.drop_table("sales")
+        demo.signal(signal.SIGTERM)
+        demo.start()
+        active = ledger.query("SELECT VALUE name FROM information_schema.user_tables WHERE status = 'ACTIVE'")
+        assert sorted(active) == ["owners", "vehicles"]
 
 
 def test_a_port_in_use_and_a_directory_in_use_are_said_clearly(
