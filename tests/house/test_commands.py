@@ -20,10 +20,12 @@ import pytest
 
 from tests.cluster.cluster import Cluster
 from tests.house.tree import ROOT, relative
+from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
 
 BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 SHOWN_PORT = 7400
+SHOWN_SERVICE_PORT = 8080
 RAFT_PORT_OFFSET = 100
 NODES = 3
 SHOWN_NODES = 5
@@ -87,6 +89,9 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
             script = re.sub(rf"\b{shown}\b", str(real), script)
     if "softhsm2-util" in script and shutil.which("softhsm2-util") is None:
         pytest.skip("needs Debian's package softhsm2")
+    if "examples/" in script:
+        shutil.copytree(ROOT / "examples", tmp_path / "examples", dirs_exist_ok=True)
+        script = re.sub(rf"\b{SHOWN_SERVICE_PORT}\b", str(free_port()), script)
     if "exports/dmv" in script:
         write_sample(tmp_path / "exports")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"

@@ -13,10 +13,13 @@ DOCUMENTS = [
     ROOT / "CONTRIBUTING.md",
     ROOT / "deploy" / "README.md",
     ROOT / "sdk" / "README.md",
+    ROOT / "examples" / "payments" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)(#[^)]*)?\)")
-NAMED_FILE = re.compile(r"`((?:sdk|storage|consensus|node|bench|tests|deploy|docs)/[\w./-]*\w\.\w+)`")
+NAMED_FILE = re.compile(
+    r"`((?:sdk|storage|consensus|node|bench|tests|deploy|docs|examples)/[\w./-]*\w\.\w+)`"
+)
 TARGET = re.compile(r"`make ([a-z-]+)")
 
 
