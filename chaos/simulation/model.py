@@ -6,12 +6,14 @@ in order; every node's outcomes and every read are compared with it.
 
 from __future__ import annotations
 
-import json
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from decimal import Context
+from fractions import Fraction
+from typing import TypeAlias
 
 from chaos.simulation import approvals
+from chaos.simulation.declared import fits, indexed, key_type
 from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
 from stele.format.expiring_key import expires_at
@@ -22,6 +24,7 @@ from storage.commands import (
     Command,
     Condition,
     CorrectTime,
+    CreateDeclaredTable,
     CreateIndex,
     CreateLedger,
     CreateTable,
@@ -48,6 +51,7 @@ from storage.commands import (
     SignApproval,
     Transact,
     UndropTable,
+    UndropWithIndexes,
 )
 from storage.index.encoding import encode
 from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION
@@ -60,7 +64,7 @@ class Model:
     """All ledgers after the entries applied so far, and every document as of any of them."""
 
     def __init__(self) -> None:
-        self._ledgers: dict[str, Ledger] = {}
+        self.ledgers: dict[str, Ledger] = {}
         self._history: dict[Place, tuple[list[int], list[Shown | None]]] = {}
         self.index = 0
         self.is_strict = False
@@ -86,7 +90,7 @@ class Model:
 
     def _command(self, command: Command) -> Answer:
         name = command.ledger
-        ledger = self._ledgers.get(name)
+        ledger = self.ledgers.get(name)
         match command:
             case RequireVersion():
                 self.is_strict |= command.version >= STRICT_VERSION
@@ -94,7 +98,7 @@ class Model:
                 return Answer("unchanged")
             case CreateLedger():
                 if ledger is None:
-                    self._ledgers[name] = Ledger(command.id, command.deletion_protection, self._at)
+                    self.ledgers[name] = Ledger(command.id, command.deletion_protection, self._at)
                 return Answer("created" if ledger is None else "unchanged")
             case _ if ledger is None:
                 return Answer("ledger-unknown")
@@ -147,7 +151,7 @@ class Model:
             case Import() | Replay() | SeparateCopies():
                 raise ValueError("no simulated history imports a ledger or recovers a cluster")
             case DeclareTable():
-                raise ValueError("no simulated history declares a table")
+                return self._declare_table(ledger, command)
 
     def _correct_time(self, ledger: Ledger) -> Answer:
         """Forgets times that are more than a minute ahead."""
@@ -200,7 +204,7 @@ class Model:
             return Answer("retained")
         for table in ledger.tables:
             self._hide(name, table, ledger)
-        del self._ledgers[name]
+        del self.ledgers[name]
         return Answer("unchanged")
 
     def _hide(self, name: str, table: str, ledger: Ledger) -> None:
@@ -211,11 +215,40 @@ class Model:
         table = ledger.tables.get(command.table)
         if table is not None and table.active:
             return Answer("table-exists")
+        if table is not None and table.write_once_seq is not None:
+            return Answer("write-once")
         if table is not None and table.rules.holds:
             return Answer("held")
         if table is not None:
             ledger.replaced.append((command.table, table))
-        ledger.tables[command.table] = Table(created_seq=ledger.size)
+        ledger.tables[command.table] = table = Table(created_seq=ledger.size)
+        if isinstance(command, CreateDeclaredTable):
+            table.declaration = command.declaration
+            table.write_once_seq = ledger.size if command.write_once else None
+        return self._catalogue_block(ledger, command.table)
+
+    def _declare_table(self, ledger: Ledger, command: DeclareTable) -> Answer:
+        refused = table_refusal(ledger, command.table)
+        if refused:
+            return Answer(refused)
+        table = ledger.tables[command.table]
+        if command.table_id not in ("", f"{command.table}@{table.created_seq}"):
+            return Answer("table-dropped")
+        before, was_write_once = table.declaration, table.write_once_seq is not None
+        if (command.declaration, command.write_once) == (before, was_write_once):
+            return Answer("unchanged")
+        if command.replaced != before or (
+            command.checked_seq is not None and command.checked_seq < table.last_seq
+        ):
+            return Answer("condition-failed")
+        if was_write_once and not command.write_once:
+            return Answer("write-once")
+        table.declaration = command.declaration
+        if command.write_once and not was_write_once:
+            table.write_once_seq = ledger.size
+        for index in table.indexes.values():
+            if not index.failed and key_type(before, index.field) != key_type(table.declaration, index.field):
+                index.ready_seq, index.failed = ledger.size, _is_violated(table, index, table.live())
         return self._catalogue_block(ledger, command.table)
 
     def _drop_table(self, ledger: Ledger, command: DropTable) -> Answer:
@@ -230,7 +263,7 @@ class Model:
             return Answer("approval-required")
         self._hide(command.ledger, command.table, ledger)
         table.active = False
-        table.indexes = {}
+        table.indexes_at_drop, table.indexes = table.indexes, {}
         return self._catalogue_block(ledger, command.table)
 
     def _undrop_table(self, ledger: Ledger, command: UndropTable) -> Answer:
@@ -244,7 +277,10 @@ class Model:
                 payload = b"" if document.version in document.erased else document.payload
                 self._show((command.ledger, command.table, key), Shown(document.version, payload))
         table.active = True
-        return self._catalogue_block(ledger, command.table)
+        answer = self._catalogue_block(ledger, command.table)
+        for index in command.indexes if isinstance(command, UndropWithIndexes) else ():
+            self._create_index(ledger, index)
+        return answer
 
     def _create_index(self, ledger: Ledger, command: CreateIndex) -> Answer:
         refused = table_refusal(ledger, command.table)
@@ -253,8 +289,8 @@ class Model:
         table = ledger.tables[command.table]
         if command.index in table.indexes:
             return Answer("index-exists")
-        index = Index(ledger.size, command.fields[0], command.unique)
-        index.failed = index.unique and _has_duplicates(index, _live(table))
+        index = Index(ledger.size, command.fields[0], command.unique, ready_seq=ledger.size)
+        index.failed = _is_violated(table, index, table.live())
         table.indexes[command.index] = index
         return self._catalogue_block(ledger, command.table)
 
@@ -458,7 +494,20 @@ def _refusal(ledger: Ledger, command: Transact) -> str:
         )
         if refused:
             return refused
-    return _delete_refusal(ledger, command.operations)
+    return _declared_refusal(ledger, command.operations) or _delete_refusal(ledger, command.operations)
+
+
+def _declared_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
+    for at, operation in enumerate(operations):
+        table = ledger.tables[operation.table]
+        is_used = operation.key in table.documents or any(
+            (each.table, each.key) == (operation.table, operation.key) for each in operations[:at]
+        )
+        if table.write_once_seq is not None and (is_used or operation.op == "delete"):
+            return "write-once"
+        if operation.op == "put" and not fits(table.declaration, operation.payload):
+            return "constraint-violation"
+    return ""
 
 
 def _condition_refusal(table: Table, condition: Condition, read_at: int) -> str:
@@ -495,34 +544,24 @@ def _delete_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
     return ""
 
 
-def _live(table: Table) -> dict[str, bytes]:
-    """The contents of the table's live documents."""
-    return {
-        key: each.payload
-        for key, each in table.documents.items()
-        if each.payload is not None and each.erased_seq < 0
-    }
-
-
-def _has_duplicates(index: Index, documents: dict[str, bytes]) -> bool:
-    values: list[Any] = [json.loads(payload).get(index.field) for payload in documents.values()]
+def _is_violated(table: Table, index: Index, documents: dict[str, bytes]) -> bool:
+    """Whether the index is unique, and two of these documents have the same value in it."""
+    values = [indexed(table.declaration, index.field, payload) for payload in documents.values()]
     known = [each for each in values if each is not None]
-    return len(set(known)) < len(known)
+    return index.unique and len(set(known)) < len(known)
 
 
 def _unique_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
     """Checks unique indexes against the state after the whole transaction."""
     for name in {operation.table for operation in operations}:
         table = ledger.tables[name]
-        left = _live(table)
+        left = table.live()
         for operation in operations:
             if operation.table == name and operation.op == "put":
                 left[operation.key] = operation.payload
             elif operation.table == name:
                 left.pop(operation.key, None)
-        if any(
-            each.unique and not each.failed and _has_duplicates(each, left) for each in table.indexes.values()
-        ):
+        if any(not each.failed and _is_violated(table, each, left) for each in table.indexes.values()):
             return "unique-violation"
     return ""
 
@@ -533,7 +572,7 @@ def _index_refusal(table: Table, condition: Condition, name: str, read_at: int) 
         return "condition-failed"
     if table.last_seq <= read_at:
         return ""
-    if read_at < index.created_seq:
+    if read_at < index.ready_seq:
         return "read-too-old"
     changes = [each for each in table.changes if each.seq > read_at]
     return "condition-failed" if any(_is_in_range(table, index, condition, each) for each in changes) else ""
@@ -552,7 +591,10 @@ def _is_in_range(table: Table, index: Index, condition: Condition, change: Chang
         payload = None if version < 0 or erased_seq is not None else document.payloads[version]
         if payload is None:
             continue
-        values = encode([json.loads(payload).get(index.field)])
+        value = indexed(table.declaration, index.field, payload)
+        if isinstance(value, Fraction):
+            value = Context(prec=38).divide(value.numerator, value.denominator)
+        values = encode([value])
         if condition.low <= values and (not condition.high or values < condition.high):
             return True
     return False

@@ -2,7 +2,7 @@
 
 Of Raft (thesis figure 3.2): election safety, log matching, leader completeness, state machine safety. Of
 Stele: an acknowledged entry is never lost, every replica writes the same bytes, an outcome is what the model
-says, an idempotency key makes one revision, a strong read is linearizable.
+says and so is every index, an idempotency key makes one revision, a strong read is linearizable.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple, TypeAlias
 
+from chaos.simulation.contents import check_contents
 from chaos.simulation.disk import Row, SimulatedDisk
 from chaos.simulation.evidence import Evidence
 from chaos.simulation.model import Model, Place
@@ -247,7 +248,7 @@ class Promises:
         if expected is None:
             expected = self.model.apply(index, group)
         for command, outcome, wanted in zip(group.commands, outcomes, expected, strict=True):
-            if _answer(outcome) != wanted:
+            if answer_of(outcome) != wanted:
                 raise Violation(f"entry {index}: {outcome}, but the model says {wanted}")
             if isinstance(command, DropLedger) and isinstance(outcome, LedgerChanged):
                 # A ledger that is created again with this name does not know the former one's keys.
@@ -308,6 +309,7 @@ class Promises:
             self._check_past(LedgerMachine(disk))
             if state.last_applied < self.shown_index:
                 raise Violation(f"{state.node_id} never applied entry {self.shown_index}, which was shown")
+        check_contents(self.model, LedgerMachine(disks[0]))
         for index, payload in self.acknowledged:
             if self.applied[index].payload != payload:
                 raise Violation(f"entry {index} was acknowledged and is lost")
@@ -326,7 +328,8 @@ def _rows_of_a_start(disk: SimulatedDisk) -> dict[bytes, bytes]:
     return {key: row for key, row in disk.scan(*keys.EVERYTHING) if not key.startswith(written)}
 
 
-def _answer(outcome: Outcome) -> Answer:
+def answer_of(outcome: Outcome) -> Answer:
+    """An outcome as the model states it."""
     if isinstance(outcome, Committed):
         return Answer("committed", outcome.seq, outcome.versions, outcome.repeated, outcome.at)
     if isinstance(outcome, LedgerChanged):

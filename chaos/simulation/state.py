@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from chaos.simulation.rules import Request, Rules
+from stele.rules.declaration import Declaration
 
 
 class Answer(NamedTuple):
@@ -58,6 +59,8 @@ class Index:
     created_seq: int
     field: str
     unique: bool
+    ready_seq: int
+    """The block that built it last."""
     failed: bool = False
 
 
@@ -77,7 +80,18 @@ class Table:
     rules: Rules = field(default_factory=Rules)
     documents: dict[str, Document] = field(default_factory=dict)
     indexes: dict[str, Index] = field(default_factory=dict)
+    indexes_at_drop: dict[str, Index] = field(default_factory=dict)
     changes: list[Change] = field(default_factory=list)
+    declaration: Declaration | None = None
+    write_once_seq: int | None = None
+
+    def live(self) -> dict[str, bytes]:
+        """The contents of the live documents."""
+        return {
+            key: each.payload
+            for key, each in self.documents.items()
+            if each.payload is not None and each.erased_seq < 0
+        }
 
 
 @dataclass(slots=True)

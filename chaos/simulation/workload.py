@@ -51,8 +51,6 @@ LEDGERS = ("alpha", "beta")
 _PASSING_LEDGER = "gamma"
 TABLES = ("cars", "people")
 _DOCUMENTS = ("a", "b", "c1", "c2")
-# By name: the field, and whether it is unique.
-_INDEXES = {"by_n": ("n", False), "by_mark": ("mark", True)}
 _MARKS = 12
 _FIRST_EXPIRY = date(1980, 1, 1)
 RULED = LEDGERS[-1]
@@ -71,6 +69,10 @@ Make: TypeAlias = Callable[[Stamps], Sequence[Command]]
 
 class Workload:
     """All requests of one history. `learn` and `saw` keep what conditions refer to."""
+
+    tables: tuple[str, ...] = TABLES
+    indexes: tuple[tuple[str, str, bool], ...] = (("by_n", "n", False), ("by_mark", "mark", True))
+    """Of each its name, its field, and whether it is unique."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -131,7 +133,7 @@ class Workload:
             at = stamps.now_us()
             ledger_id, tx = stamps.ledger_id(), stamps.transaction_id(at)
             create = CreateLedger(name, ledger_id, tx, at, "simulation", protected)
-            return [create, *(_create_table(name, table, stamps) for table in TABLES)]
+            return [create, *(self._create_table(name, table, stamps) for table in self.tables)]
 
         return make
 
@@ -139,7 +141,7 @@ class Workload:
         ledger, table, _ = self.place()
         kind, created_seq = self._rng.random(), self._rng.randrange(1, 5)
         if kind < 0.5:
-            return lambda stamps: [_create_table(ledger, table, stamps)]
+            return lambda stamps: [self._create_table(ledger, table, stamps)]
 
         def undrop(stamps: Stamps) -> Sequence[Command]:
             at, table_id = stamps.now_us(), f"{table}@{created_seq}"
@@ -157,8 +159,7 @@ class Workload:
 
     def _change_of_index(self) -> Make:
         ledger, table, _ = self.place()
-        name = self._rng.choice(tuple(_INDEXES))
-        field, unique = _INDEXES[name]
+        name, field, unique = self._rng.choice(self.indexes)
         kind, created_seq = self._rng.random(), self._rng.randrange(20)
 
         def make(stamps: Stamps) -> Sequence[Command]:
@@ -355,7 +356,6 @@ class Workload:
         self._keys.append((ledger, key, digest))
         return key, digest
 
-
-def _create_table(ledger: str, table: str, stamps: Stamps) -> CreateTable:
-    at = stamps.now_us()
-    return CreateTable(ledger, table, stamps.transaction_id(at), at, "simulation", stamps.salt())
+    def _create_table(self, ledger: str, table: str, stamps: Stamps) -> CreateTable:
+        at = stamps.now_us()
+        return CreateTable(ledger, table, stamps.transaction_id(at), at, "simulation", stamps.salt())

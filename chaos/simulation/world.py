@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from chaos.simulation.client import Client
+from chaos.simulation.declared_workload import DeclaredWorkload
 from chaos.simulation.evidence import Evidence
 from chaos.simulation.faults import (
     CLOCK_RATES,
@@ -34,6 +35,8 @@ _RECOVERY_S_MAX = 20.0
 _RESTART_S_MIN = 0.005
 _GREETING_S_MAX = 0.05
 _LOST_S_MAX = 0.1
+_DECLARED_ONE_IN = 6
+"""Seeds with declared and write-once tables. These refuse more, so other rules are reached less often."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,7 @@ class World:
         self.scheduler = Scheduler(seed, sink)
         rng = self.scheduler.rng
         self.weather = weather or Weather.drawn(rng)
+        self._is_declared = seed % _DECLARED_ONE_IN == 1
         self.limits = small_limits(rng) | small_storage_limits(seed)
         self.upgraded_s = upgraded_s(seed, self.weather.seconds)
         settings = f"{self.weather} {self.limits} upgraded_s={self.upgraded_s}"
@@ -119,7 +123,8 @@ class World:
         Raises Violation.
         """
         self.start()
-        workload = Workload(self.scheduler.rng)
+        rng = self.scheduler.rng
+        workload = DeclaredWorkload(rng, self.promises.model) if self._is_declared else Workload(rng)
         weather = self.weather
         clients = [
             Client(f"client{number}", self, workload, weather, reads_only=number >= weather.writers)
