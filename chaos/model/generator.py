@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from urllib.parse import quote
 
+from chaos.model.declared import FIELDS
 from chaos.model.exchange import Answer
 from chaos.model.queries import READS, WRITES
 from chaos.model.script import Step
@@ -64,6 +65,7 @@ ODD_VALUES = (
     '"<x*1048568>"',
     '"<x*1048569>"',
 )
+AMOUNTS = ("0", "9.5", '"25.100"', '"<9*36>.99"', "null", '"1<0*36>"', "9.505", "-0.01", '"lots"', "true")
 LIMITS = ("1", "2", "3", "1000")
 ODD_PARAMETERS = (
     "limit=0",
@@ -98,6 +100,7 @@ class Generator:
             self._delete_ledger: 2,
             self._get_ledger: 1,
             self._put_table: 8,
+            self._patch_table: 1,
             self._delete_table: 3,
             self._get_table: 2,
             self._index: 4,
@@ -120,11 +123,13 @@ class Generator:
 
     def next(self) -> Step:
         """Generates the next request; numbers start at 1."""
-        opening = ("/v1/ledgers/a", "/v1/ledgers/a/tables/t")
         number = len(self._steps) + 1
-        step = (
-            Step(0, "PUT", opening[number - 1]) if number <= len(opening) else self._rng.choice(self._acts)()
-        )
+        if number == 1:
+            step = Step(0, "PUT", "/v1/ledgers/a")
+        elif number == 2:
+            step = Step(0, "PUT", "/v1/ledgers/a/tables/t", body=self._declaration())
+        else:
+            step = self._rng.choice(self._acts)()
         self._steps.append(replace(step, number=number))
         return self._steps[-1]
 
@@ -163,10 +168,18 @@ class Generator:
 
     def _data(self) -> str:
         """The JSON text of a document."""
+        if self._one_in(5):
+            return f'{{"amount":{self._rng.choice(AMOUNTS)},"n":{self._rng.choice(NUMBERS)}}}'
         number = self._pick(NUMBERS, ODD_NUMBERS)
         return self._rng.choice(('{"n":%s}', '{"n":%s}', '{"v":%s}')) % (
             number if self._one_in(2) else self._pick(VALUES, ODD_VALUES)
         )
+
+    def _declaration(self) -> str:
+        """The settings of a new table. Write-once is rare, because it refuses most requests."""
+        wanted = {"fields": self._one_in(2) and FIELDS, "write_once": self._one_in(8)}
+        given = {name: value for name, value in wanted.items() if value}
+        return json.dumps(given) if given else ""
 
     def _query(self, *choices: str) -> str:
         chosen = [each for each in choices if self._one_in(3)]
@@ -221,7 +234,10 @@ class Generator:
         return Step(0, "GET", self._ledger() + usage + self._query(f"min_seq={self._seq()}"))
 
     def _put_table(self) -> Step:
-        return Step(0, "PUT", self._table() + self._query(self._id()))
+        return Step(0, "PUT", self._table() + self._query(self._id()), body=self._declaration())
+
+    def _patch_table(self) -> Step:
+        return Step(0, "PATCH", self._table(), body=json.dumps({"write_once": self._one_in(2)}))
 
     def _delete_table(self) -> Step:
         headers = (("Idempotency-Key", "drop"),) if self._one_in(8) else ()

@@ -14,6 +14,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from chaos.model import texts
+from chaos.model.declared import Declared, read_declared
 from chaos.model.exchange import Answer, Request, Wrong
 from chaos.model.indexes import Index, is_index
 from chaos.model.rules import Rules, is_retention
@@ -28,13 +29,13 @@ STATUS = {
     "index-unknown": 404,
     **dict.fromkeys(("ledger-replaced", "deletion-protected", "condition-failed", "already-erased"), 409),
     **dict.fromkeys(("unique-violation", "index-exists", "held", "retained", "rule-refused"), 409),
-    "approval-required": 409,
+    **dict.fromkeys(("approval-required", "write-once"), 409),
     "hold-unknown": 404,
     **dict.fromkeys(("gone", "erased", "table-dropped"), 410),
     "version-mismatch": 412,
     "body-too-large": 413,
     **dict.fromkeys(("invalid-field", "idempotency-key-reused", "index-value-too-large"), 422),
-    "query-invalid": 422,
+    **dict.fromkeys(("query-invalid", "constraint-violation"), 422),
 }
 """The problems that a healthy cluster returns, with their status."""
 
@@ -70,6 +71,7 @@ class Table:
     """The newest block that erased a document of this table."""
     indexes: dict[str, Index] = field(default_factory=dict)
     rules: Rules = field(default_factory=Rules)
+    declared: Declared = field(default_factory=Declared)
 
     @property
     def id(self) -> str:
@@ -80,11 +82,13 @@ class Table:
         return next((each for each in reversed(self.documents.get(key, [])) if each.seq <= seq), None)
 
     def forbids(self, changes: dict[str, Any]) -> set[str]:
-        """The problems that indexes and approval rules have with these changes; None deletes a document."""
+        """The problems that indexes, declaration and rules have with these changes; None deletes."""
         newest = {key: revisions[-1] for key, revisions in self.documents.items()}
         documents = {key: each.data for key, each in newest.items() if each.erased is None} | changes
         left = {key: data for key, data in documents.items() if data is not None}
         found = {each.forbids(left, same) for each in self.indexes.values() if not each.failed} - {""}
+        for key, data in changes.items():
+            found |= self.declared.forbids(data, is_first=key not in self.documents)
         return found | self.rules.forbid(*("delete" if data is None else "put" for data in changes.values()))
 
     def changed_since(self, seq: int) -> list[str]:
@@ -153,7 +157,7 @@ class Ledger:
     def write(self, table: Table, key: str, data: Any, seq: int) -> int:
         """Adds a revision and returns its version."""
         revisions = table.documents.setdefault(key, [])
-        revisions.append(Revision(table, key, len(revisions), seq, data))
+        revisions.append(Revision(table, key, len(revisions), seq, table.declared.stored(data)))
         return len(revisions) - 1
 
 
@@ -302,6 +306,8 @@ class Model:
                 self._list_tables(case, name)
             case "PUT", name, "tables", table:
                 self._put_table(case, name, table)
+            case "PATCH", name, "tables", table:
+                self._patch_table(case, name, table)
             case "GET", name, "tables", table:
                 self._get_table(case, name, table)
             case "DELETE", name, "tables", table:
@@ -458,21 +464,43 @@ class Model:
         ledger = self._ledger(case, name)
         if not is_name(table_name):
             case.refuse("invalid-name")
-        if case.request.body and case.body(64 << 10) not in (None, {}, {"indexes": []}):
+        wanted = read_declared((case.body(64 << 10) if case.request.body else None) or {})
+        if wanted is None:
             case.refuse("invalid-field")
         table = None if ledger is None else ledger.table(table_name)
         if table and table.dropped is not None and table.rules.holds:
             case.refuse("held")
-        if case.refused() or ledger is None:
+        if table and table.dropped is not None and table.rules.keep_days and table.documents:
+            case.refuse("retained")
+        if table and table.dropped is not None and table.declared.write_once:
+            case.refuse("write-once")
+        if table and table.dropped is None and wanted and not table.declared.satisfies(wanted):
+            case.refuse("condition-failed")
+        if case.refused() or ledger is None or wanted is None:
             return
         if table is None or table.dropped is not None:
             seq = case.expect(name=table_name, state="active")["created_seq"]
             ledger.block(seq)
-            table = Table(table_name, seq)
+            table = Table(table_name, seq, declared=wanted)
             ledger.tables.append(table)
             if case.answer.status != 201:
                 raise Wrong("a new table is 201")
         case.expect(**_described(table, ledger.last))
+
+    def _patch_table(self, case: Case, name: str, table_name: str) -> None:
+        """Switches write-once on, or tries to switch it off."""
+        case.parameters()
+        ledger = self._ledger(case, name)
+        table = self._table(case, ledger, table_name)
+        wanted = case.body(64 << 10)["write_once"]
+        if table and table.declared.write_once and not wanted:
+            case.refuse("write-once")
+        if case.refused() or ledger is None or table is None:
+            return
+        table.declared.write_once = wanted
+        self._catch_up(ledger)
+        if ("write_once_seq" in case.expect(**_described(table, ledger.last))) != wanted:
+            raise Wrong("exactly the write-once tables have write_once_seq")
 
     def _get_usage(self, case: Case, name: str) -> None:
         ledger = self._ledger(case, name)
@@ -512,7 +540,7 @@ class Model:
         tables = [ledger.table(each, seq) for each in shown]
         same_page(
             [{**_described(each, seq), "indexes": _indexes_now(each)} for each in tables if each],
-            [{**each, "indexes": [index["name"] for index in each["indexes"]]} for each in found["tables"]],
+            [_listed(each) for each in found["tables"]],
             int(case.query.get("limit", 1000)),
         )
 
@@ -1001,10 +1029,13 @@ class Model:
             live[place] = each["op"] == "put"
 
     def _allowed(self, case: Case, ledger: Ledger, operations: Sequence[dict[str, Any]]) -> None:
-        """Checks the combined result of all operations against the indexes."""
+        """Checks each operation against the declaration, and their combined result against the indexes."""
         changes: dict[str, dict[str, Any]] = {}
         for each in operations:
-            changes.setdefault(each["table"], {})[each["key"]] = each.get("data")
+            changed, table = changes.setdefault(each["table"], {}), ledger.table(each["table"])
+            if table and table.dropped is None:
+                case.problems |= table.declared.forbids(each.get("data"), is_first=each["key"] not in changed)
+            changed[each["key"]] = each.get("data")
         for name, changed in changes.items():
             table = ledger.table(name)
             if table and table.dropped is None:
@@ -1110,6 +1141,10 @@ class Model:
                 problems.add("condition-failed")
         if before is None and table:
             problems |= table.rules.forbid(wanted["op"])
+            is_first = wanted.get("key") not in table.documents
+            problems |= table.declared.forbids(wanted.get("data"), is_first=is_first)
+        elif table and error:
+            problems |= table.declared.unfit(wanted.get("data"))
         forbidden = set[str]()
         if not problems and before is None and table and wanted.get("data") is not None:
             forbidden = table.forbids({wanted.get("key", ""): wanted["data"]})
@@ -1294,7 +1329,10 @@ def _writes(ledger: Ledger, wanted: dict[str, Any], revision: Revision, key: str
         ledger.table(wanted["table"]) is revision.table
         and wanted.get("key") == key
         and (wanted["op"] == "delete") == (revision.data is None)
-        and (revision.erased is not None or same(wanted.get("data"), revision.data))
+        and (
+            revision.erased is not None
+            or same(revision.table.declared.stored(wanted.get("data")), revision.data)
+        )
     )
 
 
@@ -1312,6 +1350,8 @@ _of_state = {
     "held",
     "retained",
     "approval-required",
+    "write-once",
+    "constraint-violation",
 }
 """Problems caused by the current state, not by the request; they do not apply to a repeated request."""
 
@@ -1335,6 +1375,12 @@ def _described(table: Table, seq: int) -> dict[str, object]:
     dropped = table.dropped is not None and table.dropped <= seq
     state = "dropped" if dropped else "active"
     return {"name": table.name, "id": table.id, "state": state, "created_seq": table.created}
+
+
+def _listed(table: dict[str, Any]) -> dict[str, Any]:
+    """A table in a list, with the names of its indexes and without its declaration."""
+    shown = {name: table[name] for name in table.keys() - {"declaration", "definitions", "write_once_seq"}}
+    return {**shown, "indexes": [index["name"] for index in table["indexes"]]}
 
 
 def _indexes_now(table: Table) -> list[str]:

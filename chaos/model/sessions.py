@@ -126,17 +126,21 @@ class ModelInSteps(Model):
             # A delete depends on the ledger even if the transaction has written the document itself.
             if method == "DELETE" or (method == "GET" and place not in session.writes):
                 session.reads.append((table, key.__eq__))
+        if table:
+            # The refusal may come only with the commit.
+            case.problems |= table.declared.unfit(data) & {case.answer.problem}
         if case.refused() or session is None or table is None:
             return
         if method == "GET":
             found, version = shown[key]
-            same_page([_document(key, found, version)], [case.answer.json], 1)
+            types = {"types": {"amount": "decimal"}} if table.declared.has_fields else {}
+            same_page([_document(key, found, version) | types], [case.answer.json], 1)
             return
         session.tables[table.name] = table
         session.writes.pop((table.name, key), None)
         live = table.live(key, session.read_seq)
         if data is not None or (live and live.erased is None):
-            session.writes[table.name, key] = data
+            session.writes[table.name, key] = table.declared.stored(data)
 
     def _list_in(self, case: Case, session: Session, table: Table) -> None:
         prefix, after = (case.query.get(each, "") for each in ("prefix", "after"))
@@ -209,4 +213,6 @@ def _operation(place: tuple[str, str], data: Any) -> dict[str, Any]:
 
 
 def _without_request(answer: Answer) -> Any:
-    return {name: value for name, value in answer.json.items() if name not in ("request_id", "detail")}
+    """The members that a repeated commit must return. A stored refusal has no `field` and `rule`."""
+    varying = "request_id", "detail", "field", "rule"
+    return {name: value for name, value in answer.json.items() if name not in varying}

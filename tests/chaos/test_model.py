@@ -32,11 +32,11 @@ def test_every_answer_is_what_the_model_says(endpoints: list[str]) -> None:
 
 
 class _Forgetful(Player):
-    """Loses the last document of every list."""
+    """Loses the last document of every list outside transactions."""
 
     def _ask(self, request: Request, number: int) -> Answer:
         answer = super()._ask(request, number)
-        if answer.status == 200 and '"documents":[{' in answer.body.decode("utf-8", "replace"):
+        if answer.status == 200 and b'"documents":[{' in answer.body and "sessions" not in request.names:
             body = {**answer.json, "documents": answer.json["documents"][:-1]}
             return answer._replace(body=json.dumps(body).encode())
         return answer
