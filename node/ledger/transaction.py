@@ -80,6 +80,9 @@ class Transaction:
         self._table_ids: dict[str, str] = {}
         """Ids of the tables that it writes; empty for one that it creates."""
         self._declarations: dict[str, Declaration | None] = {}
+        self._write_once: set[str] = set()
+        self._replaced: tuple[str, str, bytes] | None = None
+        """A replaced write to a write-once table. The commit has both writes, and is refused."""
         self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
         self._operations = 0
@@ -252,6 +255,7 @@ class Transaction:
         if table not in self._table_ids:
             self._table_ids[table] = "" if table in self._created else self._open_table(table)
         written = self._writes.setdefault(table, {})
+        before = written.get(key)
         if key in written:
             self._operations -= 1
             self._size_bytes -= len(key) + len(written.pop(key) or b"")
@@ -261,6 +265,8 @@ class Transaction:
             if document.count(b",") > DECLARED_VALUES_MAX:
                 raise TransactionTooLarge(TOO_MANY_VALUES)
             document = stored_payload(declaration, document)
+        if before is not None and before != document and table in self._write_once:
+            self._replaced = table, key, before
         written[key] = document
         self._operations += 1
         self.grow(len(key) + len(document or b""))
@@ -299,6 +305,9 @@ class Transaction:
                 op: Literal["put", "delete"] = "delete" if payload is None else "put"
                 operations.append(Operation(op, table, key, payload or b"", salt))
                 signatures.append(signature)
+        if self._replaced is not None and self._replaced[:2] in self.written:
+            operations.append(Operation("put", *self._replaced, stamps.salt()))
+            signatures.append(None)
         salts = [operation.salt for operation in operations]
         information = statements_information(self._statements, salts) if self._statements else b""
         return Transact(
@@ -340,6 +349,8 @@ class Transaction:
         if found.state == "dropped":
             raise TableDropped(table)
         self._declarations[table] = found.declaration
+        if found.write_once_seq is not None:
+            self._write_once.add(table)
         return found.id
 
 

@@ -323,6 +323,7 @@ def _planned(statement: str, tables: Sequence[Table], codec_name: CodecName, str
         _codec(codec_name).literals,
         dropped=[each.name for each in tables if each.may_read and each.is_dropped],
         strict=strict,
+        declarations={each.name: each.declaration for each in tables},
     )
 
 

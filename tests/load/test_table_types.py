@@ -160,3 +160,20 @@ def test_a_file_loads_into_the_declaration_that_it_proposes(tmp_path, name, cont
     declaration = Records(path, LoadOptions(key="id"), warn=lambda _: None).propose()
     assert ", ".join(map(field_text, declaration.fields)) == fields
     assert len(loaded(path, declaration, key="id")[0]) == 2
+
+
+def test_local_dates_and_amounts_are_declared_and_loaded(tmp_path):
+    path = saved(tmp_path, "nr;day;amount;note\n001;03.01.2025;1.234,50;1.2.3\n002;13.02.2025;-19,99;x\n")
+    flags = {"decimal": ",", "date_format": "%d.%m.%Y"}
+    declaration = Records(path, LoadOptions(**flags), warn=lambda _: None).propose()
+    assert [each.type for each in declaration.fields] == ["STRING", "DATE", "DECIMAL", "STRING"]
+    first, _ = loaded(path, declaration, **flags)[0]
+    assert first == {"nr": "001", "day": "2025-01-03", "amount": "1234.50", "note": "1.2.3"}
+    with pytest.raises(InputError, match="--date-format"):
+        first_line(path, declaration, decimal=",", date_format="%m.%d.%Y")
+
+
+@pytest.mark.parametrize("form", ["dd.mm.yyyy", "%d.%m", "%d %d", "%Q", ""])
+def test_a_date_format_must_give_a_whole_date(form):
+    with pytest.raises(UsageError):
+        LoadOptions(date_format=form)

@@ -145,3 +145,8 @@ def test_a_damaged_file_and_a_missing_extra_are_named(tmp_path, monkeypatch, kin
 
 def test_a_header_may_begin_like_parquet(tmp_path):
     assert loaded(saved(tmp_path, "PAR1,PAR2\n1,2\n"))[0] == [{"PAR1": 1, "PAR2": 2}]
+
+
+def test_amounts_that_a_sheet_has_as_text_get_a_warning(tmp_path):
+    documents, notices = loaded(workbook(tmp_path, [["amount"], ["1,234.5"], ["$7"]]))
+    assert (documents[0], "'amount'" in notices) == ({"amount": "1,234.5"}, True)

@@ -70,7 +70,7 @@ async def proved_rows(
             name: Table(partial(documents.read, name, sorted(set(reads[name]))), partial(documents.one, name))
             for name in needed
         }
-        prepared = plan(statement, tables, strict=strict)
+        prepared = plan(statement, tables, strict=strict, declarations=declarations)
         prepared.check_parameters(len(parameters))
         found = prepared.rows(tables, parameter_values(parameters), context)
         return [result_row(row, typed=typed) for row in found]

@@ -157,7 +157,7 @@ async def operations_of(
             )
         needed = needed_tables(statement, tables)
         readable = {name: Table(partial(all_of, name), partial(one, name)) for name in needed}
-        prepared = plan(statement, readable)
+        prepared = plan(statement, readable, declarations=declarations)
         prepared.check_parameters(len(parameters))
         made, unnamed = list[tuple[Operation, Any]](), list[tuple[bytes, str]]()
         given = parameter_values(parameters)

@@ -471,6 +471,8 @@ def _out_of_range(path: str, what: str) -> CanonicalError:
 
 def _rounded(path: str, text: str) -> CanonicalError:
     shown = text if len(text) <= _SHOWN_TEXT_LENGTH_MAX else f"{text[:_SHOWN_TEXT_LENGTH_MAX]}\u2026"
+    if math.isinf(float(text)):
+        return _out_of_range(path, shown)
     kept = rfc8785.dumps(float(text)).decode()
     return CanonicalError(
         path,

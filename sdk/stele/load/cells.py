@@ -12,6 +12,7 @@ from decimal import Decimal, InvalidOperation
 from math import isfinite
 from typing import Any, Literal, NoReturn
 
+from stele.errors import UsageError
 from stele.format.limits import INTEGER_MAX
 from stele.rules.declaration import Field
 from stele.rules.values import Unfit, stored_value
@@ -128,6 +129,26 @@ def date_text(cell: str) -> str:
     """A date without the time 00:00, which pandas and spreadsheets add."""
     found = _midnight_matches(cell := cell.strip())
     return cell if found is None else found[1]
+
+
+def check_date_format(form: str) -> None:
+    """Raises UsageError unless a format of strptime gives year, month and day."""
+    example = datetime(2026, 3, 29, tzinfo=UTC)
+    try:
+        is_complete = iso_text(example.strftime(form), form).startswith("2026-03-29")
+    except re.error:  # A directive is repeated.
+        is_complete = False
+    if not is_complete:
+        raise UsageError(f"--date-format needs year, month and day, as in %d.%m.%Y, and is {form!r}")
+
+
+def iso_text(cell: str, form: str) -> str:
+    """A date or time in a format of strptime, as in ISO 8601. Other cells are unchanged."""
+    try:
+        found = datetime.strptime(cell.strip(), form)
+    except ValueError:
+        return cell
+    return found.isoformat() if re.search("%[HIcX]", form) else found.date().isoformat()
 
 
 def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

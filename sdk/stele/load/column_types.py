@@ -65,6 +65,12 @@ def held_types(documents: Iterable[Mapping[str, Any]]) -> dict[str, set[ColumnTy
     return dict(found)
 
 
+def _may_have_dates(column: Column) -> bool:
+    if column.field is not None:
+        return column.field.type in ("DATE", "TIMESTAMP")
+    return column.type == "text" and column.origin != "named"
+
+
 class Chooser:
     """Chooses the types of one file's columns, and collects what may surprise the user."""
 
@@ -88,6 +94,10 @@ class Chooser:
             raise UsageError(f"there is no column {unknown[0]!r}; there are {listed(table.names)}")
         zone = self._options.zone()
         columns = [self._column(each)._replace(zone=zone, is_exact=self._is_exact) for each in profiles]
+        columns = [
+            each._replace(date_format=self._options.date_format) if _may_have_dates(each) else each
+            for each in columns
+        ]
         for kind, found in self._noticed.items():
             if found:
                 names, cell = listed([each.name for each in found]), (found[0].odd or "")[:80]
@@ -142,6 +152,8 @@ class Chooser:
             kind = "text"  # Already in UTC, perhaps with nanoseconds.
         elif kind == "text" and profile.verdict in ("number", "long") and name not in self._keys:
             self._noticed["file"].append(profile)
+        elif kind == "text" and profile.odd is not None and name not in self._keys:
+            self._noticed["odd"].append(profile)
         elif kind == "integer" and profile.verdict == "doubtful" and not self._is_exact:
             self._noticed["doubtful"].append(profile)
             kind = "text"
@@ -155,6 +167,8 @@ class Chooser:
             return Column(name, "text" if self._is_exact and may_get_zeros(name) else "integer")
         if name in self._keys:
             return Column(name, "text")
+        if self._is_exact and self._options.decimal and (profile.odd is not None or profile.has_points):
+            return Column(name, "number", decimal_mark=self._options.decimal)
         if verdict == "text":
             if profile.odd is not None:
                 self._noticed["odd"].append(profile)

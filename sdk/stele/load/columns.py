@@ -16,6 +16,7 @@ from stele.load.cells import (
     exact_json,
     has_leading_zero,
     is_integer,
+    iso_text,
     json_number,
     plain_json,
     timestamp_of,
@@ -50,6 +51,7 @@ class Column(NamedTuple):
     zone: tzinfo | None = None
     is_exact: bool = False
     """Numbers become Decimal, with the digits of their cells."""
+    date_format: str | None = None
 
     @property
     def is_text(self) -> bool:
@@ -61,7 +63,8 @@ class Column(NamedTuple):
             try:
                 return stored_cell(self.field, cell, self.decimal_mark, self.zone)
             except ValueError as error:
-                raise ValueError(f"breaks the rule type {_type_name(self.field)}: it {error}") from None
+                hint = "; see --date-format" if self.field.type == "DATE" else ""
+                raise ValueError(f"breaks the rule type {_type_name(self.field)}: it {error}{hint}") from None
         try:
             return self._undeclared(cell)
         except ValueError as error:
@@ -178,13 +181,15 @@ def _without_absent(document: dict[str, Any]) -> dict[str, Any]:
 
 def _converted(column: Column, cells: set[str]) -> tuple[dict[str, Any], dict[str, str]]:
     """The value of each distinct cell, and the errors of invalid ones."""
+    form = column.date_format
+    texts = {cell: iso_text(cell, form) for cell in cells} if form else dict(zip(cells, cells, strict=True))
     if column.is_text:
-        return dict(zip(cells, cells, strict=True)) | {EMPTY_TEXT: ""}, {}
+        return texts | {EMPTY_TEXT: ""}, {}
     values: dict[str, Any] = {}
     wrong: dict[str, str] = {}
-    for cell in cells:
+    for cell, text in texts.items():
         try:
-            values[cell] = column.value_of(cell)
+            values[cell] = column.value_of(text)
         except ValueError as error:
             values[cell], wrong[cell] = None, str(error)
         except RecursionError:

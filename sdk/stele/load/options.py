@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 
 from stele.client.encoding import texts_of
 from stele.errors import UsageError
+from stele.load.cells import check_date_format
 from stele.load.columns import ColumnType, Empty
 
 BulkFormat = Literal["ndjson", "csv"]
@@ -60,6 +61,10 @@ class LoadOptions:
     """Zone of times that have none, such as UTC or Europe/Berlin: in fields declared as TIMESTAMP, and in the
     time columns of xlsx and Parquet."""
 
+    date_format: str | None = None
+    """Form of the dates or times in a CSV file or sheet, such as %d.%m.%Y or "%m/%d/%Y %H:%M". They are
+    loaded as 2026-03-29 or 2026-03-29T09:00:00."""
+
     text: tuple[str, ...] = ()
     """Column to load as text even if it looks like numbers. May be repeated, like the next three."""
 
@@ -101,6 +106,8 @@ class LoadOptions:
                     raise UsageError(f"{name} must be {' or '.join(choices)}, not {value!r}")
         if self.header and self.no_header:
             raise UsageError("--header and --no-header exclude each other")
+        if self.date_format is not None:
+            check_date_format(self.date_format)
         self.zone()
 
     def zone(self) -> tzinfo | None:

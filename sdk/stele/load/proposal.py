@@ -161,8 +161,8 @@ class Proposal:
         fields = root.fields("", given)
         if self.zoneless:
             warn(
-                f"proposed as STRING, because they have times without a zone, or too fine for TIMESTAMP: "
-                f"{listed(self.zoneless)}; see --timezone"
+                f"proposed as STRING, because they have times without a zone (see --timezone), in an hour "
+                f"that the zone skips or repeats, or too fine for TIMESTAMP: {listed(self.zoneless)}"
             )
         if self.left_out:
             warn(

@@ -289,7 +289,8 @@ class Records:
         if hash(key) in self._keys:
             self._warn(
                 f"record {number} replaces an earlier one, because both have the key {key[:80]!r}; the "
-                "history keeps both. For two documents, choose another --key, or --key-template"
+                "history keeps both, and a write-once table only the first. For two documents, choose "
+                "another --key, or --key-template"
             )
             self._keys = None
         elif len(self._keys) < KEYS_WATCHED_MAX:

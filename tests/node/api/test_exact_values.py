@@ -7,7 +7,15 @@ import pytest
 from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import BlockingClient, Invalid, QueryWarning, SigningKey, SteleError, TrustPolicy
+from stele.client import (
+    BlockingClient,
+    Invalid,
+    QueryWarning,
+    SigningKey,
+    SteleError,
+    TrustPolicy,
+    WriteOnceViolation,
+)
 from stele.qldb import tree
 from stele.qldb.export.block import check_block
 from stele.qldb.ion import read_text, write_text
@@ -195,3 +203,53 @@ def test_a_limited_write_takes_times_in_the_order_of_a_query(node, ledger):
 def test_drivers_cannot_alter_a_table(node, books):
     with pytest.raises(ClientError, match="BadRequestException"):
         Driver(node.url, books).run("ALTER TABLE books ADD other INT")
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
+def test_a_text_that_does_not_fit_a_declared_field_is_reported(node, books, is_indexed):
+    with BlockingClient(node.url) as opened:
+        ledger = opened.ledger(books)
+        ledger.put("books", "a", TYPED)
+        for field in ("booked", "units") if is_indexed else ():
+            ledger.create_index("books", field, [field])
+        for condition, *given in [("booked < '2027-02-30'",), ("units > '1,50'",), ("booked = ?", "today")]:
+            with pytest.warns(QueryWarning):
+                assert ledger.query("SELECT * FROM books WHERE " + condition, *given) == []  # noqa: S608
+            with pytest.raises(Invalid):
+                ledger.query("DELETE FROM books WHERE " + condition, *given)  # noqa: S608
+        assert not ledger.query("SELECT * FROM books WHERE booked < '2027-02-28' AND note <> 'x'").warnings
+
+
+def test_a_closed_table_refuses_a_misspelt_field(node, books):
+    with BlockingClient(node.url) as opened:
+        ledger = opened.ledger(books)
+        ledger.put("books", "a", TYPED)
+        for wrong in ("SELECT SUM(amont) FROM books", "SELECT b.note FROM books b WHERE b.amont > 0"):
+            with pytest.raises(Invalid, match="did you mean amount"):
+                ledger.query(wrong)
+        for right in (
+            "SELECT id, Units AS n, l.part FROM books BY id, books.legs l ORDER BY n",
+            "SELECT note, SUM(units) AS n FROM books GROUP BY note HAVING n > 0",
+            "SELECT h.data.note, h.metadata.version FROM history(books) h",
+            "SELECT b.note, other FROM books b LEFT JOIN cars c ON b.note = c.note",
+            "WITH x AS (SELECT units AS n FROM books) SELECT n FROM x",
+            "SELECT twice FROM books LET units * 2 AS twice",
+            "SELECT metadata.id FROM _ql_committed_books",
+        ):
+            assert ledger.query(right)
+
+
+def test_a_transaction_writes_a_write_once_key_once(node, ledger):
+    with BlockingClient(node.url) as opened:
+        found = opened.ledger(ledger)
+        found.create_table("once", write_once=True)
+        with pytest.raises(WriteOnceViolation):
+            found.transact(lambda transaction: [transaction.put("once", "k", {"n": n}) for n in (1, 2)])
+        found.transact(lambda transaction: [transaction.put("once", "k", {"n": n}) for n in (3, 3)])
+        assert [each.data for each in found.history("once", "k")] == [{"n": 3}]
+
+
+@pytest.mark.parametrize("field", ["amount", "note"])
+def test_a_number_beyond_all_floats_is_refused(node, books, field):
+    body = b'{"%b": 1e999}' % field.encode()
+    assert node.ask("PUT", f"/v1/ledgers/{books}/tables/books/documents/a", body).status in (400, 422)

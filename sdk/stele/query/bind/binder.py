@@ -6,9 +6,10 @@ decided while a statement runs, because documents have no schema. A name that ca
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from types import MappingProxyType
 from typing import NamedTuple
 
 from stele.query.bind.dialect import Dialect
@@ -16,6 +17,7 @@ from stele.query.bind.scope import Scope, Variable, with_fields
 from stele.query.errors import EvaluationFailed, QueryInvalid, suggestion
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import Name, Node
+from stele.rules.declaration import Declaration
 
 
 class Role(Enum):
@@ -84,7 +86,14 @@ Meaning = Variable | WholeTable | Alias | Contested | BareField
 class Binder:
     """Resolves the names of the statement `text`, which may change the `unreadable` tables, but not read."""
 
-    def __init__(self, text: str, dialect: Dialect, unreadable: frozenset[str] = frozenset()) -> None:
+    def __init__(
+        self,
+        text: str,
+        dialect: Dialect,
+        unreadable: frozenset[str] = frozenset(),
+        declarations: Mapping[str, Declaration] = MappingProxyType({}),
+    ) -> None:
+        self.declarations = declarations
         self.text = text
         self.dialect = dialect
         self.unreadable = unreadable

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from stele.query.bind.binder import Binder, fields_of
-from stele.query.bind.scope import Scope, key_slot
+from stele.query.bind.scope import Scope, Variable, key_slot
+from stele.query.errors import suggestion
 from stele.query.syntax.comparisons import is_one_parameter
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import (
@@ -33,6 +34,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values import operators
 from stele.query.values.model import may_equal_key, plain, written
+from stele.rules.declaration import ION
 
 COMPARISONS = frozenset(("=", "<>", "<", ">", "<=", ">=", "BETWEEN", "IS DISTINCT FROM"))
 
@@ -134,6 +136,19 @@ def check_field(binder: Binder, table: Name, field: Name, scope: Scope) -> None:
             f"@{quoted(variable.key)} for the key; for the field, give the key another name, as in BY k",
             table,
         )
+
+
+def check_declared(binder: Binder, field: Name, holders: Sequence[Variable], scope: Scope) -> None:
+    """Refuse a field that no document of `holders` can have, because their tables are closed."""
+    names = [ION]
+    for each in holders:
+        declaration = binder.declarations.get(scope.table(each.table) or "")
+        if declaration is None or not declaration.closed:
+            return
+        names += [declared.name for declared in declaration.fields]
+    if not any(map(field.matches, names)):
+        message = f"the table is closed, and has no field {quoted(field.text)}{suggestion(field.text, names)}"
+        raise binder.wrong(message, field)
 
 
 def check_renamed(binder: Binder, name: Name, scope: Scope) -> None:

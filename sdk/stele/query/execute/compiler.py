@@ -7,7 +7,7 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from stele.query.bind import checks, overloads
-from stele.query.bind.binder import Alias, Binder, Contested, Meaning, Role, WholeTable
+from stele.query.bind.binder import Alias, BareField, Binder, Contested, Meaning, Role, WholeTable
 from stele.query.bind.checks import NO_CONDITION, has_one_column
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
@@ -151,7 +151,12 @@ class Compiler:
         if slot is not None:
             return self._slot(slot)
         if isinstance(node, Name):
-            return self._name(node, self.binder.resolve(node, scope, role))
+            meaning = self.binder.resolve(node, scope, role)
+            if isinstance(meaning, BareField) and not (
+                meaning.document or meaning.outer or meaning.otherwise
+            ):
+                checks.check_declared(self.binder, node, meaning.holders, scope)
+            return self._name(node, meaning)
         found = self._by_type[type(node)](node, scope)
         return self.located(found, node, scope) if isinstance(node, _FAILING) else found
 
@@ -308,6 +313,9 @@ class Compiler:
         variable = scope.variable(node.root)
         if isinstance(node.root, Name):
             checks.check_renamed(self.binder, node.root, scope)
+        # The name of a table can also be that of a field with parts.
+        if variable is not None and not variable.is_implied and isinstance(node.steps[0], Field):
+            checks.check_declared(self.binder, node.steps[0].name, (variable,), scope)
         absent = None if variable is not None and variable.may_be_unmatched else MISSING
         if variable is not None and variable.is_implied and not scope.in_from:
             root = table_prefix(self.binder, root, node, variable)

@@ -14,7 +14,15 @@ from stele.query.execute.run import Row
 from stele.query.syntax.tree import Cast, Literal_, Node
 from stele.query.values import types
 from stele.query.values.model import Value, is_number
-from stele.query.values.number_texts import COMPARED, MISORDERED, are_misordered, are_mixed, is_number_text
+from stele.query.values.number_texts import (
+    COMPARED,
+    MISORDERED,
+    UNFIT,
+    are_misordered,
+    are_mixed,
+    is_number_text,
+    is_unfit,
+)
 
 Doubt = Callable[[Row, str], None]
 """Reports a message."""
@@ -28,7 +36,7 @@ _EQUALITIES = frozenset(("=", "<>", "IS DISTINCT FROM"))
 
 def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> Doubt | None:
     """How to report the use of these operands in `node`. None if there will be nothing to report."""
-    if binder.dialect.is_ion or any(_is_text(each, scope) for each in operands):
+    if binder.dialect.is_ion or any(_is_text(binder, each, scope) for each in operands):
         return None
     places: dict[str, str] = {}
 
@@ -42,9 +50,11 @@ def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope)
     return doubt
 
 
-def _is_text(node: Node, scope: Scope) -> bool:
+def _is_text(binder: Binder, node: Node, scope: Scope) -> bool:
     if isinstance(node, Literal_):
-        return not is_number(node.value) and not is_number_text(node.value)
+        if type(node.value) is str:
+            return not binder.declarations and not is_number_text(node.value)
+        return not is_number(node.value)
     return scope.is_key(node) or (isinstance(node, Cast) and type(types.example(node.type)) is str)
 
 
@@ -62,6 +72,8 @@ def watch_of(
         if type(left) is not type(right):
             if warns and are_mixed(left, right):
                 doubt(row, COMPARED)
+            elif warns and is_unfit(left, right):
+                doubt(row, UNFIT)
         elif orders and are_misordered(left, right):
             doubt(row, MISORDERED)
 

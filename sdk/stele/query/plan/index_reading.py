@@ -17,7 +17,7 @@ from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, NUMBER_TEXTS, Contents, IndexField, TimeTexts
 from stele.query.values.model import MISSING, Value, as_time, is_known, is_number
 from stele.query.values.names import fold, in_other_case
-from stele.query.values.number_texts import COMPARED, is_number_text
+from stele.query.values.number_texts import COMPARED, UNFIT, is_number_text
 from stele.query.values.order import ABSENT, ARRAY, order_key, sort_key
 from stele.query.values.ranges import Range, Span
 from stele.query.values.timestamps import Timestamp
@@ -70,6 +70,8 @@ def documents_of(table: Table, access: Access, row: Row, *, warns: bool) -> Docu
     if table.indexes.is_watched(name):
         table.indexes.watch(name, _unread(access, row, fields, wanted))
     for place, field in enumerate(fields if warns else ()):
+        if field.meets_unfit:
+            row[0].context.warn(f"field {access.index.fields[place]}: {UNFIT}")
         if field.meets_numbers and field.contents(False).has_number_texts:
             _warn(row, access.index.fields[place], place, wanted, read)
     return _InOrder(access, fields, read).documents(wanted) if access.order else read(wanted)

@@ -21,6 +21,7 @@ from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
 from stele.query.syntax.tree import Define, Delete, Explain, Insert, Node, Pivot, Select, SetOperation, Update
 from stele.query.values.model import Literals, Value, may_equal_key, written
+from stele.rules.declaration import Declaration
 
 Tables = Mapping[Any, Value]
 """Tables by name; past states by their keys (stele.query.plan.past)."""
@@ -109,6 +110,7 @@ def plan(
     *,
     dropped: Iterable[str] = (),
     strict: bool = False,
+    declarations: Mapping[str, Declaration | None] | None = None,
 ) -> Plan:
     """Compile a statement for these tables. Raises QueryInvalid.
 
@@ -120,7 +122,9 @@ def plan(
     scope = Scope(tuple(tables))
     statement = tree.statement if isinstance(tree, Explain) else tree
     dialect = Dialect.of(literals, strict=strict, writes=isinstance(statement, (Insert, Update, Delete)))
-    binder, steps = Binder(text, dialect, frozenset(writable or ()).difference(scope.tables)), Steps()
+    declared = {table: each for table, each in (declarations or {}).items() if each is not None}
+    binder = Binder(text, dialect, frozenset(writable or ()).difference(scope.tables), declared)
+    steps = Steps()
     past = {}
     for name, each in past_tables.items():
         # A moment chooses what to read, so it has the rules of a query also in a write.

@@ -119,13 +119,20 @@ class IndexField:
         self.contents = contents
         self.meets_numbers = False
         """Whether a condition has compared it with a number that takes no text."""
+        self.meets_unfit = False
+        """Whether it is declared, and a condition has compared it with a text that does not fit."""
 
     def taken(self, value: Value) -> Value:
         """A value as comparisons with this field take it."""
         value = plain(value)
         if self.declared == "number":
-            return Decimal(digits_of(value)) if is_number(value) else as_number(value)
-        return as_time(value) if self.declared == "time" else value
+            value = Decimal(digits_of(value)) if is_number(value) else as_number(value)
+        elif self.declared == "time":
+            value = as_time(value)
+        else:
+            return value
+        self.meets_unfit |= type(value) is str
+        return value
 
     def compared(self, operator: str, value: Value) -> list[Span]:
         """Spans with all values that are `<`, `<=`, `>` or `>=` one that is `taken`."""

@@ -11,6 +11,8 @@ from typing import Any
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, decimal_in, is_numeric
 from stele.query.values.functions import EXTREMES
 from stele.query.values.model import Value
+from stele.query.values.order import alike
+from stele.query.values.timestamps import Timestamp
 
 COMPARED = (
     "a text of digits is compared with a number, and never matches it: give both one type, by "
@@ -20,6 +22,10 @@ MISORDERED = (
     "these values are texts, whose characters are in another order than their numbers: declare the field as "
     "DECIMAL with ALTER TABLE, write CAST(… AS DECIMAL) for the order of numbers, or CAST(… AS STRING) for "
     "that of characters"
+)
+UNFIT = (
+    "a declared decimal or time is compared with a text that is none, and never matches it: write a number "
+    "as 1234.50, and a time as 2026-03-29 or 2026-03-29T09:00:00Z"
 )
 
 _REFUSING_TEXTS = NUMBER_TYPES - {DeclaredDecimal}
@@ -34,6 +40,13 @@ def are_mixed(left: Value, right: Value) -> bool:
     if type(left) in _REFUSING_TEXTS:
         return is_number_text(right)
     return type(right) in _REFUSING_TEXTS and is_number_text(left)
+
+
+def is_unfit(left: Value, right: Value) -> bool:
+    """Whether one is a declared decimal or time, and the other one a text that does not stand for such."""
+    value = right if type(left) is str else left
+    is_declared = type(value) is DeclaredDecimal or (type(value) is Timestamp and value.is_declared)
+    return is_declared and str in map(type, alike(left, right))
 
 
 def are_misordered(left: str, right: str) -> bool:
