@@ -212,7 +212,12 @@ def test_a_text_that_does_not_fit_a_declared_field_is_reported(node, books, is_i
         ledger.put("books", "a", TYPED)
         for field in ("booked", "units") if is_indexed else ():
             ledger.create_index("books", field, [field])
-        for condition, *given in [("booked < '2027-02-30'",), ("units > '1,50'",), ("booked = ?", "today")]:
+        for condition, *given in [
+            ("booked < '2027-02-30'",),
+            ("units > '1,50'",),
+            ("booked = ?", "today"),
+            ("booked > 20250101",),
+        ]:
             with pytest.warns(QueryWarning):
                 assert ledger.query("SELECT * FROM books WHERE " + condition, *given) == []  # noqa: S608
             with pytest.raises(Invalid):
@@ -253,3 +258,13 @@ def test_a_transaction_writes_a_write_once_key_once(node, ledger):
 def test_a_number_beyond_all_floats_is_refused(node, books, field):
     body = b'{"%b": 1e999}' % field.encode()
     assert node.ask("PUT", f"/v1/ledgers/{books}/tables/books/documents/a", body).status in (400, 422)
+
+
+def test_literals_keep_their_decimals_beside_a_declared_table(node, books):
+    with BlockingClient(node.url) as opened:
+        ledger = opened.ledger(books)
+        ledger.query("INSERT INTO books VALUE {'amount': 5/2}")
+        assert ledger.query("UPDATE books SET amount = amount * (1 + 19/100) RETURNING amount") == [
+            {"amount": Decimal("2.975")}
+        ]
+        assert ledger.query("SELECT VALUE 5/2") == [2]

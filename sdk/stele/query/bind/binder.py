@@ -94,6 +94,8 @@ class Binder:
         declarations: Mapping[str, Declaration] = MappingProxyType({}),
     ) -> None:
         self.declarations = declarations
+        """Those of the tables that the statement names."""
+
         self.text = text
         self.dialect = dialect
         self.unreadable = unreadable

@@ -82,7 +82,8 @@ def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value
         wholes := [checks.instead_of_whole(binder, each, scope) for each in node.operands]
     ):
         return _of_values(_operator(binder, operators.OF_JSON[operator], node), max(wholes))
-    is_constant = operator == "/" and all(
+    # PartiQL cuts 19 / 100 off to 0. With a declared table, that would be a wrong amount.
+    is_constant = (operator == "/" and not binder.declarations) and all(
         isinstance(each, Literal_) and type(each.value) is int for each in node.operands
     )
     compute = _operator(binder, (operators.BINARY if is_constant else operators.OF_JSON)[operator], node)

@@ -11,7 +11,7 @@ from stele.query.bind.binder import Alias, BareField, Binder, Contested, Meaning
 from stele.query.bind.checks import NO_CONDITION, has_one_column
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
-from stele.query.execute.doubts import Watch, doubt_of, watch_of
+from stele.query.execute.doubts import WATCHED, Watch, doubt_of, watch_of
 from stele.query.execute.resolution import (
     FieldName,
     contested_value,
@@ -391,7 +391,7 @@ class Compiler:
         def compare(row: Row) -> Value:
             try:
                 first, second = left(row), right(row)
-                if type(first) is str or type(second) is str:
+                if type(first) in WATCHED or type(second) in WATCHED:
                     watch(row, first, second)
                 return compute(first, second)
             except EvaluationFailed as error:
@@ -420,7 +420,7 @@ class Compiler:
             for is_within, bound, watch in compare:
                 try:
                     limit = bound(row)
-                    if watch is not None and (type(given) is str or type(limit) is str):
+                    if watch is not None and (type(given) in WATCHED or type(limit) in WATCHED):
                         watch(row, given, limit)
                     found = operators.both(found, is_within(given, limit))
                 except EvaluationFailed as error:

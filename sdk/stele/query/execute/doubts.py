@@ -23,12 +23,15 @@ from stele.query.values.number_texts import (
     is_number_text,
     is_unfit,
 )
+from stele.query.values.timestamps import Timestamp
 
 Doubt = Callable[[Row, str], None]
 """Reports a message."""
 
 Watch = Callable[[Row, Value, Value], None]
-"""Examines the operands of a comparison, of which one is a text."""
+"""Examines the operands of a comparison, of which one has a type in WATCHED."""
+
+WATCHED = frozenset((str, Timestamp))
 
 _ORDERINGS = frozenset(("<", ">", "<=", ">="))
 _EQUALITIES = frozenset(("=", "<>", "IS DISTINCT FROM"))
@@ -74,7 +77,7 @@ def watch_of(
                 doubt(row, COMPARED)
             elif warns and is_unfit(left, right):
                 doubt(row, UNFIT)
-        elif orders and are_misordered(left, right):
+        elif orders and type(left) is str and are_misordered(left, right):
             doubt(row, MISORDERED)
 
     return watch

@@ -19,7 +19,18 @@ from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
-from stele.query.syntax.tree import Define, Delete, Explain, Insert, Node, Pivot, Select, SetOperation, Update
+from stele.query.syntax.tree import (
+    Define,
+    Delete,
+    Explain,
+    Insert,
+    Node,
+    Pivot,
+    Select,
+    SetOperation,
+    Update,
+    names_in,
+)
 from stele.query.values.model import Literals, Value, may_equal_key, written
 from stele.rules.declaration import Declaration
 
@@ -122,7 +133,8 @@ def plan(
     scope = Scope(tuple(tables))
     statement = tree.statement if isinstance(tree, Explain) else tree
     dialect = Dialect.of(literals, strict=strict, writes=isinstance(statement, (Insert, Update, Delete)))
-    declared = {table: each for table, each in (declarations or {}).items() if each is not None}
+    named = {*map(scope.table, names_in(tree))} if declarations else ()
+    declared = {table: each for table, each in (declarations or {}).items() if each and table in named}
     binder = Binder(text, dialect, frozenset(writable or ()).difference(scope.tables), declared)
     steps = Steps()
     past = {}

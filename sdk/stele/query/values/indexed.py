@@ -120,7 +120,7 @@ class IndexField:
         self.meets_numbers = False
         """Whether a condition has compared it with a number that takes no text."""
         self.meets_unfit = False
-        """Whether it is declared, and a condition has compared it with a text that does not fit."""
+        """Whether it is declared, and a condition has compared it with a value that does not fit."""
 
     def taken(self, value: Value) -> Value:
         """A value as comparisons with this field take it."""
@@ -131,7 +131,7 @@ class IndexField:
             value = as_time(value)
         else:
             return value
-        self.meets_unfit |= type(value) is str
+        self.meets_unfit |= type(value) is str or (self.declared == "time" and is_number(value))
         return value
 
     def compared(self, operator: str, value: Value) -> list[Span]:

@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, decimal_in, is_numeric
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, decimal_in, is_numeric
 from stele.query.values.functions import EXTREMES
-from stele.query.values.model import Value
-from stele.query.values.order import alike
+from stele.query.values.model import Value, as_time
 from stele.query.values.timestamps import Timestamp
 
 COMPARED = (
@@ -24,7 +23,7 @@ MISORDERED = (
     "that of characters"
 )
 UNFIT = (
-    "a declared decimal or time is compared with a text that is none, and never matches it: write a number "
+    "a declared decimal or time is compared with a value that is none, and never matches it: write a number "
     "as 1234.50, and a time as 2026-03-29 or 2026-03-29T09:00:00Z"
 )
 
@@ -43,10 +42,13 @@ def are_mixed(left: Value, right: Value) -> bool:
 
 
 def is_unfit(left: Value, right: Value) -> bool:
-    """Whether one is a declared decimal or time, and the other one a text that does not stand for such."""
-    value = right if type(left) is str else left
-    is_declared = type(value) is DeclaredDecimal or (type(value) is Timestamp and value.is_declared)
-    return is_declared and str in map(type, alike(left, right))
+    """Whether one is a declared decimal or time, and the other one a text or number that is no such value."""
+    for own, other in ((left, right), (right, left)):
+        if type(own) is DeclaredDecimal:
+            return type(as_number(other)) is str
+        if type(own) is Timestamp and own.is_declared:
+            return type(as_time(other)) is str or type(other) in NUMBER_TYPES
+    return False
 
 
 def are_misordered(left: str, right: str) -> bool:
