@@ -15,6 +15,7 @@ from cyclopts import App, Parameter, validators
 
 from bench import (
     backup,
+    bank,
     catch_up,
     cost,
     declared,
@@ -32,6 +33,7 @@ from bench import (
 from bench.connection import BenchmarkError
 from bench.peer import Peer
 from bench.stele import NODES, Stele
+from stele.client import SteleError
 
 RESULTS = Path(__file__).parent / "results"
 
@@ -81,6 +83,20 @@ def compare(
         print(f"\nSaved as {path}")
 
     _with_clusters(measured, data, only, insecure=insecure, seals=seals)
+
+
+@app.command(name="bank")
+def bank_command(*, seconds: Seconds = limits.BANK_SECONDS, only: str = "", data: Path | None = None) -> None:
+    """Measure transfers between accounts through the SDK and pyqldb, and in PostgreSQL if installed.
+
+    Parameters
+    ----------
+    seconds: duration of each measurement
+    only: measure only cases whose name has this regular expression, such as "stele transact busy"
+    data: folder for the data of Stele's cluster; by default a temporary one under var/
+    """
+    cases = bank.chosen(only)
+    _with_stele(lambda stele: bank.run(stele, cases, seconds, _show), data)
 
 
 @app.command(name="memory")
@@ -310,7 +326,7 @@ def _with_clusters(
 def main() -> int:
     try:
         app()
-    except (BenchmarkError, ExceptionGroup, OSError) as error:
+    except (BenchmarkError, SteleError, ExceptionGroup, OSError) as error:
         print(f"bench: {error}", file=sys.stderr)
         return 1
     except (KeyboardInterrupt, asyncio.CancelledError):

@@ -67,3 +67,12 @@ CATCH_UP_TIMEOUT_S: Final = 600.0
 DECLARED_ROUNDS: Final = 4
 DECLARED_CONNECTIONS: Final = 64
 DECLARED_DOCUMENTS: Final = 20_000
+
+BANK_ACCOUNTS: Final = 1_000
+BANK_CLIENTS: Final = 32
+BANK_TRANSFERS_A_REQUEST: Final = 100
+BANK_SECONDS: Final = 4.0
+# Each case first runs unmeasured for this share of its duration, to open connections and fill caches.
+BANK_WARM_UP_SHARE: Final = 0.25
+BANK_NODE_MEMORY_BYTES_MAX: Final = 500 * 1000 * 1000
+BANK_INSTALL_TIMEOUT_S: Final = 60.0
