@@ -7,9 +7,9 @@ from dataclasses import dataclass
 import msgspec
 
 from node import limits
+from node.query.messages import Ask
 from node.query.qldb_blocks import Conversion
 from node.query.reading import Page, Wanted
-from node.query.worker import Ask
 from node.service.query_workers import QueryWorkers
 from node.service.sender import Sender
 

@@ -12,9 +12,8 @@ from msgspec.structs import replace
 
 from node import limits
 from node.problems import Problem
-from node.query.reading import Page, Wanted
-from node.query.statistics import QueryStatistics
-from node.query.worker import (
+from node.query.in_node import InNode
+from node.query.messages import (
     HEAD,
     Answer,
     Ask,
@@ -28,6 +27,8 @@ from node.query.worker import (
     decode_answer,
     framed,
 )
+from node.query.reading import Page, Wanted
+from node.query.statistics import QueryStatistics
 from stele.child_process import module_command, module_environment
 
 QUERIES_LONG_MAX = 2
@@ -77,10 +78,11 @@ class QueryWorkers:
 
     The number of concurrent queries is limited. When another one waits, a query whose client reads its rows
     slowly is ended. If there is none, the one that has run for long continues in addition, at a lower
-    priority; their number is limited, too.
+    priority; their number is limited, too. Cheap statements need neither a process nor a turn.
     """
 
     statistics: QueryStatistics = field(default_factory=QueryStatistics, init=False)
+    _in_node: InNode = field(default_factory=InNode, init=False)
     _turns: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(limits.QUERIES_MAX), init=False
     )
@@ -96,13 +98,15 @@ class QueryWorkers:
         raise.
         """
         ask = replace(ask, scanned_max=QUERY_SCANNED_MAX)
-        await self._begin()
-        running = _Running()
-        try:
-            found = await self._answer(running, ask, read_page, take)
-        finally:
-            if not running.is_long:
-                self._turns.release()
+        attempt = self._in_node.attempt(ask, read_page)
+        found = None if attempt is None else await attempt.run()
+        if attempt is None or found is None:
+            found = await self._in_worker(ask, read_page if attempt is None else attempt.page, take)
+        else:
+            for each in attempt.sent:
+                await self._note(each, ask, take)
+        if isinstance(found, Refusal):
+            raise Problem(found.kind, found.message, field=found.field, rule=found.rule)
         await take(found.lines)
         return found
 
@@ -115,6 +119,25 @@ class QueryWorkers:
 
         found = await self.answer(ask, read_page, take)
         return replace(found, lines=b"".join(pieces))
+
+    async def _in_worker(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer | Refusal:
+        await self._begin()
+        running = _Running()
+        try:
+            found = await self._answer(running, ask, read_page, take)
+        finally:
+            if not running.is_long:
+                self._turns.release()
+        if isinstance(found, Answer) and found.cheap_names is not None:
+            self._in_node.admit(ask, found.cheap_names)
+        return found
+
+    async def _note(self, message: Lacks | Rows | Read, ask: Ask, take: TakeRows) -> None:
+        """Pass on the rows or statistics of a running statement."""
+        if isinstance(message, Rows):
+            await take(message.lines)
+        elif isinstance(message, Read) and ask.ledger_id:
+            self.statistics.add(ask.ledger_id, message.observed)
 
     async def _begin(self) -> None:
         """Wait for a turn, and make long or slow queries give way.
@@ -168,7 +191,9 @@ class QueryWorkers:
             await _end(process)
         return await _start()
 
-    async def _answer(self, running: _Running, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer:
+    async def _answer(
+        self, running: _Running, ask: Ask, read_page: ReadPage, take: TakeRows
+    ) -> Answer | Refusal:
         process = running.process = await self._take_process()
         is_idle = False
 
@@ -204,8 +229,6 @@ class QueryWorkers:
                 self._idle.append(process)
             else:
                 await _end(process)
-        if isinstance(found, Refusal):
-            raise Problem(found.kind, found.message, field=found.field, rule=found.rule)
         return found
 
     async def _converse(
@@ -224,12 +247,9 @@ class QueryWorkers:
             requests.write(framed(message))
             await requests.drain()
             while isinstance(found := await _received(answers), (Lacks, Rows, Read)):
-                if isinstance(found, Rows):
-                    await take(found.lines)
-                elif isinstance(found, Lacks):
+                if isinstance(found, Lacks):
                     running.missing_indexes = found.indexes
-                elif ask.ledger_id:
-                    self.statistics.add(ask.ledger_id, found.observed)
+                await self._note(found, ask, take)
             if not isinstance(found, Wants):
                 return found
             message = await _given(found, read_page)

@@ -24,7 +24,7 @@ from node.api.v1.schemas import QueryAnswer, QueryBody, SignedDocument, Statemen
 from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
-from node.query.worker import Ask
+from node.query.messages import Ask
 from node.service.query_workers import TakeRows
 from node.service.statements import Commit, Done, Statements
 from node.service.views import Views

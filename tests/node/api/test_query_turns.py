@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node import limits
+from node.query.messages import Ask
 from node.service import query_workers
 
 
@@ -15,16 +16,15 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
     begun = []
 
     async def compute(_running, _process, ask, *_):
-        begun.append(ask)
+        begun.append(ask.parameters[0])
         await asyncio.Event().wait()
 
     async def arrive(number, at):
         await asyncio.sleep(at * query_workers.QUERY_LONG_S)
-        await workers.answer(number, None, None)
+        await workers.answer(Ask("SELECT ?", [number], []), None, None)
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_converse", compute)
-    monkeypatch.setattr(query_workers, "replace", lambda ask, **_: ask)
     for name, mock in (("_start", AsyncMock()), ("_end", AsyncMock()), ("os", Mock())):
         monkeypatch.setattr(query_workers, name, mock)
     times = [0] * limits.QUERIES_MAX + list(arrivals)

@@ -7,7 +7,8 @@ from io import BytesIO
 import pytest
 
 from node.query.codec import JsonCodec
-from node.query.worker import HEAD, Answer, Ask, FromProcess, Read, Refusal, decode_answer, framed, serve
+from node.query.messages import HEAD, Answer, Ask, FromProcess, Read, Refusal, decode_answer, framed
+from node.query.worker import serve
 from stele.query.values.model import Value
 
 

@@ -64,6 +64,9 @@ class Plan:
     is_explained: bool = False
     """EXPLAIN, which also runs without parameters."""
 
+    tree: Node | None = None
+    """The statement, unless it is explained."""
+
     def check_parameters(self, count: int) -> None:
         """Raises QueryError unless the plan takes this many."""
         if count != self.parameters and not (self.is_explained and count == 0):
@@ -152,6 +155,7 @@ def plan(
             readings=steps.readings,
             collection_tables=frozenset(binder.collection_tables),
             key_parameters=binder.key_parameters,
+            tree=tree,
         )
     rows = steps.rows()
     return Plan(parameters, lambda row: rows, Query(lambda row: rows, True), is_explained=True)

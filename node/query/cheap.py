@@ -1,0 +1,122 @@
+"""The plans and values whose cost is small enough for the node's event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields
+from decimal import Decimal
+
+from stele.query.plan.explain import Reading
+from stele.query.plan.statement import Plan
+from stele.query.syntax import tree
+from stele.query.values.decimals import decimal_in
+from stele.query.values.model import Exact, Value
+from stele.query.values.names import fold
+
+STATEMENT_LENGTH_MAX = 512
+TREE_NODES_MAX = 64
+
+VALUES_MAX = 256
+TEXT_LENGTH_MAX = 32 << 10
+"""Values, and their characters, in the parameters of a run, and again in its documents and rows."""
+
+NUMBER_DIGITS_MAX = 40
+"""Before the point, and after it."""
+
+_NUMBER_MAX = 10**NUMBER_DIGITS_MAX
+
+_STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
+_PARTS = (
+    *(tree.Source, tree.Column, tree.Star, tree.OnlyValue, tree.Returning, tree.Assign, tree.Remove),
+    *(tree.Literal_, tree.Parameter, tree.Name, tree.Path, tree.Field, tree.Index),
+    *(tree.Object, tree.Collection, tree.Operation, tree.IsType),
+)
+_OPERATORS = frozenset(("=", "<>", "!=", "<", "<=", ">", ">=", "AND", "OR", "NOT", "+", "-", "*", "/"))
+
+
+class TooCostly(Exception):
+    """A statement exceeds a bound of this module, and belongs in a worker process."""
+
+
+class Allowance:
+    """Counts values against VALUES_MAX and TEXT_LENGTH_MAX."""
+
+    def __init__(self) -> None:
+        self._values = VALUES_MAX
+        self._length = TEXT_LENGTH_MAX
+
+    def spend(self, value: Value) -> None:
+        """Count a value and its parts. Raises TooCostly, also for a long number."""
+        rest = [value]
+        for each in rest:
+            if type(each) is Exact:
+                each = each.whole
+            if isinstance(each, str):
+                self._length -= len(each)
+                if each[-1:].isdigit() or each[-1:] == ".":  # Beside a decimal, a text can be a number.
+                    _check_number(decimal_in(each) or 0)
+            elif isinstance(each, (int, float, Decimal)):
+                _check_number(each)
+            elif isinstance(each, (list, tuple)):
+                rest += each
+            elif isinstance(each, (dict, Mapping)):
+                for name, member in each.items():
+                    self._length -= len(name or "")
+                    rest.append(member)
+            elif isinstance(each, bytes):
+                self._length -= len(each)
+            if len(rest) > self._values or self._length < 0:
+                raise TooCostly
+        self._values -= len(rest)
+
+
+def _check_number(number: float | Decimal) -> None:
+    if isinstance(number, Decimal):
+        exponent = number.as_tuple().exponent
+        is_short = isinstance(exponent, int) and exponent >= -NUMBER_DIGITS_MAX
+        is_short = is_short and number.adjusted() < NUMBER_DIGITS_MAX
+    else:
+        is_short = not number or 1 / _NUMBER_MAX < abs(number) < _NUMBER_MAX
+    if not is_short:
+        raise TooCostly
+
+
+def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
+    """The folded names in a statement, if its plan is cheap.
+
+    A cheap plan is short, reads at most one table, by key or by equality on an index, and has only
+    expressions whose cost is linear in their operands.
+    """
+    root = plan.tree
+    if len(statement) > STATEMENT_LENGTH_MAX or not isinstance(root, _STATEMENTS) or plan.past_tables:
+        return None
+    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_is_lookup, plan.readings)):
+        return None
+    nodes: list[tree.Node] = [root]
+    allowance = Allowance()
+    for node in nodes:
+        if isinstance(node, tree.Literal_):
+            try:
+                allowance.spend(node.value)
+            except TooCostly:
+                return None
+        else:
+            nodes += tree.outermost(tuple([getattr(node, each.name) for each in fields(node)]), tree.Node)
+        if len(nodes) > TREE_NODES_MAX or not (node is root or _is_allowed(node, root)):
+            return None
+    return frozenset([fold(each.text) for each in nodes if isinstance(each, tree.Name)])
+
+
+def _is_lookup(reading: Reading) -> bool:
+    access = reading.access
+    is_equality = access.fields > 0 and access.fixed_fields >= access.fields
+    return is_equality and not access.arms and reading.missing_index is None
+
+
+def _is_allowed(node: tree.Node, root: tree.Node) -> bool:
+    if isinstance(node, tree.Source):
+        is_only = node is getattr(root, "source", None)
+        return is_only and isinstance(node.expression, tree.Name) and not node.unpivot
+    if isinstance(node, tree.Operation):
+        return node.operator in _OPERATORS
+    return isinstance(node, _PARTS)

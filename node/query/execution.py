@@ -1,0 +1,283 @@
+"""Plans and runs one statement, in a worker process or in the node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from node import limits
+from node.query.codec import Codec, CodecName, codec
+from node.query.messages import Answer, Ask, Lacks, Read, Refusal, Rows, Write
+from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted
+from stele.format.errors import CanonicalError, InvalidName
+from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
+from stele.format.names import check_document_key
+from stele.query.errors import EvaluationFailed, QueryError
+from stele.query.execute.run import RunContext
+from stele.query.plan.advice import Observed
+from stele.query.plan.changes import Change
+from stele.query.plan.explain import Reading
+from stele.query.plan.statement import Plan, plan
+from stele.query.syntax.schema import Table
+from stele.query.syntax.tokens import without_literals
+from stele.query.values.answers import types_of
+from stele.query.values.model import MISSING, Value
+from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration
+from stele.rules.errors import ConstraintViolated
+from stele.rules.value_types import Types
+
+_LESS = "select less, page it with ORDER BY, LIMIT and OFFSET, or have it streamed"
+
+ROWS_AT_ONCE_SIZE_BYTES = 64 << 10
+ROWS_AT_ONCE_S = 0.05
+"""Rows are sent in batches of up to this size, after this time at most, or when the query needs more
+documents."""
+
+
+CONDITIONS_LENGTH_MAX = 200
+"""Characters kept of a statement's conditions in the statistics."""
+
+Send = Callable[[Lacks | Rows | Read], None]
+
+codec_named = lru_cache(codec)
+
+
+class Prepared(NamedTuple):
+    """A plan, and its statement with the literals masked."""
+
+    plan: Plan
+    shown: str
+
+
+REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionError)
+"""The errors of a statement that `refusal_of` explains."""
+
+
+def refusal_of(error: Exception) -> Refusal:
+    match error:
+        case IndexMissing():
+            return Refusal("query-too-large", str(error))
+        case ConstraintViolated():
+            return Refusal("constraint-violation", str(error), error.field, error.rule)
+        case MemoryError():
+            return Refusal("query-too-large", "the query exceeds its memory limit")
+        case RecursionError():
+            return Refusal("query-too-large", "the query or a document is nested too deeply")
+    return Refusal("query-invalid", str(error))
+
+
+def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
+    """The tables without what changes with their documents, on which no plan depends."""
+    return tuple(
+        [
+            replace(
+                each,
+                indexes=tuple([replace(index, contents=None) for index in each.indexes]),
+                documents=0,
+                is_counted=False,
+            )
+            for each in tables
+        ]
+    )
+
+
+def prepare(statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool) -> Prepared:
+    """Plan a statement. Raises REFUSED."""
+    planned = plan(
+        statement,
+        [each.name for each in tables if each.may_read and not each.is_dropped],
+        [each.name for each in tables if each.may_write and not each.is_dropped],
+        {each.name: each.indexes for each in tables},
+        codec_named(codec_name).literals,
+        dropped=[each.name for each in tables if each.may_read and each.is_dropped],
+        strict=strict,
+        declarations={each.name: each.declaration for each in tables},
+    )
+    return Prepared(planned, without_literals(statement))
+
+
+def execute(
+    ask: Ask, prepared: Prepared, tables: Sequence[Table], values: Codec, read_pages: ReadPages, send: Send
+) -> Answer | Refusal:
+    """Run a plan. `tables` are those of `ask`, or at least those that the statement names.
+
+    Raises REFUSED, and what `values`, `read_pages` and `send` raise.
+    """
+    planned, shown = prepared
+    found = _Found(ask, values, send)
+
+    def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
+        found.send()
+        return read_pages(wanted)
+
+    planned.check_parameters(len(ask.parameters))
+    parameters = values.parameters(ask.parameters, ask.types)
+    if planned.schema_change is not None:
+        return Answer(b"", schema_change=planned.schema_change)
+    lacking = {each.table: each.missing_index for each in planned.readings if each.missing_index}
+    if lacking:
+        send(Lacks([*lacking.values()]))
+    readers = Tables(tables, read_on, values, lacking, ask.scanned_max)
+    context = RunContext(ask.transaction, None if ask.now is None else Timestamp.at(ask.now))
+    if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
+        used = [each for each in _observed(planned.readings, readers) if each.index is not None]
+        send(Read([replace(each, statements=0) for each in used]))
+    try:
+        if planned.changes is not None:
+            context.as_stored = partial(_as_stored, tables, values)
+            changed = _changed(planned.changed(readers, parameters, context), ask, values)
+            if isinstance(changed, Refusal):
+                return changed
+            return replace(changed, documents_read=context.rows, statement=shown)
+        for value in planned.rows(readers, parameters, context):
+            found.add(value)
+        warnings = tuple(context.warnings)
+        return Answer(found.take(), documents_read=context.rows, statement=shown, warnings=warnings)
+    except _TooLarge as error:
+        return Refusal("query-too-large", str(error))
+    finally:
+        send(Read(_observed(planned.readings, readers)))
+
+
+def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:
+    found = []
+    for each in readings:
+        index = None if each.access.index is None else each.access.index.name
+        documents = readers.documents_read[each.table, index]
+        found.append(
+            Observed(each.table, each.conditions[:CONDITIONS_LENGTH_MAX], index, each.wanted, 1, documents)
+        )
+    return found
+
+
+class _TooLarge(Exception):
+    """The answer has too many rows or bytes."""
+
+
+class _Lines:
+    """Encodes the rows of one answer as in `Rows`, without their line feeds."""
+
+    def __init__(self, ask: Ask, values: Codec) -> None:
+        self._values = values
+        self._types: Types = None
+        # Only declarations give types, and looking for them takes time.
+        is_typed = ask.codec == "json" and any(each.declaration is not None for each in ask.tables)
+        self.of: Callable[[Value], bytes] = self._with_types if is_typed else values.row
+
+    def _with_types(self, value: Value) -> bytes:
+        before, self._types = self._types, types_of(value)
+        row = self._values.row(value)
+        return row if self._types == before else row + b"\t" + msgspec.json.encode(self._types)
+
+
+class _Found:
+    """Batches rows for the node."""
+
+    def __init__(self, ask: Ask, values: Codec, send: Send) -> None:
+        self._rows_max = inf if ask.rows_max is None else ask.rows_max
+        self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
+        self._line_of = _Lines(ask, values).of
+        self._send = send
+        self._waiting: list[bytes] = []
+        self._waiting_size_bytes = 0
+        self._waiting_since_s = 0.0
+        self._rows = self._size_bytes = 0
+
+    def add(self, value: Value) -> None:
+        """Add a row. Raises _TooLarge."""
+        row = self._line_of(value)
+        if len(row) > limits.PAGE_SIZE_BYTES_MAX:
+            raise _TooLarge(f"a row has more than {limits.PAGE_SIZE_BYTES_MAX} bytes: select less")
+        self._rows += 1
+        self._size_bytes += len(row) + 1
+        if self._rows > self._rows_max:
+            raise _TooLarge(f"the answer has more than {self._rows_max} rows: {_LESS}")
+        if self._size_bytes > self._size_bytes_max:
+            raise _TooLarge(f"the answer has more than {self._size_bytes_max} bytes: {_LESS}")
+        if not self._waiting:
+            self._waiting_since_s = monotonic()
+        self._waiting.append(row)
+        self._waiting_size_bytes += len(row)
+        waited_s = monotonic() - self._waiting_since_s
+        if self._waiting_size_bytes > ROWS_AT_ONCE_SIZE_BYTES or waited_s > ROWS_AT_ONCE_S:
+            self.send()
+
+    def send(self) -> None:
+        if self._waiting:
+            self._send(Rows(self.take()))
+
+    def take(self) -> bytes:
+        """Remove and return the waiting rows, a line each."""
+        lines = b"".join([row + b"\n" for row in self._waiting])
+        self._waiting, self._waiting_size_bytes = [], 0
+        return lines
+
+
+def _changed(changes: Iterator[Change], ask: Ask, values: Codec) -> Answer | Refusal:
+    writes: list[Write] = []
+    lines: list[bytes] = []
+    unnamed: list[int] = []
+    size_bytes = 0
+    line_of = _Lines(ask, values).of
+    declarations = {each.name: each.declaration for each in ask.tables}
+    for table, given_key, value, returned in changes:
+        if len(writes) == ask.writes_max:
+            return Refusal(
+                "query-too-large",
+                f"the statement changes more than {ask.writes_max} documents: send it in parts, an UPDATE or "
+                f"DELETE with LIMIT {ask.writes_max} and a WHERE that excludes documents already done",
+            )
+        if given_key is None and ask.new_keys:
+            unnamed.append(len(writes))
+        key = values.new_key() if given_key is None else given_key
+        declaration = declarations.get(table)
+        document = None if value is MISSING else _canonical(value, table, given_key, values, declaration)
+        hashed = b"" if document is None else values.hash(value, None if declaration is None else document)
+        writes.append(Write(table, key, document, hashed))
+        lines.append(line_of(returned[0] if returned else {"documentId": key}) + b"\n")
+        size_bytes += len(key) + len(document or b"") + (len(lines[-1]) if returned else 0)
+        if size_bytes > ask.writes_size_bytes_max:
+            return Refusal(
+                "query-too-large",
+                f"the statement writes or returns more than {ask.writes_size_bytes_max} bytes: send it in "
+                "parts",
+            )
+    unnamed.sort(key=lambda place: writes[place].document or b"")
+    for place, key in zip(unnamed, ask.new_keys, strict=False):
+        lines[place] = lines[place].replace(writes[place].key.encode(), key.encode())
+        writes[place] = replace(writes[place], key=key)
+    return Answer(b"".join(lines), writes)
+
+
+def _as_stored(tables: Sequence[Table], values: Codec, table: str, key: str | None, value: Value) -> Value:
+    declaration = next((each.declaration for each in tables if each.name == table), None)
+    if declaration is None:
+        return value
+    return values.document(_canonical(value, table, key, values, declaration), declaration)
+
+
+def _canonical(
+    value: Value, table: str, key: str | None, values: Codec, declaration: Declaration | None
+) -> bytes:
+    """Encode a new document. Raises EvaluationFailed if it cannot be stored, and ConstraintViolated."""
+    what = f"the new document of {table!r}" if key is None else f"document {key!r} of {table!r}"
+    try:
+        if key is not None:
+            check_document_key(key)
+        text = values.stored(value, declaration)
+    except ConstraintViolated as error:
+        raise error.within(table, key) from error
+    except (CanonicalError, InvalidName) as error:
+        raise EvaluationFailed(f"{what} cannot be stored: {error}") from error
+    if len(text) > DOCUMENT_SIZE_BYTES_MAX:
+        raise EvaluationFailed(
+            f"{what} would have {len(text)} bytes, and {DOCUMENT_SIZE_BYTES_MAX} is the limit"
+        )
+    return text

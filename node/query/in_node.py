@@ -1,0 +1,248 @@
+"""Runs cheap statements in the node's process, with the code of the workers.
+
+Most pages are read without waiting. The evaluator cannot wait for the others, so its run ends, and begins
+again when the page is there. A statement that exceeds a bound goes to a worker, with the pages that it has
+read.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from time import monotonic, thread_time
+from types import coroutine
+from typing import Any, TypeVar, cast
+
+from msgspec import msgpack
+
+from node.query.cheap import Allowance, TooCostly, cheap_names
+from node.query.codec import Codec, CodecName
+from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
+from node.query.messages import Answer, Ask, Lacks, Read, Refusal, Rows
+from node.query.reading import Page, Wanted
+from stele.query.syntax.schema import Table
+from stele.query.values.model import Literals, Value
+from stele.query.values.names import fold
+from stele.rules.declaration import Declaration
+from stele.rules.value_types import Types
+
+STATEMENTS_KEPT = 1_024
+PLANS_KEPT = 256
+
+PLANNING_SHARE = 0.02
+PLANNING_BURST_S = 0.01
+"""The share of its time that the node may spend on planning, and how much of it can be saved up."""
+
+SCHEMAS_SIZE_BYTES_MAX = 4 << 10
+"""The declarations and indexes of the tables that a statement names."""
+
+PAGES_MAX = 6
+DOCUMENTS_MAX = 8
+DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
+"""What a statement may read. Parts are commas and brackets, which bound the values before decoding."""
+
+READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
+PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
+
+_ReadPage = Callable[[Wanted], Awaitable[Page]]
+_Key = TypeVar("_Key")
+_Kept = TypeVar("_Kept")
+
+
+class InNode:
+    """The statements that a worker has found cheap, and their plans."""
+
+    def __init__(self) -> None:
+        self._names: OrderedDict[tuple[str, CodecName], frozenset[str]] = OrderedDict()
+        self._plans: OrderedDict[tuple[str, tuple[Table, ...], CodecName, bool], Prepared | None]
+        self._plans = OrderedDict()
+        self._planning_paid_s = 0.0
+        """The time at which the planning so far is within PLANNING_SHARE."""
+
+    def admit(self, ask: Ask, names: frozenset[str]) -> None:
+        """Note a worker's `cheap_names`. The node plans the statement only if it comes again."""
+        _keep(self._names, (ask.statement, ask.codec), names, STATEMENTS_KEPT)
+
+    def attempt(self, ask: Ask, read_page: _ReadPage) -> Attempt | None:
+        """Prepare to run a statement in the node; None if it needs a worker."""
+        names = self._names.get((ask.statement, ask.codec))
+        if names is None:
+            return None
+        self._names.move_to_end((ask.statement, ask.codec))
+        given = msgpack.encode((ask.parameters, ask.types))
+        if len(given) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]:
+            return None
+        tables = [each for each in ask.tables if fold(each.name) in names]
+        prepared = self._prepared(ask, schemas_of(tables))
+        return None if prepared is None else Attempt(ask, prepared, tables, read_page)
+
+    def _prepared(self, ask: Ask, schemas: tuple[Table, ...]) -> Prepared | None:
+        key = ask.statement, schemas, ask.codec, ask.strict
+        if key in self._plans:
+            self._plans.move_to_end(key)
+            return self._plans[key]
+        now_s = monotonic()
+        if self._planning_paid_s - now_s > PLANNING_BURST_S / PLANNING_SHARE:
+            return None
+        if len(msgpack.encode(schemas)) > SCHEMAS_SIZE_BYTES_MAX:
+            return None
+        began_s = thread_time()
+        prepared: Prepared | None
+        try:
+            prepared = prepare(*key)
+        except REFUSED:
+            prepared = None  # A worker reports the error, with hints from all tables.
+        # The worker's verdict may be for other tables, with other indexes.
+        if prepared is not None and cheap_names(ask.statement, prepared.plan) is None:
+            prepared = None
+        self._planning_paid_s = max(self._planning_paid_s, now_s) + (thread_time() - began_s) / PLANNING_SHARE
+        _keep(self._plans, key, prepared, PLANS_KEPT)
+        return prepared
+
+
+def _keep(cache: OrderedDict[_Key, _Kept], key: _Key, value: _Kept, count_max: int) -> None:
+    cache[key] = value
+    if len(cache) > count_max:
+        cache.popitem(last=False)
+
+
+class _Interrupted(Exception):
+    """A read has to wait, or has failed. `rest` gives its page or raises its error."""
+
+    def __init__(self, wanted: Wanted, rest: Awaitable[Page]) -> None:
+        self.wanted = wanted
+        self.rest = rest
+
+
+@coroutine
+def _resumed(steps: Generator[Any, None, Page], awaited: Any) -> Generator[Any, None, Page]:
+    """Continue a coroutine that has begun and waits for `awaited`, as `await` would."""
+    try:
+        while True:
+            try:
+                yield awaited
+            except BaseException as error:  # Such as a cancellation, which the coroutine must see.
+                awaited = steps.throw(error)
+            else:
+                return (yield from steps)
+    except StopIteration as end:
+        return cast(Page, end.value)
+
+
+async def _raised(error: Exception) -> Page:
+    raise error
+
+
+class Attempt:
+    """One statement in the node. After `run`, `sent` has what a worker would send before its answer."""
+
+    def __init__(self, ask: Ask, prepared: Prepared, tables: Sequence[Table], read_page: _ReadPage) -> None:
+        self.sent: list[Lacks | Rows | Read] = []
+        self._ask = ask
+        self._prepared = prepared
+        self._tables = tables
+        self._read_page = read_page
+        self._values = _BoundedCodec(codec_named(ask.codec))
+        self._read: list[tuple[Wanted, Page]] = []
+        self._replayed = 0
+
+    async def run(self) -> Answer | Refusal | None:
+        """The result; None if a bound is exceeded. Raises what reading a page raises."""
+        while True:
+            try:
+                return self._run()
+            except TooCostly:
+                return None
+            except _Interrupted as interrupted:
+                wanted, rest = interrupted.wanted, interrupted.rest
+            self._read.append((wanted, await rest))
+
+    async def page(self, wanted: Wanted) -> Page:
+        """Read a page for the worker that takes over, so that none is read twice."""
+        if self._read and self._read[0][0] == wanted:
+            return self._read.pop(0)[1]
+        return await self._read_page(wanted)
+
+    def _run(self) -> Answer | Refusal:
+        self.sent, self._replayed, self._values.allowance = [], 0, Allowance()
+        try:
+            return execute(
+                self._ask, self._prepared, self._tables, self._values, self._replay, self.sent.append
+            )
+        except (MemoryError, RecursionError) as error:
+            raise TooCostly from error  # A worker has other limits.
+        except REFUSED as error:
+            return refusal_of(error)
+
+    def _replay(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        if self._replayed == len(self._read):
+            if self._replayed == PAGES_MAX:
+                raise TooCostly
+            self._read.append((wanted[0], self._at_once(wanted[0])))
+        asked, page = self._read[self._replayed]
+        if asked != wanted[0] or not self._has_read_little():
+            raise TooCostly
+        self._replayed += 1
+        return [page]
+
+    def _at_once(self, wanted: Wanted) -> Page:
+        """Read a page without waiting. Raises _Interrupted."""
+        steps = self._read_page(wanted).__await__()
+        try:
+            awaited = next(steps)
+        except StopIteration as end:
+            return cast(Page, end.value)
+        except Exception as error:  # It must not pass for an error of the statement.
+            raise _Interrupted(wanted, _raised(error)) from None
+        raise _Interrupted(wanted, _resumed(steps, awaited))
+
+    def _has_read_little(self) -> bool:
+        documents = [document for _, page in self._read for _, document in page.documents]
+        if len(documents) > DOCUMENTS_MAX or sum(map(len, documents)) > READ_SIZE_BYTES_MAX[self._ask.codec]:
+            return False
+        text = b"".join(documents)
+        return len(text) - len(text.translate(None, b",[{")) <= DOCUMENT_PARTS_MAX[self._ask.codec]
+
+
+class _BoundedCodec:
+    """A codec for one statement, which raises TooCostly when its values exceed the allowance."""
+
+    def __init__(self, values: Codec) -> None:
+        self.allowance = Allowance()
+        self._values = values
+        self._parameters: list[Value] | None = None
+
+    @property
+    def literals(self) -> Literals | None:
+        return self._values.literals
+
+    def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
+        value = self._values.document(payload, declaration)
+        self.allowance.spend(value)
+        return value
+
+    def revision(
+        self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
+    ) -> Value:
+        raise TooCostly
+
+    def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
+        if self._parameters is None:
+            # A copy, as a worker gets: decoding may change it.
+            self._parameters = self._values.parameters(msgpack.decode(msgpack.encode(given)), types)
+            Allowance().spend(self._parameters)
+        return self._parameters
+
+    def row(self, value: Value) -> bytes:
+        self.allowance.spend(value)
+        return self._values.row(value)
+
+    def stored(self, value: dict[str, Value], declaration: Declaration | None = None) -> bytes:
+        self.allowance.spend(value)
+        return self._values.stored(value, declaration)
+
+    def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:
+        return self._values.hash(value, converted)
+
+    def new_key(self) -> str:
+        return self._values.new_key()

@@ -1,0 +1,146 @@
+"""The messages between the node and a worker process that runs statements."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any, Literal
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from node.query.codec import CodecName
+from node.query.reading import Page, Wanted
+from stele.query.plan.advice import Observed
+from stele.query.syntax.schema import SchemaChange, Table
+
+HEAD = struct.Struct(">Q")
+"""The header of each message: its size."""
+
+
+class Ask(msgspec.Struct, frozen=True, tag=True):
+    """Node to worker: run a statement on these tables.
+
+    `rows_max` and `size_bytes_max` limit the answer; None is no limit. `writes_max` and
+    `writes_size_bytes_max` limit its changes.
+    """
+
+    statement: str
+    parameters: list[Any]
+    tables: list[Table]
+    rows_max: int | None = None
+    size_bytes_max: int | None = None
+    writes_max: int = 0
+    writes_size_bytes_max: int = 0
+    codec: CodecName = "json"
+    scanned_max: int | None = None
+    """Documents that it may scan in a table that lacks an index."""
+
+    ledger_id: bytes = b""
+    """For the statistics; empty to omit them."""
+
+    transaction: str | None = None
+    """The transaction's id, for TXID()."""
+
+    strict: bool = False
+    """Whether a wrong type or a missing field is an error."""
+
+    now: int | None = None
+    """The statement's time, in microseconds since the epoch; None for the present."""
+
+    new_keys: tuple[str, ...] = ()
+    """Keys for documents that are inserted without one, in the order of their canonical JSON."""
+
+    types: dict[str, Any] | None = None
+    """The types of the parameters (stele.rules.value_types)."""
+
+    conversion: bytes = b""
+    """An encoded conversion (qldb_blocks.py) to execute in place of a statement. Its result takes the place
+    of rows."""
+
+
+class Wants(msgspec.Struct, frozen=True, tag=True):
+    """Worker to node: a request for documents."""
+
+    pages: list[Wanted]
+
+
+class Given(msgspec.Struct, frozen=True, tag=True):
+    """Node to worker: the first requested pages, at least one."""
+
+    pages: list[Page]
+
+
+class Rows(msgspec.Struct, frozen=True, tag=True):
+    """Worker to node: rows, a line of JSON each.
+
+    If a row's types differ from those of the row before, they follow it after a tab. More rows, an answer or
+    a refusal follow.
+    """
+
+    lines: bytes
+
+
+class Read(msgspec.Struct, frozen=True, tag=True):
+    """Worker to node: how the statement has read tables.
+
+    An answer or a refusal follows.
+    """
+
+    observed: list[Observed]
+
+
+class Lacks(msgspec.Struct, frozen=True, tag=True):
+    """Worker to node: statements that create the indexes which the query lacks, before it begins."""
+
+    indexes: list[str]
+
+
+class Write(msgspec.Struct, frozen=True):
+    """A change of a document.
+
+    `document` is canonical JSON, or None to delete it. `hash` comes from the codec.
+    """
+
+    table: str
+    key: str
+    document: bytes | None
+    hash: bytes = b""
+
+
+class Answer(msgspec.Struct, frozen=True, tag=True):
+    """Worker to node: the last rows, a line of JSON each, and the changes to commit.
+
+    Rows of a statement that writes are `{"documentId": key}`, unless it has RETURNING. A schema change has no
+    rows.
+    """
+
+    lines: bytes
+    writes: list[Write] = []
+    schema_change: SchemaChange | None = None
+    documents_read: int = 0
+    """Only counted for the codec "ion"."""
+
+    statement: str = ""
+    """The statement for the journal, with its literals masked."""
+
+    warnings: tuple[str, ...] = ()
+    cheap_names: frozenset[str] | None = None
+    """If the plan is cheap (node.query.cheap): the names in the statement, which may be those of tables."""
+
+
+class Refusal(msgspec.Struct, frozen=True, tag=True):
+    kind: Literal["query-invalid", "query-too-large", "constraint-violation", "internal-error"]
+    message: str
+    field: str | UnsetType = UNSET
+    rule: str | UnsetType = UNSET
+
+
+encode = msgspec.msgpack.encode
+FromProcess = Wants | Lacks | Rows | Read | Answer | Refusal
+decode_answer: Callable[[bytes], FromProcess] = msgspec.msgpack.Decoder(FromProcess).decode
+
+
+def framed(message: msgspec.Struct) -> bytes:
+    text = encode(message)
+    return HEAD.pack(len(text)) + text

@@ -1,0 +1,230 @@
+"""Cheap statements in the node's process: which qualify, their bounds, and that a worker answers the same."""
+
+import asyncio
+from decimal import Decimal
+
+import pytest
+from msgspec.json import encode
+from msgspec.structs import replace
+
+from node.problems import Problem
+from node.query import in_node
+from node.query.cheap import cheap_names
+from node.query.execution import prepare
+from node.query.messages import Ask
+from node.query.reading import Page
+from node.service.query_workers import QueryWorkers
+from stele.qldb.ion import read_text, write_binary
+from stele.query.syntax.schema import Index, Table
+from stele.query.values.indexed import Contents
+
+BY_KEY = "SELECT * FROM t BY id WHERE id = ?"
+ADD = "UPDATE t BY id SET n = n + ? WHERE id = ? RETURNING ALL NEW *"
+DECLARED = prepare("CREATE TABLE d (n DECIMAL(9, 2) CHECK (n >= 0))", [], "json", False).plan.schema_change
+TABLES = [
+    Table("t", (Index("by_n", ("n",), contents=(Contents(),)),)),
+    Table("watched", (Index("by_n", ("n",), is_watched=True),)),
+    Table("d", declaration=DECLARED.declaration),
+    Table("closed", may_write=False),
+]
+DOCUMENTS = {
+    "a": {"n": 5, "name": "x"},
+    "text": {"n": "5.00"},
+    "long": {"name": "x" * 9000},
+    "wide": {"n": [0] * 200},
+    "half": {"n": [0] * 100},
+    "huge": {"n": "1e3000"},
+}
+
+
+class Node:
+    """Workers over DOCUMENTS, of which every table has all, and every index only "a"."""
+
+    def __init__(self):
+        self.workers, self.in_worker = QueryWorkers(), 0
+        in_worker = self.workers._in_worker
+
+        def counted(*arguments):
+            self.in_worker += 1
+            return in_worker(*arguments)
+
+        self.workers._in_worker = counted
+
+    async def run(self, ask, ledger_id=b"l"):
+        """All that a caller can see of a statement."""
+        read = []
+
+        async def page(wanted):
+            read.append(wanted)
+            if wanted.index is not None:
+                await asyncio.sleep(0)  # As for a turn.
+            if wanted.is_survey or wanted.watched:
+                return Page([], contents=(Contents(),))
+            key = wanted.key or "a"
+            return Page([(key, encode(DOCUMENTS[key]))] if key in DOCUMENTS else [])
+
+        try:
+            found = replace(
+                await self.workers.whole(replace(ask, ledger_id=ledger_id), page), cheap_names=None
+            )
+        except Problem as problem:
+            found = problem.encoded()
+        return found, read, self.workers.statistics.of(ledger_id)
+
+
+def asked(statement, *parameters, **more):
+    ask = Ask(statement, [*parameters], TABLES, 100, None, 10, 1 << 20, new_keys=("new",))
+    return replace(ask, **more)
+
+
+def ion(statement, *parameters):
+    return asked(statement, *[write_binary(read_text(each)) for each in parameters], codec="ion")
+
+
+@pytest.fixture
+async def node():
+    made = Node()
+    yield made
+    await made.workers.close()
+
+
+async def compare(node, admitted, ask, *, is_in_node):
+    """Run `ask` in a worker, and again after `admitted` has shown that its text is cheap."""
+    node.workers._in_node = in_node.InNode()
+    ledger_id = b"%d" % node.in_worker
+    expected = await node.run(ask, ledger_id + b"worker")
+    await node.run(admitted)
+    before, given = node.in_worker, repr(ask)
+    assert await node.run(ask, ledger_id + b"node") == expected
+    assert (node.in_worker == before) == is_in_node, ask
+    assert repr(ask) == given
+    return expected[0]
+
+
+async def test_the_node_answers_as_a_worker_does(node):
+    declared = "UPDATE d BY id SET n = n - ? WHERE id = ? RETURNING ALL NEW n"
+    for ask in (
+        asked(BY_KEY, "a"),
+        asked(BY_KEY, "absent"),
+        asked(BY_KEY, "a", rows_max=None),
+        asked("SELECT n FROM T WHERE n = ? AND name <> 'y'", 5),
+        asked("SELECT n FROM watched WHERE n = ?", 5),
+        asked("SELECT ? AS v FROM t BY id WHERE id = 'a'", "1.50", types={"0": "decimal"}),
+        asked(ADD, 2, "a"),
+        asked(declared, "1.25", "text", types={"0": "decimal"}),
+        asked("INSERT INTO t ?", {"n": 1}),
+        asked("INSERT INTO t VALUE {'n': ?, 'tags': [1, 2]} AT ?", 1, "b"),
+        asked("DELETE FROM t WHERE n = ?", 5),
+        ion("SELECT * FROM watched WHERE n = ?", "5"),
+        ion("UPDATE watched SET n = n - ?, since = ? WHERE n = ?", "1.50", "2020-01-02T", "5"),
+        ion("INSERT INTO t VALUE ? AT ?", "{n: 1.0, kind: a::b}", "b"),
+    ):
+        assert not isinstance(await compare(node, ask, ask, is_in_node=True), bytes), ask
+    warned = asked("SELECT n FROM t BY id WHERE id = ? AND n > 1", "text")
+    assert (await compare(node, warned, warned, is_in_node=True)).warnings
+    for admitted, ask in (
+        (asked(BY_KEY, "a"), asked(BY_KEY, 5)),
+        (asked(BY_KEY, "a"), asked(BY_KEY)),
+        (asked(BY_KEY, "a"), asked(BY_KEY, "a", size_bytes_max=3)),
+        (asked(ADD, 2, "a"), asked(ADD, "x", "a", strict=True)),
+        (asked(declared, 1, "text"), asked(declared, 0.001, "text")),
+    ):
+        assert isinstance(await compare(node, admitted, ask, is_in_node=True), bytes), ask
+
+
+async def test_a_worker_takes_over_beyond_a_bound_and_no_page_is_read_twice(node):
+    for key in ("long", "wide", "huge"):
+        await compare(node, asked(BY_KEY, "a"), asked(BY_KEY, key), is_in_node=False)
+    for number in ("x" * 3000, [0] * 300, 1e300, "1e-3000"):
+        await compare(node, asked(ADD, 1, "a"), asked(ADD, number, "a"), is_in_node=False)
+    await compare(node, ion(ADD, "1", '"a"'), ion(ADD, str(Decimal(10**50)) + ".", '"a"'), is_in_node=False)
+    copies = "UPDATE t BY id SET a = n, b = n WHERE id = ?"
+    await compare(node, asked(copies, "a"), asked(copies, "half"), is_in_node=False)
+
+
+async def test_a_kept_plan_is_not_used_for_other_permissions_or_indexes(node):
+    by_index = "SELECT * FROM t WHERE n = ?"
+    for ask, table, is_refused in (
+        (asked(ADD, 1, "a"), Table("t", may_write=False), True),
+        (asked(BY_KEY, "a"), Table("t", may_read=False), True),
+        (asked(BY_KEY, "a"), Table("t", is_dropped=True), True),
+        (asked(by_index, 5), Table("t"), False),
+    ):
+        await compare(node, ask, ask, is_in_node=True)
+        before = node.in_worker
+        found, *_ = await node.run(replace(ask, tables=[table]))
+        assert (isinstance(found, bytes), node.in_worker) == (is_refused, before + 1)
+
+
+async def test_a_read_in_the_node_can_fail_wait_and_be_cancelled(node):
+    ask, waiting = asked(BY_KEY, "a"), asyncio.Queue()
+    await node.run(ask)
+
+    async def fail(_):
+        raise Problem("overloaded", "no turn")
+
+    async def wait(_):
+        waiting.put_nowait(page := asyncio.get_running_loop().create_future())
+        try:
+            return await page
+        except ConnectionError:
+            return Page([])
+
+    with pytest.raises(Problem, match="no turn"):
+        await node.workers.whole(ask, fail)
+    tasks = [asyncio.create_task(node.workers.whole(ask, wait)) for _ in range(3)]
+    (await waiting.get()).set_result(Page([("a", b"{}")]))
+    (await waiting.get()).set_exception(ConnectionError())
+    last = await waiting.get()
+    tasks[2].cancel()
+    found, empty, cancelled = await asyncio.gather(*tasks, return_exceptions=True)
+    assert (found.lines, empty.lines) == (b'{"id":"a"}\n', b"")
+    assert isinstance(cancelled, asyncio.CancelledError)
+    assert last.cancelled()
+    assert node.in_worker == 1
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT * FROM t",
+        "SELECT * FROM t WHERE n > 1",
+        "SELECT * FROM t WHERE name = 'x'",
+        "SELECT * FROM t WHERE n = 1 AND name LIKE '%x%'",
+        "SELECT name || name FROM t WHERE n = 1",
+        "SELECT UPPER(name) FROM t WHERE n = 1",
+        "SELECT (SELECT 1 FROM t.tags) FROM t WHERE n = 1",
+        "SELECT 1 FROM t, t.tags AS a WHERE t.n = 1",
+        "SELECT 1 FROM t LET n * n AS m WHERE n = 1",
+        "SELECT (tags[*]) FROM t WHERE n = 1",
+        "SELECT n * 1e300 FROM t WHERE n = 1",
+        "SELECT * FROM history(t) AS h WHERE h.metadata.id = 'a'",
+        "SELECT " + " + ".join("n" * 40) + " FROM t WHERE n = 1",  # noqa: S608
+        BY_KEY + " " * 600,
+        "FROM t AS x, x.tags AS a WHERE x.n = 1 SET a.b = 1",
+        "INSERT INTO t SELECT * FROM t WHERE n = 1",
+        "EXPLAIN " + BY_KEY,
+        "DROP TABLE t",
+    ],
+)
+def test_other_plans_are_not_cheap(statement):
+    assert cheap_names(statement, prepare(statement, TABLES, "json", False).plan) is None
+
+
+def test_planning_in_the_node_and_its_caches_are_bounded(monkeypatch):
+    now_s, planned = 1000.0, []
+    monkeypatch.setattr(in_node, "monotonic", lambda: now_s)
+    monkeypatch.setattr(in_node, "thread_time", lambda: len(planned) * 0.001)
+    monkeypatch.setattr(in_node, "prepare", lambda *key: planned.append(key) or prepare(*key))
+    monkeypatch.setattr(in_node, "STATEMENTS_KEPT", 7)
+    monkeypatch.setattr(in_node, "PLANS_KEPT", 5)
+    cheap = in_node.InNode()
+    for number in range(2000):
+        now_s += 0.001
+        ask = asked(f"SELECT * FROM t WHERE n = {number}")  # noqa: S608
+        assert cheap.attempt(ask, None) is None
+        cheap.admit(ask, frozenset("t"))
+        cheap.attempt(ask, None)
+    # 2 % of two seconds, and 10 ms at first.
+    assert 45 <= len(planned) <= 52
+    assert (len(cheap._names), len(cheap._plans)) == (7, 5)
