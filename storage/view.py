@@ -14,7 +14,8 @@ from stele.rules.declaration import Declaration
 from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
-from storage.index.definition import Document, surveyed
+from storage.index.definition import Document, layout_of, surveyed
+from storage.index.departures import departures_of
 from storage.index.layout import Layout
 from storage.index.reading import WHOLE_INDEX, IndexAsOf, IndexInfo, IndexRange, described
 from storage.index.survey import Survey
@@ -322,6 +323,29 @@ class View:
                 self._held[table, each.name] = found
         return ready
 
+    def hold_former_index(self, later: View, table: str, index: str, cost_max: int) -> int | bool:
+        """Work towards holding an index that `later` holds, however old this view's block is.
+
+        Returns True once it is held, and False if it cannot show the block. Otherwise returns the cost of
+        this call, about `cost_max` documents of a scan, and the caller may call again. Raises as `get`.
+        """
+        now, wanted = self._indexed(table), later._index(table, index)
+        known = None if now is None else now.indexes.get(index)
+        if now is None or known is None or known.survey is not wanted.survey:
+            return False  # Another table had the name, or the index was dropped or rebuilt meanwhile.
+        if known.layout.declared:
+            # Documents that were written under another declaration need not fit this one.
+            then = self._stored_table(table)
+            fields = known.definition.fields
+            if then is None or layout_of(fields, then.entry.declaration).declared != known.layout.declared:
+                return False
+        departures = departures_of(self._state, now, known, self.seq)
+        cost = departures.extend(self._disk, now, known, self.seq, cost_max)
+        if not departures.covers(now, self.seq):
+            return False if departures.is_full else cost
+        self._held[table, index] = IndexAsOf(self._disk.frozen(), now, known, self.seq, departures)
+        return True
+
     def release_indexes(self) -> None:
         self._held, self._frozen = {}, None
 
@@ -420,6 +444,10 @@ class View:
             return now
         if now.active and max(now.number, now.entry.undropped_seq or 0) <= self.seq:
             return now
+        return self._stored_table(name)
+
+    def _stored_table(self, name: str) -> TableState | None:
+        """A table as the catalogue had it at the view's block."""
         prefix = keys.revisions_of_table(self._state.number, CATALOGUE_NUMBER)
         entry = self._place(prefix + name.encode() + b"\0", self.seq)
         if entry is None:

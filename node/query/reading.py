@@ -20,7 +20,7 @@ from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.execute.run import Table as Documents
 from stele.query.plan.index_reading import IndexedTable
-from stele.query.plan.past import History, Past
+from stele.query.plan.past import History, Past, Snapshot
 from stele.query.syntax.schema import Table
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
@@ -45,8 +45,9 @@ class Wanted(msgspec.Struct, frozen=True):
     selects an earlier moment or revisions; in a history, `after` is the value from the previous page. `rows`
     is the largest number of documents.
 
-    Two requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
-    may read `rows` documents. `watched` are ranges to add to the transaction's read set.
+    Three requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
+    may read `rows` documents. `watched` are ranges to add to the transaction's read set. `is_hold` asks to
+    make it readable as of `past`.
     """
 
     table: str
@@ -62,6 +63,7 @@ class Wanted(msgspec.Struct, frozen=True):
     rows: int = 1
     is_survey: bool = False
     watched: tuple[tuple[bytes, bytes], ...] = ()
+    is_hold: bool = False
 
 
 class Page(msgspec.Struct, frozen=True):
@@ -78,6 +80,8 @@ class Page(msgspec.Struct, frozen=True):
     contents: tuple[Contents, ...] | None = None
     declaration: Declaration | UnsetType | None = UNSET
     """That of a table of the past."""
+    is_held: bool = False
+    """Whether the index can show the past."""
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
@@ -117,7 +121,11 @@ class Tables(dict[str | Past, Documents]):
             self[each.name] = self._documents(Wanted(each.name), each.documents, is_counted=each.is_counted)
 
     def __missing__(self, past: Past) -> Documents:
-        return self._documents(Wanted(past.table, past=past))
+        schema = self._schemas.get(past.table)
+        is_indexed = schema is not None and isinstance(past, Snapshot) and past.moment is not None
+        return self._documents(
+            Wanted(past.table, past=past), schema.documents if schema and is_indexed else 0
+        )
 
     def _read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         pages = self._ask(wanted)
@@ -139,7 +147,7 @@ class Tables(dict[str | Past, Documents]):
 
     def _documents(self, wanted: Wanted, size: int = 0, *, is_counted: bool = False) -> Documents:
         schema = self._schemas.get(wanted.table) or Table(wanted.table)
-        indexes = _Indexes(schema, self._ask)
+        indexes = _Indexes(schema, self._ask, wanted.past)
         reader = _Reader(wanted, self._read_pages, self._values, schema.declaration, indexes)
         within = None if isinstance(wanted.past, History) else reader.within
         found = IndexedTable(reader.all, reader.one, within, size, is_counted=is_counted)
@@ -150,8 +158,10 @@ class Tables(dict[str | Past, Documents]):
 class _Indexes:
     """What the node knows of a table's indexes, as of one statement."""
 
-    def __init__(self, table: Table, ask: ReadPages) -> None:
+    def __init__(self, table: Table, ask: ReadPages, past: Past | None) -> None:
         self._table = table
+        self._past = past
+        self._held: dict[str, bool] = {}
         self._ask = ask
         self._indexes = {each.name: each for each in table.indexes}
         self._contents = {each.name: each.contents for each in table.indexes}
@@ -181,8 +191,15 @@ class _Indexes:
             self._contents[index], self._can_survey[index] = page.contents, page.after is not None
         return found[place]
 
+    def hold(self, index: str) -> bool:
+        if index not in self._held:
+            (page,) = self._ask([Wanted(self._table.name, index=index, past=self._past, is_hold=True)])
+            # The earlier documents may have added to the contents.
+            self._held[index], self._contents[index] = page.is_held, page.contents
+        return self._held[index]
+
     def is_watched(self, index: str) -> bool:
-        return self._indexes[index].is_watched
+        return self._indexes[index].is_watched and not self._held  # The past does not change.
 
     def watch(self, index: str, wanted: Sequence[Range]) -> None:
         if entries := entries_in(wanted, self.declared(index)):

@@ -28,6 +28,9 @@ from storage.index.reading import IndexInfo, IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id
 from storage.view import Revision, RevisionPlace, TableInfo, View
 
+FORMER_INDEX_COST_AT_ONCE = 1_000
+"""Work of one turn on an index for the past, in documents of a scan: a few milliseconds."""
+
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
@@ -44,6 +47,8 @@ class StatementReads:
     transaction: Transaction | None = None
     names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
+    _former: dict[Moment, View] = field(default_factory=dict, init=False)
+    """The views of the past, which hold their indexes."""
 
     async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
@@ -81,6 +86,7 @@ class StatementReads:
             yield [each for each in found if each.may_read or each.may_write]
         finally:
             self.view.release_indexes()
+            self._former.clear()
 
     def _with_contents(self, table: str, index: IndexInfo) -> Index:
         """An index, with its contents if they are known without reading anything."""
@@ -122,6 +128,8 @@ class StatementReads:
             return Page(shown, None)
         if not self._may_read(wanted.table.partition("@")[0]):
             raise Problem("query-invalid", f"there is no table {wanted.table!r}")
+        if wanted.is_hold and wanted.index is not None:
+            return await self._hold(view, wanted.table, wanted.index)
         page = await self._revisions(view, wanted, past)
         if self.transaction is not None and moment is None:
             self._remember(self.transaction, wanted, page)
@@ -136,6 +144,9 @@ class StatementReads:
             return await self._history(view, wanted, past)
         if wanted.index is not None:
             async with self.views.reads.turn():
+                if not past.committed:
+                    documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
+                    return Page(documents, place=place)
                 found = view.index_range(wanted.table, wanted.index, *_range(wanted))
             return Page(self._committed(view, wanted.table, found.revisions), place=found.after)
         revisions, after = await self._current(view, wanted)
@@ -218,6 +229,23 @@ class StatementReads:
 
     # The past.
 
+    async def _hold(self, view: View, table: str, index: str) -> Page:
+        """Prepare an index for a view of the past, for about as long as a scan would take at most.
+
+        The work is kept, so a later statement continues it.
+        """
+        now = self.view.table(table)
+        cost_left = FORMER_INDEX_COST_AT_ONCE + (0 if now is None else now.documents)
+        while cost_left > 0:
+            async with self.views.reads.turn():
+                found = view.hold_former_index(self.view, table, index, FORMER_INDEX_COST_AT_ONCE)
+            if isinstance(found, bool):
+                survey = self.view.index_survey(table, index)
+                contents = None if survey is None or survey.after is not None else survey.contents
+                return Page([], contents=contents, is_held=found)
+            cost_left -= found
+        return Page([])
+
     async def _history(self, view: View, wanted: Wanted, past: History) -> Page:
         named = self.view.table(wanted.table)
         table = wanted.table if named is None else named.id  # As of `end`, another one may have had the name.
@@ -244,10 +272,12 @@ class StatementReads:
 
         Raises Problem (not-found), BlockUnknown, NotPast, and NotLeader on a follower that cannot know.
         """
-        seq = await self._seq_of(moment)
-        if seq is None:
-            raise Problem("not-found", f"ledger {self.view.ledger!r} did not exist at that time")
-        return self.views.store.view(self.view.ledger, seq)
+        if moment not in self._former:
+            seq = await self._seq_of(moment)
+            if seq is None:
+                raise Problem("not-found", f"ledger {self.view.ledger!r} did not exist at that time")
+            self._former[moment] = self.views.store.view(self.view.ledger, seq)
+        return self._former[moment]
 
     async def _seq_of(self, moment: Moment) -> int | None:
         """The newest block as of a moment; None before the ledger existed."""

@@ -1,6 +1,7 @@
 """Reading a range of an index as of a block.
 
 Stored entries are as of now. For documents that changed since the block, the log has the former ones.
+Beyond the log, `departures` finds them in the journal.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from storage import keys
 from storage.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
+from storage.index.departures import Departures
 from storage.index.step import values_size_bytes
 from storage.ledger_state import TableState
 
@@ -83,15 +85,26 @@ def _reaches(table: TableState, index: Index, seq: int) -> bool:
 class IndexAsOf:
     """An index as of one block, read from rows that stay as they are, even if the index is dropped."""
 
-    def __init__(self, rows: FrozenRows, table: TableState, index: Index, seq: int) -> None:
-        """`index` is ready for a view of block `seq` (`described`), and `rows` are those of now."""
+    def __init__(
+        self,
+        rows: FrozenRows,
+        table: TableState,
+        index: Index,
+        seq: int,
+        departures: Departures | None = None,
+    ) -> None:
+        """`rows` are those of now.
+
+        `index` is ready for a view of block `seq` (`described`), or it is ready and `departures` cover `seq`.
+        """
+        self._departures = departures
         self.layout = index.layout
         self.survey = index.survey
         self.revisions_prefix = table.revisions_prefix
         self._rows = rows
         self._index = index
         self._seq = seq
-        self._is_current = table.last_seq <= seq
+        self._is_current = table.last_seq <= seq or departures is not None
         self._changed: dict[str, bytes | None] = {}
         """Former entries of documents that changed since the block, by their keys."""
         self._places: list[Place] = []
@@ -107,6 +120,12 @@ class IndexAsOf:
         elif after:
             low = max(low, after + b"\0")
         stored = self._backwards(low, high) if descending else self._forwards(low, high)
+        if (departures := self._departures) is not None:
+            return merge(
+                (place for place in stored if departures.next_seq(place[1], self._seq) is None),
+                departures.places(low, high, self._seq, descending=descending),
+                reverse=descending,
+            )
         first = bisect_left(self._places, (low, ""))
         behind = bisect_left(self._places, (high, "")) if high else len(self._places)
         own = self._places[first:behind]

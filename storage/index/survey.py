@@ -37,7 +37,7 @@ class Surveyed(Protocol):
 class Survey:
     """The contents of each field of an index."""
 
-    __slots__ = ("_shapes", "after", "contents", "since_seq")
+    __slots__ = ("__weakref__", "_shapes", "after", "contents", "since_seq")
 
     def __init__(self, fields: int) -> None:
         self.contents = (Contents(),) * fields

@@ -35,6 +35,10 @@ class Indexes(Protocol):
 
     def fields(self, index: str) -> Sequence[IndexField]: ...
 
+    def hold(self, index: str) -> bool:
+        """For a table as of a moment: make the index readable, and return whether it is."""
+        ...
+
     def is_watched(self, index: str) -> bool:
         """Whether a transaction reads the index."""
         ...

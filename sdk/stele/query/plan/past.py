@@ -61,11 +61,11 @@ Past = Snapshot | History
 def with_committed(
     indexes: Mapping[str, Sequence[Index]], past_tables: Mapping[str, PastTable], scope: Scope
 ) -> Mapping[str, Sequence[Index]]:
-    """The indexes of each table, also for its present documents shown as revisions."""
+    """The indexes of each table, also for its documents as revisions or as of a moment."""
     found = dict(indexes)
     for name, each in past_tables.items():
         table = scope.table(each.table)
-        if table is not None and each.is_committed and not each.moments:
+        if table is not None and not each.is_history:
             found[name] = indexes.get(table, ())
     return found
 

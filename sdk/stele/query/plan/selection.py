@@ -19,6 +19,7 @@ from stele.query.execute.sorting import ROWS_MAX, ordered
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
+from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.sources import SourcePlanner, table_of
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
@@ -70,15 +71,24 @@ class QueryPlanner:
         steps: Steps,
         indexes: Mapping[str, Sequence[Index]],
         past_tables: Mapping[str, PastTable],
+        *,
+        reads_former_indexes: bool = False,
     ) -> None:
+        """Unless it `reads_former_indexes`, those of tables as of a moment are left to another planner."""
+        former = {name for name, each in past_tables.items() if each.moments and indexes.get(name)}
+        present = {name: each for name, each in indexes.items() if name not in former}
+        self._indexes = indexes
+        self._former = set() if reads_former_indexes else former
         self.binder = binder
         self.dialect = binder.dialect
         self.steps = steps
         self.compiler = Compiler(binder, self.subquery)
-        self.sources = SourcePlanner(self.compiler, steps, indexes, past_tables)
+        self.sources = SourcePlanner(
+            self.compiler, steps, indexes if reads_former_indexes else present, past_tables
+        )
         self._past_tables = past_tables
         self._aliases = AliasCheck(
-            binder, lambda *query: QueryPlanner(binder, Steps(), indexes, past_tables).query(*query).values
+            binder, lambda *query: QueryPlanner(binder, Steps(), present, past_tables).query(*query).values
         )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
 
@@ -105,7 +115,32 @@ class QueryPlanner:
         return found if is_inside or scope.width == 1 else once_a_run(found, scope.width)
 
     def query(self, node: Select | SetOperation, scope: Scope) -> Query:
+        if self._former:
+            return self._with_former_indexes(node, scope)
         return self._select(node, scope) if isinstance(node, Select) else self._set_operation(node, scope)
+
+    def _with_former_indexes(self, node: Select | SetOperation, scope: Scope) -> Query:
+        """Plan with and without indexes of the past: only a run knows whether they can show its moments."""
+        former, self._former = self._former, set()  # Both plans include the subqueries.
+        try:
+            with self.steps.left_out():
+                scanning = self.query(node, scope)
+        finally:
+            self._former = former
+        planner = QueryPlanner(
+            self.binder, self.steps, self._indexes, self._past_tables, reads_former_indexes=True
+        )
+        searching = planner.query(node, scope)
+        needed = [(table, index) for table, index in planner.sources.used_indexes if table in former]
+
+        def values(row: Row) -> Iterable[Value]:
+            tables = [(row[0].tables[table], index) for table, index in needed]
+            are_held = all(
+                isinstance(each, IndexedTable) and each.indexes.hold(index) for each, index in tables
+            )
+            return (searching if are_held else scanning).values(row)
+
+        return Query(values, scanning.is_ordered)
 
     # SELECT.
 

@@ -88,6 +88,8 @@ class SourcePlanner:
         self._indexes = indexes
         self._readings: dict[str, int] = {}
         """By table: 1 if a run reads it only once, so that it need not be cached."""
+        self.used_indexes: dict[tuple[str, str], None] = {}
+        """The indexes that a run may read, by their tables' names and their own."""
 
     def ordered_source(
         self,
@@ -224,6 +226,9 @@ class SourcePlanner:
         indexes = self._indexes.get(table, ())
         alternatives = [[_usable(arm, wishes.is_kept) for arm in arms] for arms in ors]
         access, _ = choose(indexes, found, order, alternatives)
+        for each in (access, *access.arms):
+            if each.index is not None:
+                self.used_indexes[table, each.index.name] = None
         lacking = _usable(found, wishes.is_for_all)
         ors = [[_usable(arm, wishes.is_for_all) for arm in arms] for arms in alternatives]
         wanted = () if past is not None else wanted_index(indexes, lacking, order, access, ors)
