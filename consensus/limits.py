@@ -63,9 +63,10 @@ CATCH_UP_RATE_BYTES_S = 32 << 20
 """Bytes per second that a leader sends to all members that are far behind, together."""
 
 CATCH_UP_PACED_RATE_BYTES_S_MIN = 2 << 20
-CATCH_UP_PACE_FACTOR = 2
-"""While clients write, members that lag are sent at most CATCH_UP_PACE_FACTOR times what clients write, but
-at least the other rate: applying 1 MiB of small documents takes a follower about 70 ms of processor time."""
+CATCH_UP_PACE_FACTOR = 3
+"""While clients write, members that lag are sent at most CATCH_UP_PACE_FACTOR times the peak rate of writes
+since they fell behind, but at least the other rate: applying 1 MiB of small documents takes a follower about
+70 ms of processor time. Under steady writes, catching up takes at most half as long as the absence."""
 
 CATCH_UP_WRITTEN_BYTES_S_MIN = 16 << 10
 """Clients that write less than this do not slow down catching up."""

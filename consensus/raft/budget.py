@@ -13,8 +13,8 @@ _PACED_S = 1.0
 class Budget:
     """A token bucket that holds a tenth of a second's worth and may go into debt.
 
-    While clients write, the rate is lower (`pace`): catching up then costs the machines little, and is still
-    faster than the log grows.
+    While clients write, the rate is lower (`pace`): a member then stays responsive while it catches up, and
+    still needs less time than the writes that it has missed took.
     """
 
     def __init__(self, rate_bytes_s: float, clock: Callable[[], float]) -> None:
@@ -24,18 +24,25 @@ class Budget:
         self._filled_at = clock()
         self._paced_at = clock()
         self._written_bytes: int | None = None
+        self._peak_bytes_s = 0.0
 
-    def pace(self, written_bytes: int) -> None:
-        """Adapt the rate once a second, given how many bytes clients have written in all."""
+    def pace(self, written_bytes: int, lag_size_bytes: int) -> None:
+        """Adapt the rate once a second, given all bytes written, and those that some member lacks.
+
+        The rate follows the peak of writes since the member fell behind. The current writes alone would
+        replay a missed bulk load at the pace of the few writes that follow it.
+        """
         now = self._clock()
         elapsed_s = now - self._paced_at
         if elapsed_s < _PACED_S:
             return
         before, self._written_bytes, self._paced_at = self._written_bytes, written_bytes, now
         written_bytes_s = 0.0 if before is None else (written_bytes - before) / elapsed_s
+        is_behind = lag_size_bytes > limits.CATCH_UP_LAG_SIZE_BYTES_MIN
+        self._peak_bytes_s = max(written_bytes_s, self._peak_bytes_s if is_behind else 0.0)
         rate_bytes_s = self._rate_bytes_s_max
         if written_bytes_s >= limits.CATCH_UP_WRITTEN_BYTES_S_MIN:
-            paced = limits.CATCH_UP_PACE_FACTOR * written_bytes_s
+            paced = limits.CATCH_UP_PACE_FACTOR * self._peak_bytes_s
             rate_bytes_s = min(rate_bytes_s, max(paced, limits.CATCH_UP_PACED_RATE_BYTES_S_MIN))
         self._rate_bytes_s = rate_bytes_s
 

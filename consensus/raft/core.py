@@ -87,7 +87,7 @@ class RaftCore:
         # Campaign soon after a start: pre-vote makes that harmless while there is a leader.
         self._election.hasten()
         catch_up = catch_up or CatchUp()
-        budget = Budget(catch_up.rate_bytes_s, clock)
+        self._budget = budget = Budget(catch_up.rate_bytes_s, clock)
         streams = None if snapshot_source is None else SnapshotStreams(state, snapshot_source, budget)
         promise_us = self._election.promise_us
         self.replication = Replication(state, state_machine, budget, streams, promise_us=promise_us)
@@ -311,6 +311,8 @@ class RaftCore:
             if not self.replication.has_quorum():
                 self._step_down()
         self._apply_committed()
+        # Also on followers, so that a new leader knows how fast the missed entries were written.
+        self._budget.pace(self._log.sizes.end, self._log.sizes.after(state.retain_index))
         if state.leads:
             self.replication.send()
         self.compaction.advance()

@@ -135,7 +135,6 @@ class Replication:
         heartbeat = now > self._heartbeat_at
         if heartbeat:
             self._heartbeat_at = now + state.timing.heartbeat_s
-            self._budget.pace(self._log.sizes.end)
             self._advance_snapshots()
         held_by_all = min([self._log.synced_index, *(each.match_index for each in self.progress.values())])
         state.retain_index = max(state.retain_index, held_by_all)

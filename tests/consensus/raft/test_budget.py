@@ -14,15 +14,15 @@ RATE_BYTES_S_MAX = 100 << 20
 MIB = 1 << 20
 
 
-def spent_a_second(written_bytes_s: int, *, files: bool = False) -> float:
-    """How many bytes a second are allowed while so many are written."""
+def spent_a_second(written_bytes_s: int, *, files: bool = False, burst_bytes_s=0, lag_size_bytes=0) -> float:
+    """How many bytes a second are allowed while so many are written, after an initial burst."""
     clock = Clock()
     budget = Budget(RATE_BYTES_S_MAX, clock)
     spent = written = 0
     for step in range(200):
         clock.now += 0.05
-        written += written_bytes_s // 20
-        budget.pace(written)
+        written += (written_bytes_s + (burst_bytes_s if step < 60 else 0)) // 20
+        budget.pace(written, lag_size_bytes)
         while budget.open():
             (budget.spend_on_files if files else budget.spend)(10_000)
             spent += 10_000 if step >= 100 else 0
@@ -43,6 +43,12 @@ def test_who_is_behind_gets_more_than_is_written_and_not_all_that_is_allowed(
     written_bytes_s: int, allowed_bytes_s: int
 ) -> None:
     assert spent_a_second(written_bytes_s) == pytest.approx(allowed_bytes_s, rel=0.05)
+
+
+@pytest.mark.parametrize(("lag_size_bytes", "allowed_mib_s"), [(15 * MIB, 15), (0, 2)])
+def test_a_burst_sets_the_pace_as_long_as_a_member_lacks_it(lag_size_bytes, allowed_mib_s):
+    spent = spent_a_second(50_000, burst_bytes_s=5 * MIB, lag_size_bytes=lag_size_bytes)
+    assert spent == pytest.approx(allowed_mib_s * MIB, rel=0.05)
 
 
 def test_files_may_go_faster_and_never_faster_than_is_allowed() -> None:
