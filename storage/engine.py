@@ -44,8 +44,8 @@ from storage.log_records import check_log_records, newest_log_named
 
 RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
-_LEVEL_FACTOR = 10
-"""How much larger each level is than the one above it: RocksDB's default."""
+_UNUSED_KEY = b"M"
+"""No row has this key. It lies next to the applied index, so its tombstone widens no file's range of keys."""
 _FIRST_MANIFEST = "MANIFEST-000001"
 _ROCKSDICT_SETTINGS = "rocksdict-config.json"
 _OPTIONS_FOLDER = Path(__file__).with_name("rocksdb")
@@ -262,7 +262,7 @@ class Engine:
         """Flushes a change without effect, and returns the former MANIFEST, which names the old files."""
         former = list(self._path.glob("MANIFEST-*"))
         batch = Batch()
-        batch.delete(b"")
+        batch.delete(_UNUSED_KEY)
         self.write(batch)
         self.flush()
         return former
@@ -303,10 +303,10 @@ class Engine:
                 raise FilesRemain(f"{name} was not rewritten")
 
     def _merged(self, ranges: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Merges ranges that are near each other.
+        """Merges ranges in the same or in adjacent files of the lowest level.
 
-        A compaction rewrites whole files and pushes down data from the levels above. That data overlaps about
-        `_LEVEL_FACTOR` files of the lowest level, which are rewritten even for a single row.
+        A compaction rewrites whole files, so such ranges share their work. Merging ranges that are further
+        apart would rewrite the files between them, whose number grows with the ledger.
         """
         files = self._database.live_files()
         lowest = max((file["level"] for file in files), default=0)
@@ -315,7 +315,7 @@ class Engine:
         for start, end in sorted(ranges):
             if merged:
                 before, reached = merged[-1]
-                if bisect_left(ends, start) - bisect_left(ends, reached) <= _LEVEL_FACTOR:
+                if bisect_left(ends, start) - bisect_left(ends, reached) <= 1:
                     merged[-1] = before, max(end, reached)
                     continue
             merged.append((start, end))

@@ -206,8 +206,7 @@ def test_a_data_directory_has_one_owner_and_one_format(tmp_path: Path) -> None:
 def test_ranges_near_to_each_other_are_rewritten_together(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each compaction pushes down what lies above, and rewrites what that overlaps: nearly all of a small
-    store, once for each kind of a deleted ledger's rows."""
+    """Ranges in adjacent files share a compaction; others must not drag in the files between them."""
 
     def small_files(*arguments: Any) -> Options:
         options = _options(*arguments)
@@ -222,8 +221,11 @@ def test_ranges_near_to_each_other_are_rewritten_together(
     engine.write(batch)
     engine.rewrite([keys.EVERYTHING])
     assert len(list(tmp_path.glob("*.sst"))) >= 40
-    ranges = [(b"%02d" % n, b"%02d!" % n) for n in (1, 4, 7, 70, 75)]
-    assert engine._merged(ranges) == [(b"01", b"07!"), (b"70", b"75!")]
+    ranges = [(b"%02d" % n, b"%02d!" % n) for n in (1, 2, 3, 10, 17, 18)]
+    assert engine._merged(ranges) == [(b"01", b"03!"), (b"10", b"10!"), (b"17", b"18!")]
+    before = set(tmp_path.glob("*.sst"))
+    engine.rewrite(ranges)
+    assert 3 <= len(before - set(tmp_path.glob("*.sst"))) <= 6, "the files between the ranges stay"
     engine.close()
 
 
