@@ -7,7 +7,7 @@ first row of a document at or below the view's seq is the revision that the view
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple, TypeVar
 
 from stele.rules.declaration import Declaration
@@ -17,7 +17,16 @@ from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnk
 from storage.index.definition import Document, layout_of, surveyed
 from storage.index.departures import departures_of
 from storage.index.layout import Layout
-from storage.index.reading import WHOLE_INDEX, IndexAsOf, IndexInfo, IndexRange, described
+from storage.index.reading import (
+    WHOLE_INDEX,
+    HeldIndex,
+    IndexAsOf,
+    IndexInfo,
+    IndexRange,
+    described,
+    held,
+    reaches,
+)
 from storage.index.survey import Survey
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
@@ -113,14 +122,22 @@ class TableInfo(NamedTuple):
     write_once_seq: int | None = None
 
 
+class SchemaStamp(NamedTuple):
+    """Two views with the same `catalogue` and equal `marks` have the same tables, indexes and surveys."""
+
+    catalogue: TableState
+    marks: list[object]
+
+
 class View:
     """A ledger as of block `seq`. Its methods raise `LedgerUnknown` once the ledger is deleted."""
 
     def __init__(self, disk: Disk, state: LedgerState, seq: int) -> None:
         self._disk = disk
         self._state = state
-        self._held: dict[tuple[str, str], IndexAsOf] = {}
-        """Indexes by their tables' names and their own."""
+        self.held_indexes: Mapping[tuple[str, str], HeldIndex] = {}
+        """By their tables' names and their own."""
+        self._opened: dict[tuple[str, str], IndexAsOf] = {}
         self._frozen: FrozenRows | None = None
         self.seq = seq
 
@@ -173,12 +190,28 @@ class View:
         if state is None:
             return None
         shown: Literal["active", "dropped"] = "active" if state.active else "dropped"
-        now = self._state.tables.get(name)
-        use = (
-            (state.number, 0) if now is None or now.number != state.number else (now.last_seq, now.documents)
-        )
-        entry = state.entry
+        use, entry = self.use_of(name, state.number), state.entry
         return TableInfo(name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq)
+
+    def use_of(self, name: str, created_seq: int) -> tuple[int, int]:
+        """`last_seq` and `documents` of a table, as in `TableInfo`."""
+        now = self._state.tables.get(name)
+        return (created_seq, 0) if now is None or now.number != created_seq else (now.last_seq, now.documents)
+
+    def schema_stamp(self) -> SchemaStamp | None:
+        """A stamp for caching what tables and indexes it has; None if the catalogue has changed since."""
+        self._state.check_not_deleted()
+        catalogue, seq = self._state.tables[CATALOGUE_TABLE], self.seq
+        if catalogue.last_seq > seq:
+            return None
+        marks: list[object] = [catalogue.last_seq]
+        for table in self._state.indexed.values():
+            for index in table.kept_indexes:
+                survey = index.survey
+                is_known = survey.after is None and survey.since_seq <= seq
+                is_ready = index.progress.state == "ready" and reaches(table, index, seq)
+                marks += survey, is_ready, is_known and survey.contents
+        return SchemaStamp(catalogue, marks)
 
     def get(self, table: str, key: str) -> Revision | None:
         """The revision that the view shows, deletes included; None when there was none yet.
@@ -316,12 +349,16 @@ class View:
         """
         ready = [each for each in self.indexes(table) if each.state == "ready"]
         if ready:
-            self._frozen = self._frozen or self._disk.frozen()
             now = self._state.tables[table]
-            for each in ready:
-                found = IndexAsOf(self._frozen, now, now.indexes[each.name], self.seq)
-                self._held[table, each.name] = found
+            added = {(table, each.name): held(now, now.indexes[each.name]) for each in ready}
+            self.hold_again({**self.held_indexes, **added})
         return ready
+
+    def hold_again(self, indexes: Mapping[tuple[str, str], HeldIndex]) -> None:
+        """Hold the `held_indexes` of a view with an equal `schema_stamp`."""
+        self.held_indexes = indexes
+        if indexes and self._frozen is None:
+            self._frozen = self._disk.frozen()
 
     def hold_former_index(self, later: View, table: str, index: str, cost_max: int) -> int | bool:
         """Work towards holding an index that `later` holds, however old this view's block is.
@@ -343,11 +380,11 @@ class View:
         cost = departures.extend(self._disk, now, known, self.seq, cost_max)
         if not departures.covers(now, self.seq):
             return False if departures.is_full else cost
-        self._held[table, index] = IndexAsOf(self._disk.frozen(), now, known, self.seq, departures)
+        self._opened[table, index] = IndexAsOf(self._disk.frozen(), held(now, known), self.seq, departures)
         return True
 
     def release_indexes(self) -> None:
-        self._held, self._frozen = {}, None
+        self.held_indexes, self._opened, self._frozen = {}, {}, None
 
     def index_layout(self, table: str, index: str) -> Layout:
         """The layout of an index's keys. Raises as `index_range`."""
@@ -423,14 +460,16 @@ class View:
 
     def _index(self, table: str, index: str) -> IndexAsOf:
         self._state.check_not_deleted()
-        found = self._held.get((table, index))
+        found, kept = self._opened.get((table, index)), self.held_indexes.get((table, index))
+        if found is None and kept is not None and self._frozen is not None:
+            found = self._opened[table, index] = IndexAsOf(self._frozen, kept, self.seq)
         if found is not None:
             return found
         now = self._indexed(table)
         known = None if now is None else now.indexes.get(index)
         if now is None or known is None or described(now, known, self.seq).state != "ready":
             raise IndexUnknown(table, index)
-        return IndexAsOf(self._disk.frozen(), now, known, self.seq)
+        return IndexAsOf(self._disk.frozen(), held(now, known), self.seq)
 
     def _indexed(self, name: str) -> TableState | None:
         """The table as it is now, unless another one has its name or it was dropped."""

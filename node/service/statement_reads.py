@@ -16,15 +16,17 @@ from node.problems import Problem
 from node.query.reading import Page, Wanted
 from node.service.query_workers import ReadPage
 from node.service.sender import Sender
+from node.service.statement_tables import hold_tables
+from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
 from stele.format.block import commitment, leaf_bytes
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
 from stele.query.plan.past import USER_TABLES, History, Moment, Past
 from stele.query.syntax.declarations import definitions_of
-from stele.query.syntax.schema import Index, Table
+from stele.query.syntax.schema import Table
 from storage.errors import TableUnknown
-from storage.index.reading import IndexInfo, IndexRange
+from storage.index.reading import IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id
 from storage.view import Revision, RevisionPlace, TableInfo, View
 
@@ -62,38 +64,11 @@ class StatementReads:
 
         To the statement, other tables do not exist.
         """
-        ledger, may = self.view.ledger, self.sender.principal.may
-        found = [
-            Table(
-                each.name,
-                tuple(
-                    [
-                        self._with_contents(each.name, ready)
-                        for ready in (self.view.hold_indexes(each.name) if each.state == "active" else ())
-                    ]
-                ),
-                may_read=may("read", ledger, each.name),
-                may_write=may("write", ledger, each.name),
-                documents=each.documents,
-                # The number is that of the newest block, without the writes of an open transaction.
-                is_counted=self.transaction is None and each.last_seq <= self.view.seq,
-                is_dropped=each.state == "dropped",
-                declaration=each.declaration,
-            )
-            for each in tables_of(self.view)
-        ]
         try:
-            yield [each for each in found if each.may_read or each.may_write]
+            yield hold_tables(self.view, self.sender.principal, self.transaction)
         finally:
             self.view.release_indexes()
             self._former.clear()
-
-    def _with_contents(self, table: str, index: IndexInfo) -> Index:
-        """An index, with its contents if they are known without reading anything."""
-        survey, transaction = self.view.index_survey(table, index.name), self.transaction
-        is_written = transaction is not None and transaction.writes_to(table)
-        contents = None if survey is None or survey.after is not None or is_written else survey.contents
-        return Index(index.name, index.fields, index.unique, contents, is_watched=transaction is not None)
 
     async def _survey(self, wanted: Wanted, index: str) -> Page:
         async with self.views.reads.turn():
@@ -380,14 +355,6 @@ def _place(after: str) -> RevisionPlace | None:
         return None
     seq, leaf_index, key = after.split(" ", 2)
     return RevisionPlace(key, int(seq), int(leaf_index))
-
-
-def tables_of(view: View, start: str = "") -> Iterator[TableInfo]:
-    """All tables after the name `start`, by name, including dropped ones."""
-    after: str | None = start
-    while after is not None:
-        tables, after = view.tables(after)
-        yield from tables
 
 
 def former_tables_of(view: View) -> Iterator[TableInfo]:

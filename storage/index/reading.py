@@ -16,7 +16,9 @@ from storage.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
 from storage.index.departures import Departures
+from storage.index.layout import Layout
 from storage.index.step import values_size_bytes
+from storage.index.survey import Survey
 from storage.ledger_state import TableState
 
 Place = tuple[bytes, str]
@@ -63,7 +65,7 @@ def described(table: TableState, index: Index, seq: int) -> IndexInfo:
     if progress.state == "failed":
         state = "failed"
     elif progress.state == "ready":
-        state = "ready" if _reaches(table, index, seq) else "past"
+        state = "ready" if reaches(table, index, seq) else "past"
     done = table.documents if progress.state == "ready" else progress.documents_done
     return IndexInfo(
         index.definition.name,
@@ -77,32 +79,39 @@ def described(table: TableState, index: Index, seq: int) -> IndexInfo:
     )
 
 
-def _reaches(table: TableState, index: Index, seq: int) -> bool:
+def reaches(table: TableState, index: Index, seq: int) -> bool:
+    """Whether a ready index and its log can show block `seq`."""
     is_logged = table.last_seq <= seq or table.index_log.first_seq <= seq + 1
     return is_logged and index.progress.ready_seq <= seq
+
+
+class HeldIndex(NamedTuple):
+    """An index, with the parts that a rebuild replaces."""
+
+    table: TableState
+    source: Index
+    layout: Layout
+    survey: Survey
+
+
+def held(table: TableState, index: Index) -> HeldIndex:
+    return HeldIndex(table, index, index.layout, index.survey)
 
 
 class IndexAsOf:
     """An index as of one block, read from rows that stay as they are, even if the index is dropped."""
 
     def __init__(
-        self,
-        rows: FrozenRows,
-        table: TableState,
-        index: Index,
-        seq: int,
-        departures: Departures | None = None,
+        self, rows: FrozenRows, index: HeldIndex, seq: int, departures: Departures | None = None
     ) -> None:
-        """`rows` are those of now.
+        """`rows` are those of the time at which `index` was held.
 
-        `index` is ready for a view of block `seq` (`described`), or it is ready and `departures` cover `seq`.
+        It was ready for a view of block `seq` (`described`), or it was ready and `departures` cover `seq`.
         """
         self._departures = departures
-        self.layout = index.layout
-        self.survey = index.survey
+        table, self._index, self.layout, self.survey = index
         self.revisions_prefix = table.revisions_prefix
         self._rows = rows
-        self._index = index
         self._seq = seq
         self._is_current = table.last_seq <= seq or departures is not None
         self._changed: dict[str, bytes | None] = {}

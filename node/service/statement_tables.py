@@ -1,0 +1,100 @@
+"""The tables of a ledger as statements see them, cached until the catalogue or an index changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node.access.roles import Principal
+from node.ledger.transaction import Transaction
+from stele.query.syntax.schema import Index, Table
+from storage.index.reading import HeldIndex, IndexInfo
+from storage.view import SchemaStamp, TableInfo, View
+
+LEDGERS_CACHED = 64
+
+
+class _Forms(NamedTuple):
+    """A table outside a transaction, in one, and in one that has written to it."""
+
+    created_seq: int
+    plain: Table
+    watched: Table
+    written: Table
+
+
+class _Schema(NamedTuple):
+    stamp: SchemaStamp | None
+    tables: list[_Forms]
+    indexes: Mapping[tuple[str, str], HeldIndex]
+
+
+_SCHEMAS: dict[int, _Schema] = {}
+"""By the identity of the catalogue's state, which the stamp keeps alive."""
+
+
+def hold_tables(view: View, principal: Principal, transaction: Transaction | None) -> list[Table]:
+    """The tables that the principal may read or write. The caller must release the view's indexes."""
+    ledger, found = view.ledger, []
+    for created_seq, table, watched, written in _held_schema(view).tables:
+        name = table.name
+        may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
+        if may_read or may_write:
+            last_seq, documents = view.use_of(name, created_seq)
+            form = table if transaction is None else written if transaction.writes_to(name) else watched
+            # The number is that of the newest block, without the writes of an open transaction.
+            is_counted = transaction is None and last_seq <= view.seq
+            found.append(
+                replace(
+                    form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted
+                )
+            )
+    return found
+
+
+def _held_schema(view: View) -> _Schema:
+    stamp = view.schema_stamp()
+    schema = None if stamp is None else _SCHEMAS.get(id(stamp.catalogue))
+    if (
+        stamp is not None
+        and schema is not None
+        and schema.stamp is not None
+        and schema.stamp.marks == stamp.marks
+    ):
+        view.hold_again(schema.indexes)
+        return schema
+    schema = _Schema(stamp, [_forms(view, each) for each in tables_of(view)], view.held_indexes)
+    if stamp is not None:
+        _SCHEMAS[id(stamp.catalogue)] = schema
+        if len(_SCHEMAS) > LEDGERS_CACHED:
+            del _SCHEMAS[next(iter(_SCHEMAS))]
+    return schema
+
+
+def _forms(view: View, info: TableInfo) -> _Forms:
+    ready = view.hold_indexes(info.name) if info.state == "active" else []
+    indexes = tuple([_with_contents(view, info.name, each) for each in ready])
+    table = Table(info.name, indexes, is_dropped=info.state == "dropped", declaration=info.declaration)
+    return _Forms(
+        info.created_seq,
+        table,
+        replace(table, indexes=tuple([replace(each, is_watched=True) for each in indexes])),
+        replace(table, indexes=tuple([replace(each, is_watched=True, contents=None) for each in indexes])),
+    )
+
+
+def _with_contents(view: View, table: str, index: IndexInfo) -> Index:
+    """An index, with its contents if they are known without reading anything."""
+    survey = view.index_survey(table, index.name)
+    contents = None if survey is None or survey.after is not None else survey.contents
+    return Index(index.name, index.fields, index.unique, contents)
+
+
+def tables_of(view: View, start: str = "") -> Iterator[TableInfo]:
+    """All tables after the name `start`, by name, including dropped ones."""
+    after: str | None = start
+    while after is not None:
+        tables, after = view.tables(after)
+        yield from tables
