@@ -48,6 +48,7 @@ from storage.commands import (
     Transact,
     UndropTable,
     UndropWithIndexes,
+    Updating,
 )
 from storage.legacy import version_of_block
 
@@ -87,6 +88,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     CreateDeclaredTable: 12,
     DeclareTable: 12,
     UndropWithIndexes: 12,
+    Updating: 12,
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 

@@ -22,9 +22,12 @@ from stele.rules.declaration import Declaration
 
 
 class Operation(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """One revision to make: `payload` is the canonical document, empty for a delete."""
+    """One revision to make: `payload` is the canonical document, empty for a delete.
 
-    op: Literal["put", "delete"]
+    Only `Updating` has updates, whose `payload` is the JSON of a `stele.rules.updates.Change`.
+    """
+
+    op: Literal["put", "delete", "update"]
     table: str
     key: str
     payload: bytes
@@ -319,6 +322,10 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     signed: tuple[SignedOperation | None, ...] = ()
 
 
+class Updating(Transact, array_like=True, frozen=True, tag="updating"):
+    """A transaction with updates, which apply evaluates on the newest documents."""
+
+
 class Load(Transact, array_like=True, frozen=True, tag="load"):
     """Lines of a bulk load: a transaction that leaves out lines instead of failing.
 
@@ -558,6 +565,7 @@ Command = (
     | EndApproval
     | BuildIndex
     | Transact
+    | Updating
     | Load
     | SignedLoad
     | Erase

@@ -180,3 +180,9 @@ UNSEALED_KEYS_KEPT_MAX = 65_536
 never reached while seals are made."""
 
 moved(__name__, "stele.rules.changes")
+
+UPDATED_SIZE_BYTES_MAX = 4 << 20
+"""The documents that one transaction updates, before the update."""
+
+UPDATED_PER_ENTRY_SIZE_BYTES_MAX = 2 * UPDATED_SIZE_BYTES_MAX
+"""The same for a Raft entry. Its few bytes could otherwise make every replica write gigabytes."""

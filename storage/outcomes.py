@@ -93,6 +93,15 @@ class Committed(msgspec.Struct, array_like=True, frozen=True, tag="committed"):
     forbidden: tuple[tuple[int, Refused], ...] = ()
 
 
+class Updated(Committed, array_like=True, frozen=True, tag="updated"):
+    """A transaction with updates was committed. `documents` has the new one of each operation.
+
+    It is never stored, because contents must not outlive their erasure.
+    """
+
+    documents: tuple[bytes, ...] = ()
+
+
 class Refused(msgspec.Struct, array_like=True, frozen=True, tag="refused"):
     """Nothing was written.
 

@@ -38,7 +38,7 @@ class Converting:
         for index, operation in enumerate(command.operations):
             if operation.table != table:
                 table, declaration = operation.table, self.store.declaration(command.ledger, operation.table)
-            if declaration is None or not operation.payload:
+            if declaration is None or operation.op != "put":
                 continue
             values += operation.payload.count(b",")
             if values > DECLARED_VALUES_MAX:

@@ -69,6 +69,13 @@ class ReadSet:
     def tables(self) -> set[str]:
         return {table for table, _ in self._reads}
 
+    def copy(self) -> ReadSet:
+        found = ReadSet(self._entries_max)
+        for place, reads in self._reads.items():
+            copied = found._reads[place] = _Reads()
+            copied.keys, copied.ranges = reads.keys.copy(), reads.ranges.copy()
+        return found
+
     def add_key(self, table: str, key: str) -> None:
         """Add a document, which need not exist. Raises TransactionTooLarge."""
         self._reads.setdefault((table, None), _Reads()).add_key(key.encode())

@@ -1,8 +1,8 @@
 """Open interactive transactions, on the leader.
 
-A session is an open transaction, under the id that it keeps when it commits. It holds no lock and no RocksDB
-snapshot, only its read set and its writes. All sessions end when this node gains or loses the leadership,
-because another leader may have told clients that their transactions will never be committed.
+A session is an open transaction, under the id that it keeps when it commits. It holds no RocksDB snapshot,
+only its read set, its writes and brief turns (turns.py). All sessions end when this node gains or loses the
+leadership, because another leader may have told clients that their transactions will never be committed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from consensus.replica import Replica
 from node.ledger.committer import Overloaded
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.transaction import Transaction
+from node.ledger.turns import Turns
 from storage.view import View
 
 SESSIONS_MAX = 1_000
@@ -85,6 +86,7 @@ class Sessions:
         self._open: OrderedDict[bytes, Session] = OrderedDict()
         """In the order of their last use."""
         self._expired: dict[bytes, None] = {}
+        self.turns = Turns()
         self._size_bytes = 0
         self._sweep: asyncio.TimerHandle | None = None
         replica.on_leadership(lambda leads: self._end_all())
@@ -92,7 +94,7 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._open)
 
-    def begin(self, tx: bytes, principal: str, view: View) -> Transaction:
+    def begin(self, tx: bytes, principal: str, view: View, *, queues: bool = False) -> Transaction:
         """Open the transaction `tx` over `view`. Raises TooManySessions."""
         self._expire()
         own = [each for each in self._open.values() if each.principal == principal]
@@ -100,7 +102,7 @@ class Sessions:
             self._make_way(own, f"{len(own)} transactions of {principal!r} are open; commit some first")
         elif len(self._open) >= SESSIONS_MAX:
             self._make_way(list(self._open.values()), f"{len(self._open)} transactions are open")
-        session = Session(tx, view.ledger, principal, Transaction(view))
+        session = Session(tx, view.ledger, principal, Transaction(view, queues=queues))
         self._open[tx] = session
         self._used(session)
         return session.transaction
@@ -135,6 +137,14 @@ class Sessions:
         session = self._open.pop(tx, None)
         if session is not None:
             self._size_bytes -= session.size_bytes
+            self.end_turns(session.transaction)
+
+    def end_turns(self, transaction: Transaction) -> None:
+        """End the turns of a transaction, which takes no further ones."""
+        party, transaction.party = transaction.party, None
+        if party is not None:
+            party.wait_left_s = 0
+            self.turns.release(party)
 
     def end_own(self, tx: bytes, ledger: str, principal: str) -> None:
         """As `end`, if the transaction belongs to this ledger.
@@ -206,5 +216,5 @@ class Sessions:
         self._expired[session.id] = None
 
     def _end_all(self) -> None:
-        self._open.clear()
-        self._size_bytes = 0
+        for tx in [*self._open]:
+            self.end(tx)

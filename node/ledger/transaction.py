@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 from node import limits
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.read_set import ReadSet, TransactionTooLarge
+from node.ledger.turns import Party
 from node.stamps import Stamps
 from stele.format.block import statements_information
 from stele.rules.conversion import stored_payload
@@ -72,7 +73,9 @@ class Transaction:
     TransactionTooLarge, after which the transaction must not be committed.
     """
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, *, queues: bool = False) -> None:
+        """`queues`: it takes turns, and its snapshot may advance while all that it has read is unchanged."""
+        self.party = Party() if queues else None
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}
@@ -123,6 +126,14 @@ class Transaction:
     @property
     def tables_written(self) -> Collection[str]:
         return self._table_ids.keys()
+
+    @property
+    def reads(self) -> ReadSet:
+        return self._reads
+
+    def restart(self, view: View, reads: ReadSet) -> None:
+        """Go on with an earlier read set, on a snapshot in which all of that is unchanged."""
+        self._view, self._reads = view, reads
 
     def get(self, table: str, key: str) -> Document | None:
         """A document; None if it does not exist, is deleted, or its content is erased."""

@@ -160,7 +160,7 @@ class SessionCommands:
         await self.reads.strong()
         stamps = self.writer.stamps
         tx = stamps.transaction_id(stamps.now_us())
-        self.transactions.begin(tx, session.principal, self.writer.store.view(session.ledger))
+        self.transactions.begin(tx, session.principal, self.writer.store.view(session.ledger), queues=True)
         return {"TransactionId": self.sessions.begin(session, tx).text}
 
     def _current(self, session: Session, transaction_id: str) -> Open:
@@ -262,6 +262,7 @@ class SessionCommands:
             # check first.
             conflict = self.writer.store.machine.read_conflict(command)
             if conflict is not None:
+                self.transactions.turns.note_conflict(command, conflict.condition)
                 _check(conflict)
         if not is_block:
             return
@@ -287,7 +288,8 @@ class SessionCommands:
             command = msgspec.structs.replace(command, conditions=conditions)
         await self.front.check_again(call)
         check_permissions(call.principal, transaction)
-        _check(await self._outcome(ledger, found.id, by, self.writer.committer.submit(command)))
+        submitted = self.writer.submit_read(transaction, command, self.writer.committer.submit)
+        _check(await self._outcome(ledger, found.id, by, submitted))
 
     async def _outcome(self, ledger: str, tx: bytes, by: str, submitted: Any) -> Outcome | None:
         """The outcome of a command, even if its answer was lost. Raises NotLeader."""

@@ -18,7 +18,7 @@ from node.qldb.sessions import Definition, Open, Redaction
 from node.qldb.strand import Strands
 from node.query.ion_codec import row_of
 from node.query.qldb_blocks import MakeInformation, Written, parameter
-from node.query.worker import Ask
+from node.query.worker import Answer, Ask
 from node.service.sender import Sender
 from node.service.statements import Statements, check_name, command_of
 from node.service.views import Views
@@ -77,13 +77,18 @@ class DriverStatements:
         redaction = _redaction(text)
         if redaction is not None and redaction.groups().count(None) == len(parameters):
             return [await self._redact(sender, transaction.view, open_, redaction, parameters)], 1
-        reads = DriverReads(sender, self.views, transaction.view, transaction, strands=self.strands)
         size_bytes_max = limits.QLDB_UNREAD_SIZE_BYTES_MAX
         ask = Ask(text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text)
-        with reads.tables() as tables:
-            known = [*(each for each in tables if each.name not in open_.created), *_created(open_)]
-            found = await self.statements.evaluate(reads, known, ask)
-        open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
+
+        async def read() -> Answer:
+            reads = DriverReads(sender, self.views, transaction.view, transaction, strands=self.strands)
+            with reads.tables() as tables:
+                known = [*(each for each in tables if each.name not in open_.created), *_created(open_)]
+                found = await self.statements.evaluate(reads, known, ask)
+            open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
+            return found
+
+        found = await self.writer.read_in_turn(transaction, sender.principal, read)
         if found.schema_change is not None:
             row = self._define(sender, transaction.view, open_, found.schema_change)
             if isinstance(found.schema_change, CreateTable):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, assert_never
@@ -180,9 +180,12 @@ class Statements:
             return await self.workers.whole(ask, reads.page)
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
-        reads = StatementReads(sender, self.views, transaction.view, transaction)
-        with reads.tables() as tables:
-            found = await self.evaluate(reads, tables, _in_one_page(ask))
+        async def read() -> Answer:
+            reads = StatementReads(sender, self.views, transaction.view, transaction)
+            with reads.tables() as tables:
+                return await self.evaluate(reads, tables, _in_one_page(ask))
+
+        found = await self.writer.read_in_turn(transaction, sender.principal, read)
         await sender.check()
         check_permissions(sender.principal, transaction)
         for each in found.writes:
@@ -201,7 +204,7 @@ class Statements:
         ledger, ledger_id, signed, repeat_key, digest = wanted
         runs, tx = Runs(), b""
         while True:
-            async with self._submitting(sender.principal, ledger, runs) as submit:
+            async with self._submitting(sender.principal, ledger, runs) as submit, AsyncExitStack() as stack:
                 await self.views.reads.strong()
                 if ledger_id:
                     self.views.store.check_identity(ledger, ledger_id)
@@ -210,7 +213,9 @@ class Statements:
                     raise refusal(before)
                 if before is not None:
                     return await self._repeated(ledger, before, ask)
-                transaction = Transaction(self.views.store.view(ledger))
+                # Under a lock, the holder of a turn could not commit.
+                transaction = Transaction(self.views.store.view(ledger), queues=not runs.tables_to_lock)
+                stack.callback(self.writer.sessions.end_turns, transaction)
                 sender.shows(transaction.view.ledger_id, transaction.read_seq)
                 with runs.running(transaction):
                     found = await self._run(sender, transaction, ask)
@@ -229,7 +234,7 @@ class Statements:
                     idempotency_key=repeat_key,
                     request_digest=digest,
                 )
-                outcome = await submit(command)
+                outcome = await self.writer.submit_read(transaction, command, submit)
             if isinstance(outcome, Refused) and outcome.reason in _SIGNED_OTHERWISE:
                 raise refusal(replace(outcome, reason=_SIGNED_OTHERS.reason))
             if not isinstance(outcome, Refused) or outcome.reason not in CONFLICTS:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from typing import TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
 from node.access.roles import Principal, require
-from node.ledger.committer import Committer, CommitUnknown
+from node.ledger.committer import Committer, CommitUnknown, Submit
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Transaction
@@ -39,6 +40,10 @@ from storage.view import View
 FORWARDED_IDS_MAX = 65_536
 """Transaction ids chosen by other nodes that a leader remembers: more than can wait for a commit."""
 
+TURNS_PER_READ_MAX = 4
+"""Turns for which one read of a transaction waits, each followed by a new attempt."""
+
+T = TypeVar("T")
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
 Origin = tuple[bytes, int, str, bytes, bytes]
 """The fields of every change of a table: transaction id, time, author, salt, and required ledger id."""
@@ -208,6 +213,61 @@ class Writer:
         except UpgradeIncomplete:
             return await self.committer.submit(replace(command, ignores_deletions=False))
 
+    async def commit_in_turn(self, command: Transact) -> Outcome:
+        """Commit a transaction of one request; return its outcome, also if it was refused."""
+        if not self.sessions.turns:
+            return await self.committer.submit(command)
+        async with self.sessions.turns.passing([command]):
+            return await self.committer.submit(command)
+
+    async def read_in_turn(
+        self, transaction: Transaction, principal: Principal, read: Callable[[], Awaitable[T]]
+    ) -> T:
+        """Call `read`, which adds to the read set and has no other effect.
+
+        If it has read something contended, wait for the turn, and call it again on the newest state. A sender
+        cannot delay the writes to tables that it may only read.
+        """
+        turns, ledger = self.sessions.turns, transaction.view.ledger
+        for _ in range(TURNS_PER_READ_MAX):
+            party = transaction.party
+            if party is None or not turns:
+                break
+            before = transaction.reads.copy()
+            found = await read()
+            earlier = before.conditions()
+            added = set(transaction.reads.conditions()).difference(earlier)
+            subject = turns.needed(
+                party, ledger, [each for each in added if principal.may("write", ledger, each.table)]
+            )
+            if subject is None:
+                return found
+            await turns.take(party, subject)
+            view = transaction.view
+            checked = Transact(ledger, b"", 0, "", (), earlier, view.seq, ledger_id=view.ledger_id)
+            conflict = self.store.machine.read_conflict(checked)
+            if conflict is not None:  # It can no longer commit a write, so others need not wait for it.
+                turns.note_conflict(checked, conflict.condition)
+                self.sessions.end_turns(transaction)
+                return found
+            newest = self.store.view(ledger)
+            if newest.seq == view.seq and turns.needed(party, ledger, added) is None:
+                return found
+            transaction.restart(newest, before)
+        return await read()
+
+    async def submit_read(self, transaction: Transaction, command: Transact, submit: Submit) -> Outcome:
+        """Commit the command of a transaction that has read, and note its conflict."""
+        if transaction.party is not None:
+            transaction.party.is_committing = True
+        try:
+            outcome = await submit(command)
+        finally:
+            self.sessions.end_turns(transaction)
+        if isinstance(outcome, Refused):
+            self.sessions.turns.note_conflict(command, outcome.condition)
+        return outcome
+
     async def commit(self, command: Command) -> Committed:
         """As `submit`, for a command that creates a block."""
         return committed(await self.submit(command))
@@ -235,7 +295,7 @@ class Writer:
             return None
         command = transaction.command(tx, self.stamps.now_us(), principal.name, self.stamps, signed)
         try:
-            outcome = await self.committer.submit(command)
+            outcome = await self.submit_read(transaction, command, self.committer.submit)
         except (CommitUnknown, asyncio.CancelledError):
             self.sessions.end(tx)
             raise

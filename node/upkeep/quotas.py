@@ -81,7 +81,7 @@ def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> st
     held = f"ledger {command.ledger!r} holds {size_bytes} bytes of contents and blocks"
     way_out = "raise the quota, or erase contents"
     if isinstance(command, Transact):
-        if any(each.op == "put" for each in command.operations):
+        if any(each.op != "delete" for each in command.operations):
             refused = quota_refusal(state, command.operations, command.information, legacy_at(LATEST_VERSION))
             return None if refused is None else refused.detail
         if not command.information:

@@ -27,12 +27,13 @@ from storage.apply.declared import violations
 from storage.apply.forgetting import key_forgotten
 from storage.apply.index_writes import changes_of, forbidden_lines, write_changes
 from storage.apply.transition import Transition
+from storage.apply.updates import evaluated
 from storage.capacity import quota_refusal
-from storage.commands import Condition, Load, Operation, SignedOperation, Transact
+from storage.commands import Condition, Load, Operation, SignedOperation, Transact, Updating
 from storage.errors import BlockBackdated, InvariantBroken, TableDropped
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
-from storage.outcomes import Committed, Missing, Refused
+from storage.outcomes import Committed, Missing, Refused, Updated
 from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
@@ -50,10 +51,28 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
     forgotten = None if key is None else key_forgotten(state.row, key)
     if forgotten is not None:
         return forgotten
-    outcome = commit(state, transition, command, range(len(command.operations)))
+    if isinstance(command, Updating):
+        outcome = _commit_updates(state, transition, command)
+    else:
+        outcome = commit(state, transition, command, range(len(command.operations)))
     if isinstance(outcome, Committed) and not outcome.repeated:
         transition.record_commit(state, outcome, key_hash, command.request_digest)
     return outcome
+
+
+def _commit_updates(state: LedgerState, transition: Transition, command: Updating) -> Committed | Refused:
+    for operation in command.operations:
+        if refused := _table_refusal(state, operation.table):
+            return refused
+    operations = evaluated(state, transition, command)
+    if isinstance(operations, Refused):  # A failed condition explains more.
+        return refusal(state, transition, command, ()) or operations
+    whole = msgspec.structs.replace(command, operations=operations)
+    outcome = commit(state, transition, whole, range(len(operations)))
+    if isinstance(outcome, Refused) or outcome.repeated:
+        return outcome
+    documents = tuple([each.payload for each in operations])
+    return Updated(outcome.seq, outcome.at, outcome.tx, outcome.versions, documents=documents)
 
 
 def _repeated(

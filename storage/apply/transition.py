@@ -67,6 +67,7 @@ class Transition:
         self.condition_rows_left = limits.CONDITION_SCAN_ROWS_MAX
         """Documents that conditions of this step may still read one by one."""
         self.conditions_left = limits.CONDITIONS_PER_ENTRY_MAX
+        self.updated_size_bytes_left = limits.UPDATED_PER_ENTRY_SIZE_BYTES_MAX
         self.approval_requests: dict[bytes, bytes] = {}
         """Rows of requests that this step has put."""
         self.signatures_left = limits.SIGNATURES_PER_ENTRY_MAX

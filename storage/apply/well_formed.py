@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
+
 from stele.format.canonical import is_json_object
 from stele.format.errors import InvalidName
 from stele.format.names import (
@@ -18,6 +20,7 @@ from stele.format.names import (
     check_ledger_name,
     check_table_name,
 )
+from stele.rules.updates import decode_change, fault_of
 from storage import limits
 from storage.apply.catalogue import CatalogueChange
 from storage.commands import (
@@ -38,6 +41,7 @@ from storage.commands import (
     Seal,
     Transact,
     UndropWithIndexes,
+    Updating,
 )
 from storage.outcomes import Refused
 from storage.rows import SALT_SIZE_BYTES
@@ -66,7 +70,10 @@ def _check(command: Command) -> None:
         raise _Malformed(f"ledger {ledger!r} belongs to the cluster")
     if isinstance(command, Transact):
         _check_ids(command.tx)
-        _check_operations(command.operations)
+        is_updating = isinstance(command, Updating)
+        _check_operations(command.operations, may_update=is_updating)
+        if is_updating and (command.signed or command.stream is not None):
+            raise _Malformed("updates are neither signed nor lines of a stream")
         # Only a load matches the signatures with the lines that are left after its duplicates.
         if command.signed and command.stream is not None and not isinstance(command, Load):
             raise _Malformed("signed lines of a stream belong to a bulk load")
@@ -120,12 +127,22 @@ def _check_ids(*ids: bytes) -> None:
             raise _Malformed(f"an id has {_ID_SIZE_BYTES} bytes")
 
 
-def _check_operations(operations: Sequence[Operation]) -> None:
+def _check_operations(operations: Sequence[Operation], *, may_update: bool = False) -> None:
     table = None
     for each in operations:
         if each.table != table:
             table = check_table_name(each.table)
-        if len(each.salt) != SALT_SIZE_BYTES or (each.op == "put") != bool(each.payload):
+        if len(each.salt) != SALT_SIZE_BYTES or (each.op == "delete") == bool(each.payload):
             raise _Malformed(f"an operation has {SALT_SIZE_BYTES} bytes of salt, and only a put has content")
-        if each.payload and not is_json_object(each.payload):
+        if each.op == "update":
+            if not may_update or not _is_change(each.payload):
+                raise _Malformed(f"the update of document {each.key!r} is invalid, or in another command")
+        elif each.payload and not is_json_object(each.payload):
             raise _Malformed(f"the content of document {each.key!r} is not a JSON object")
+
+
+def _is_change(payload: bytes) -> bool:
+    try:
+        return fault_of(decode_change(payload)) is None
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return False

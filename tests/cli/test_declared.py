@@ -41,3 +41,11 @@ def test_a_query_prints_its_warnings(stele, books):
     for table, rows in (("postings", [25]), ("t", [])):
         done = stele("query", books, f"SELECT VALUE 25 FROM {table} WHERE amount > 20", "-o", "json")  # noqa: S608
         assert (done.code, done.json, "warning" in done.err) == (0, rows, not rows)
+
+
+def test_a_document_is_updated(stele, books):
+    assert stele("document", "put", books, "t", "a", '{"n": 1.5, "old": 1}').code == 0
+    flags = "--add", "n=-0.25", "--set", "to.city=Bern", "--set", "open=true", "--remove", "old"
+    done = stele("document", "update", books, "t", "a", *flags, "-o", "json")
+    assert done.json["data"] == {"n": 1.25, "to": {"city": "Bern"}, "open": True}
+    assert stele("document", "update", books, "t", "a", "--add", "n=1", "--add", "n=2").code == 2

@@ -92,6 +92,12 @@ class Bodies:
         (canonical,) = await self._parts(call, body, call.route.body_size_bytes_max, "" if writes else None)
         return _decoded(canonical, kind), canonical
 
+    async def change(self, call: Call, kind: type[StructType]) -> tuple[StructType, bytes]:
+        """As `parse`, for an update of a document in the table of the path."""
+        text, size_bytes_max = await self.read(call), call.route.body_size_bytes_max
+        canonical = await self.operation(call, text, size_bytes_max, call.named("table") or "")
+        return _decoded(canonical, kind), canonical
+
     async def document(self, call: Call) -> bytes:
         """The document in the body, in canonical form. Raises Problem."""
         text, size_bytes_max = await self.read(call), call.route.body_size_bytes_max

@@ -14,7 +14,7 @@ from typing import BinaryIO
 import msgspec
 
 from node import limits
-from node.api.edge.long_numbers import Declared, converted_body
+from node.api.edge.long_numbers import Declared, converted_body, operations_in
 from stele.format.canonical import canonicalize, parse_object
 from stele.format.errors import CanonicalError
 
@@ -33,7 +33,11 @@ class _Transaction(msgspec.Struct):
     operations: list[_Operation] = []
 
 
-_decode_transaction = msgspec.json.Decoder(_Transaction).decode
+class _Batch(_Transaction):
+    transactions: list[_Transaction] = []
+
+
+_decode_transaction = msgspec.json.Decoder(_Batch).decode
 _encode = msgspec.msgpack.encode
 _decode_parts = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_declared = msgspec.msgpack.Decoder(Declared | None).decode
@@ -45,21 +49,21 @@ def canonical_parts(
 ) -> list[bytes]:
     """The canonical form of a JSON object. Raises CanonicalError.
 
-    For a transaction, two items follow: the same JSON with an empty object for each document, which is quick
-    to decode, and each document. `declared` is for a body that was refused for a number.
+    For a transaction or a batch, two items follow: the same JSON with an empty object for each document,
+    which is quick to decode, and each document. `declared` is for a body that was refused for a number.
     """
     if declared is not None:
         body = converted_body(body, declared)
     value, canonical = parse_object(body, size_bytes_max)
     if not is_transaction:
         return [canonical]
-    operations = value.get("operations")
-    for operation in operations if isinstance(operations, list) else ():
-        if isinstance(operation, dict) and isinstance(operation.get("data"), dict):
+    for operation in operations_in(value):
+        if isinstance(operation.get("data"), dict):
             operation["data"] = {}
     try:
         # Any part of canonical JSON is canonical itself.
-        found = [bytes(operation.data) for operation in _decode_transaction(canonical).operations]
+        batch = _decode_transaction(canonical)
+        found = [bytes(each.data) for part in (batch, *batch.transactions) for each in part.operations]
     except msgspec.ValidationError:
         found = []  # The caller decodes the outline, and reports the error.
     return [canonical, canonicalize(value), *(data for data in found if data.startswith(b"{"))]

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from stele.format.canonical import canonicalize, read_digits
+from stele.format.canonical import LongNumber, canonicalize, read_digits
 from stele.rules.conversion import with_long_numbers
 from stele.rules.declaration import Declaration
 
@@ -28,8 +28,12 @@ class _Operation(msgspec.Struct):
     table: str = ""
 
 
-class _Body(_Operation):
+class _Transaction(_Operation):
     operations: list[_Operation] = []
+
+
+class _Body(_Transaction):
+    transactions: list[_Transaction] = []
     wanted: _Operation | None = None
 
 
@@ -42,7 +46,21 @@ def tables_named(body: bytes, table: str) -> set[str]:
         found = msgspec.json.decode(body, type=_Body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return set()
-    return {each.table or table for each in (found, found.wanted, *found.operations) if each is not None}
+    operations = [each for part in (found, *found.transactions) for each in part.operations]
+    return {each.table or table for each in (found, found.wanted, *operations) if each is not None}
+
+
+def operations_in(body: dict[str, Any]) -> list[dict[str, Any]]:
+    """The operations of a transaction or a batch, as far as they are objects."""
+
+    def objects(listed: object) -> list[dict[str, Any]]:
+        return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
+
+    return [
+        each
+        for part in (body, *objects(body.get("transactions")))
+        for each in objects(part.get("operations"))
+    ]
 
 
 def converted_body(body: bytes, declared: Declared) -> bytes:
@@ -50,9 +68,18 @@ def converted_body(body: bytes, declared: Declared) -> bytes:
     value: Any = read_digits(body)
     if declared.is_document:
         return canonicalize(with_long_numbers(declared.declarations[declared.table], value))
-    for each in (value, value.get("wanted"), *value.get("operations", ())) if isinstance(value, dict) else ():
-        if isinstance(each, dict) and "data" in each and "signed" not in each:
-            declaration = declared.declarations.get(each.get("table", declared.table))
-            if declaration is not None:
-                each["data"] = with_long_numbers(declaration, each["data"])
+    for each in (value, value.get("wanted"), *operations_in(value)) if isinstance(value, dict) else ():
+        if not isinstance(each, dict) or "signed" in each:
+            continue
+        declaration = declared.declarations.get(each.get("table", declared.table))
+        if declaration is None:
+            continue
+        for member in each.keys() & {"data", "set"}:
+            each[member] = with_long_numbers(declaration, each[member])
+        if isinstance(amounts := each.get("add"), dict):
+            each["add"] = {name: _as_text(amount) for name, amount in amounts.items()}
     return canonicalize(value)
+
+
+def _as_text(amount: object) -> object:
+    return str(amount) if isinstance(amount, LongNumber) or type(amount) is int else amount

@@ -256,7 +256,8 @@ class Route:
     @property
     def transacts(self) -> bool:
         """Whether a request is a single transaction of a ledger, with an id."""
-        return self.method != "GET" and self.path.startswith("/v1/ledgers/") and not self.streams
+        has_many = self.streams or self.path.endswith("/batches")
+        return self.method != "GET" and self.path.startswith("/v1/ledgers/") and not has_many
 
 
 class Routes(list[Route]):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 from urllib.parse import quote
 
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import (
     WholeAnswer,
     answer,
@@ -47,13 +48,14 @@ from node.api.edge.route import (
 )
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
+from node.api.v1.updates import change_of, new_values
 from node.problems import Problem
 from node.service.proofs import Proofs, Prover
 from node.service.views import Views
-from node.service.writer import Writer
+from node.service.writer import Writer, committed
 from node.stamps import Stamps
 from stele.verify.proof_shape import DocumentProof
-from storage.commands import Operation, Transact
+from storage.commands import Operation, Transact, Updating
 from storage.errors import TableDropped, TableUnknown
 from storage.journal.blocks import Journal
 from storage.view import Revision, View
@@ -206,6 +208,39 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
 
 
 @ROUTES(
+    "PATCH",
+    "/{key}",
+    "The update is committed.",
+    permission="write",
+    headers=(IF_MATCH, IDEMPOTENCY_KEY),
+    body=schemas.ChangeBody,
+    body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
+    answer_headers=_ETAG,
+    problems=(
+        "constraint-violation",
+        "write-once",
+        "unique-violation",
+        "index-value-too-large",
+        "approval-required",
+        "not-found",
+        "gone",
+    ),
+)
+async def patch_document(
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+) -> WholeAnswer[schemas.Updated]:
+    """Add to, set or remove fields of a document.
+
+    The change is made to the newest revision, so concurrent ones do not conflict. It also needs the
+    permission to read the table.
+    """
+    ledger, table, key = call.names
+    require(call.principal, "read", ledger, table)
+    body, _ = await bodies.change(call, schemas.ChangeBody)
+    return await _write(call, query, writer, "update", key, change_of(body))
+
+
+@ROUTES(
     "POST",
     "",
     {201: "The document is committed."},
@@ -235,14 +270,19 @@ async def post_document(
 
 
 async def _write(
-    call: Call, query: LedgerQuery, writer: Writer, op: Literal["put", "delete"], key: str, payload: bytes
-) -> WholeAnswer[schemas.Written]:
+    call: Call,
+    query: LedgerQuery,
+    writer: Writer,
+    op: Literal["put", "delete", "update"],
+    key: str,
+    payload: bytes,
+) -> WholeAnswer[Any]:
     """Commit one revision, with the request's preconditions and idempotency key."""
     ledger, table = call.names[:2]
     conditions = write_conditions(call, table, key)
     repeat_key = idempotency_key(call)
     tx, at = stamp(call, writer)
-    command = Transact(
+    command = (Updating if op == "update" else Transact)(
         ledger,
         tx,
         at,
@@ -253,11 +293,13 @@ async def _write(
         request_digest=b"" if repeat_key is None else request_digest(call, payload),
         ledger_id=query.wanted_ledger,
     )
-    block = await writer.commit(command)
+    block = committed(writer.accepted(command, await writer.commit_in_turn(command)))
     version, etag = block.versions[0], None
     if (view := writer.view_after(ledger, block)) is not None:
         call.ledger_id, etag = view.ledger_id, view.etag(table, version)
     body = written_body(ledger, table, key, version, block.seq, block.tx, block.at)
+    if op == "update":
+        body = body[:-1] + new_values(writer.store, ledger, block, 0, command.operations[0]) + b"}"
     response = answer(body, status=201 if version == 0 else 200, etag=etag)
     if block.repeated:
         response.headers[REPLAYED] = "true"

@@ -8,6 +8,7 @@ from node.api.v1 import (
     approval_rules,
     approvals,
     backups,
+    batches,
     bulk,
     cluster,
     documents,
@@ -34,6 +35,7 @@ from node.api.v1 import (
 ROUTES: tuple[Route, ...] = (
     *documents.ROUTES,
     *transactions.ROUTES,
+    *batches.ROUTES,
     *sessions.ROUTES,
     *queries.ROUTES,
     *query_statistics.ROUTES,

@@ -14,14 +14,17 @@ from msgspec import UNSET, Meta, UnsetType
 from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import NUMBER_MAX
 from node.limits import ERASURE_REASON_LENGTH_MAX, ERASURE_VERSIONS_MAX, QUERY_SIZE_BYTES_MAX
+from node.problems import ProblemDocument
 from stele.format.errors import InvalidSignedWrite, InvalidTime
 from stele.format.limits import (
+    BATCH_TRANSACTIONS_MAX,
     PASSKEY_DATA_SIZE_BYTES_MAX,
     SIGNATURES_PER_WRITE_MAX,
     VERIFIER_KEY_LENGTH_MAX,
 )
 from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
+from stele.rules.updates import FIELDS_MAX as UPDATE_FIELDS_MAX
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
 from stele.wire import cluster, transactions
 from stele.wire.ledgers import IndexInfo
@@ -185,6 +188,13 @@ Types = Annotated[
 ]
 
 
+class Updated(Written, frozen=True):
+    """A committed update. A repeated request lacks `data` if that was erased since."""
+
+    data: Omitted[Document | None] = None
+    types: Omitted[Types | None] = None
+
+
 class DocumentAnswer(msgspec.Struct, kw_only=True, frozen=True):
     """A revision of a document. `seq` is the block that wrote it."""
 
@@ -335,9 +345,25 @@ class DeleteBody(Strict, kw_only=True, frozen=True, tag_field="op", tag="delete"
     signed: SignedWriteBody | UnsetType = UNSET
 
 
+class ChangeBody(Strict, kw_only=True, frozen=True):
+    """A change of some fields. Each is named by its path: `balance`, `address.city`, or `"a.b".c`.
+
+    `add` has numbers, or texts of numbers.
+    """
+
+    add: Annotated[dict[str, int | float | str], Meta(max_length=UPDATE_FIELDS_MAX)] = {}
+    set: Annotated[dict[str, msgspec.Raw], Meta(max_length=UPDATE_FIELDS_MAX)] = {}
+    remove: Annotated[list[str], Meta(max_length=UPDATE_FIELDS_MAX)] = []
+
+
+class UpdateBody(ChangeBody, kw_only=True, frozen=True, tag_field="op", tag="update"):
+    table: Name
+    key: Key
+
+
 class TransactionBody(Strict, kw_only=True, frozen=True):
     operations: Annotated[
-        list[PutBody | DeleteBody], Meta(min_length=1, max_length=OPERATIONS_PER_TRANSACTION_MAX)
+        list[PutBody | DeleteBody | UpdateBody], Meta(min_length=1, max_length=OPERATIONS_PER_TRANSACTION_MAX)
     ]
     conditions: Annotated[list[ConditionBody], Meta(max_length=CONDITIONS_PER_TRANSACTION_MAX)] = []
     read_seq: (
@@ -351,6 +377,25 @@ class TransactionBody(Strict, kw_only=True, frozen=True):
         ]
         | UnsetType
     ) = UNSET
+
+
+class BatchedTransaction(TransactionBody, kw_only=True, frozen=True):
+    idempotency_key: Annotated[str, Meta(pattern="^[!-~]{1,255}$")]
+
+
+class BatchBody(Strict, kw_only=True, frozen=True):
+    transactions: Annotated[list[BatchedTransaction], Meta(min_length=1, max_length=BATCH_TRANSACTIONS_MAX)]
+
+
+class BatchOutcome(msgspec.Struct, kw_only=True, frozen=True):
+    """It has one of the two members."""
+
+    committed: transactions.Committed | UnsetType = UNSET
+    problem: ProblemDocument | UnsetType = UNSET
+
+
+class BatchOutcomes(msgspec.Struct, kw_only=True, frozen=True):
+    outcomes: list[BatchOutcome]
 
 
 # --- erasures ---------------------------------------------------------------------------------

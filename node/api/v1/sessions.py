@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Annotated
@@ -12,8 +12,10 @@ from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode, types_member
-from node.api.edge.bodies import Bodies
+from node.api.edge.bodies import Bodies, document_too_large
+from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
@@ -23,6 +25,8 @@ from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
 from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of
 from node.api.v1.schemas import QueryAnswer, QueryBody
+from node.api.v1.transactions import check_names
+from node.api.v1.updates import change_of
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Transaction
@@ -31,8 +35,12 @@ from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
 from stele.format.block import parse_header
 from stele.format.times import datetime_of
+from stele.rules.errors import ConstraintViolated
+from stele.rules.updates import decode_change, updated
 from stele.wire.transactions import Begun, RevisionMade, SessionCommitted
+from storage.errors import TableDropped, TableUnknown
 from storage.journal.blocks import decode_leaf
+from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
 from storage.store import Store
 
@@ -59,12 +67,45 @@ class SessionDocuments(msgspec.Struct, kw_only=True, frozen=True):
     types: schemas.Types | UnsetType = UNSET
 
 
-class CommitBody(schemas.Strict, kw_only=True, frozen=True):
-    """The signatures of writes.
+class BufferedPut(schemas.Strict, kw_only=True, frozen=True):
+    """A write that the client has held back. It is made before the rest of its request."""
 
-    Those of documents that the transaction does not write are ignored.
+    table: schemas.Name
+    key: schemas.Key
+    data: Annotated[msgspec.Raw, Meta(extra_json_schema={"type": "object"})]
+
+
+Puts = Annotated[tuple[BufferedPut, ...], Meta(max_length=OPERATIONS_PER_TRANSACTION_MAX)]
+
+
+class SessionQueryBody(QueryBody, kw_only=True, frozen=True):
+    puts: Puts = ()
+
+
+class Place(schemas.Strict, kw_only=True, frozen=True):
+    table: schemas.Name
+    key: schemas.Key
+
+
+class BeginBody(QueryBody, kw_only=True, frozen=True):
+    """How the transaction begins. Its first read may be a `statement`, or the document `get`.
+
+    With `queues`, it waits its turn for contended documents instead of conflicting. Its `read_seq` then
+    advances, as long as all that it has read is unchanged.
     """
 
+    statement: Annotated[str, Meta(max_length=limits.QUERY_SIZE_BYTES_MAX)] = ""
+    get: Place | UnsetType = UNSET
+    queues: bool = False
+
+
+class CommitBody(schemas.Strict, kw_only=True, frozen=True):
+    """The last writes, and the signatures of writes.
+
+    Signatures of documents that the transaction does not write are ignored.
+    """
+
+    puts: Puts = ()
     signed: schemas.SignedDocuments = ()
 
 
@@ -98,6 +139,23 @@ class OpenTransactions:
             await self.gate.check(call)  # The transaction's earlier requests may have taken long.
             yield transaction
 
+    async def document(self, call: Call, transaction: Transaction, table: str, key: str) -> Document:
+        """Read a document in the transaction's turn. Raises Problem (not-found)."""
+
+        async def read() -> Document | None:
+            return transaction.get(table, key)
+
+        may_wait = transaction.party is not None and bool(self.sessions.turns)
+        found = await self.writer.read_in_turn(transaction, call.principal, read)
+        if may_wait:
+            await self.gate.check(call)
+        if found is None:
+            raise _not_found(table, key)
+        return found
+
+    def sender(self, call: Call) -> HttpSender:
+        return HttpSender(call, self.writer, self.gate.check)
+
     def id_of(self, call: Call) -> bytes:
         call.tx = bytes.fromhex(call.names[1])
         return call.tx
@@ -108,28 +166,71 @@ class OpenTransactions:
     "",
     {201: "The transaction is open."},
     permission="verify",
+    by_table=True,
+    body=BeginBody,
+    body_required=False,
+    body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
+    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=("session-limit", "invalid-header"),
 )
 async def begin_session(
-    call: Call, query: LedgerQuery, reads: Reads, writer: Writer, sessions: Sessions
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, statements: Statements
 ) -> WholeAnswer[Begun]:
     """Open an interactive transaction.
 
     It reads the newest state as of now, and sees its own writes. It expires a minute after its last request.
+    After a first read, the response has its `result`, or its `problem`; the transaction is open either way.
     """
-    (ledger,) = call.names
-    await reads.strong()
+    (ledger,), writer, sessions = call.names, transactions.writer, transactions.sessions
+    body, _ = await parse_statement(call, bodies, BeginBody)
+    if body.statement and body.get is not UNSET:
+        raise Problem("invalid-field", "get and statement exclude each other", field="get")
+    await writer.reads.strong()
     if query.wanted_ledger:
         writer.store.check_identity(ledger, query.wanted_ledger)
-    view = writer.store.view(ledger)
     tx, _ = stamp(call, writer)
-    sessions.begin(tx, call.principal.name, view)
-    call.shows(view.ledger_id, view.seq)
-    return answer_struct(
-        Begun(session=tx.hex(), read_seq=view.seq),
-        status=201,
-        location=f"/v1/ledgers/{ledger}/sessions/{tx.hex()}",
-    )
+    transaction = sessions.begin(tx, call.principal.name, writer.store.view(ledger), queues=body.queues)
+    first = b""
+    if body.statement or body.get is not UNSET:
+        try:
+            async with sessions.using(tx, ledger, call.principal.name):
+                first = await _first_read(call, body, transaction, transactions, statements)
+        except BaseException:
+            sessions.end(tx)
+            raise
+    call.shows(transaction.view.ledger_id, transaction.read_seq)
+    begun = b'{"session":"%b","read_seq":%d%b}' % (tx.hex().encode(), transaction.read_seq, first)
+    response = answer(begun, status=201)
+    response.headers["Location"] = f"/v1/ledgers/{ledger}/sessions/{tx.hex()}"
+    return response
+
+
+async def _first_read(
+    call: Call,
+    body: BeginBody,
+    transaction: Transaction,
+    transactions: OpenTransactions,
+    statements: Statements,
+) -> bytes:
+    """The member `result` or `problem`, after a comma. Raises errors after which the client begins again."""
+    try:
+        if isinstance(body.get, UnsetType):
+            result = answer_rows(
+                await statements.run_in(transactions.sender(call), transaction, ask_of(body))
+            ).body
+        else:
+            table, key = body.get.table, body.get.key
+            check_names("get", table, key)
+            require(call.principal, "read", call.names[0], table)
+            document = await transactions.document(call, transaction, table, key)
+            result = _encoded(document, types_member(transaction.view, table))
+    except (Problem, TableUnknown, TableDropped) as error:
+        problem = problem_of(error)
+        # A failed read has also read something, on which the client may rely.
+        if problem is None or problem.kind.retryable or problem.status in (401, 403):
+            raise
+        return b',"problem":' + problem.encoded(call.request_id)
+    return b',"result":' + result
 
 
 @ROUTES(
@@ -146,7 +247,8 @@ async def get_session_document(
     """Read a document in a transaction."""
     _, _, table, key = call.names
     async with transactions.of(call, query) as transaction:
-        return answer(_encoded(_found(transaction, table, key), types_member(transaction.view, table)))
+        document = await transactions.document(call, transaction, table, key)
+        return answer(_encoded(document, types_member(transaction.view, table)))
 
 
 @ROUTES(
@@ -193,6 +295,40 @@ async def put_session_document(
 
 
 @ROUTES(
+    "PATCH",
+    _DOCUMENT,
+    "The document as the transaction has updated it.",
+    permission="write",
+    body=schemas.ChangeBody,
+    body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
+    problems=(
+        "session-unknown",
+        "session-expired",
+        "transaction-too-large",
+        "not-found",
+        "constraint-violation",
+    ),
+)
+async def patch_session_document(
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions
+) -> WholeAnswer[SessionDocument]:
+    """Read, update and write a document in a transaction. Do not repeat the request: it would add twice."""
+    ledger, _, table, key = call.names
+    require(call.principal, "read", ledger, table)
+    change = decode_change(change_of((await bodies.change(call, schemas.ChangeBody))[0]))
+    async with transactions.of(call, query) as transaction:
+        before = await transactions.document(call, transaction, table, key)
+        info = transaction.view.table(table)
+        try:
+            payload = updated(None if info is None else info.declaration, before.payload, change)
+        except ConstraintViolated as error:
+            detail = str(error.within(table, key))
+            raise Problem("constraint-violation", detail, field=error.field, rule=error.rule) from error
+        transaction.write(table, key, payload)
+        return answer(_encoded(Document(key, payload, None), types_member(transaction.view, table)))
+
+
+@ROUTES(
     "DELETE",
     _DOCUMENT,
     {204: "The transaction has deleted the document."},
@@ -205,7 +341,7 @@ async def delete_session_document(
     """Delete a document in a transaction."""
     _, _, table, key = call.names
     async with transactions.of(call, query) as transaction:
-        _found(transaction, table, key)
+        await transactions.document(call, transaction, table, key)
         transaction.write(table, key, None)
     return web.Response(status=204)
 
@@ -215,6 +351,7 @@ async def delete_session_document(
     "/{tx}/commit",
     "The transaction is committed.",
     permission="verify",
+    by_table=True,
     body=CommitBody,
     body_required=False,
     body_size_bytes_max=limits.COMMIT_SIZE_BYTES_MAX,
@@ -225,6 +362,7 @@ async def delete_session_document(
         "table-dropped",
         "condition-failed",
         "read-too-old",
+        "transaction-too-large",
         "constraint-violation",
         "write-once",
         "unique-violation",
@@ -247,6 +385,12 @@ async def commit_session(
     signed = signatures_of(body.signed)
     try:
         async with transactions.of(call, query) as transaction:
+            try:
+                _put_all(call, transaction, body.puts)
+            except (Problem, TableUnknown, TableDropped):
+                transactions.sessions.end(tx)
+                raise
+            call.shows(transaction.view.ledger_id, transaction.read_seq)
             outcome = await writer.commit_open(tx, transaction, call.principal, signed)
     except (SessionUnknown, SessionExpired):
         # It may have been committed, perhaps by another leader, without an answer to the client.
@@ -280,7 +424,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     "All rows.",
     permission="verify",
     by_table=True,
-    body=QueryBody,
+    body=SessionQueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=(
@@ -302,10 +446,10 @@ async def query_session(
     statements: Statements,
 ) -> WholeAnswer[QueryAnswer]:
     """Run a PartiQL statement in a transaction."""
-    asked, _ = await parse_statement(call, bodies, QueryBody)
+    asked, _ = await parse_statement(call, bodies, SessionQueryBody)
     async with transactions.of(call, query) as transaction:
-        sender = HttpSender(call, transactions.writer, transactions.gate.check)
-        return answer_rows(await statements.run_in(sender, transaction, ask_of(asked)))
+        _put_all(call, transaction, asked.puts)
+        return answer_rows(await statements.run_in(transactions.sender(call), transaction, ask_of(asked)))
 
 
 class _Writer(msgspec.Struct, frozen=True):
@@ -314,12 +458,23 @@ class _Writer(msgspec.Struct, frozen=True):
     by: str
 
 
-def _found(transaction: Transaction, table: str, key: str) -> Document:
-    """Raises Problem (not-found)."""
-    found = transaction.get(table, key)
-    if found is None:
-        raise Problem("not-found", f"there is no document {key!r} in table {table!r}")
-    return found
+def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:
+    """Raises Problem, and what the transaction raises."""
+    for index, each in enumerate(puts):
+        payload, field = bytes(each.data), f"puts[{index}]"
+        check_names(field, each.table, each.key)
+        require(call.principal, "write", call.names[0], each.table)
+        if not payload.startswith(b"{"):
+            raise Problem(
+                "not-an-object", f"{field}.data: a document is a JSON object", field=f"{field}.data"
+            )
+        if len(payload) > limits.DOCUMENT_SIZE_BYTES_MAX:
+            raise document_too_large(f"{field}.data")
+        transaction.write(each.table, each.key, payload)
+
+
+def _not_found(table: str, key: str) -> Problem:
+    return Problem("not-found", f"there is no document {key!r} in table {table!r}")
 
 
 def _encoded(document: Document, types: bytes = b"") -> bytes:

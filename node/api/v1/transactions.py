@@ -9,23 +9,24 @@ from msgspec import UNSET, UnsetType
 
 from node import limits
 from node.access.roles import require
-from node.api.edge.answers import WholeAnswer, answer_struct
+from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
+from node.api.v1.updates import change_of, new_values
 from node.problems import Problem
 from node.service.writer import Writer, committed
 from node.stamps import Stamps
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key, check_table_name
-from stele.format.times import datetime_of
+from stele.format.times import format_time
 from stele.wire import transactions as wire
 from storage.approval_requests import ApprovalRequest, missing, table_of
-from storage.commands import Condition, Operation, SignedOperation, Transact
-from storage.outcomes import Committed, Refused
+from storage.commands import Condition, Operation, SignedOperation, Transact, Updating
+from storage.outcomes import Committed, Outcome, Refused
 from storage.store import Store
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
@@ -45,6 +46,7 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
         "table-dropped",
         "not-found",
         "gone",
+        "rule-refused",
         "condition-failed",
         "read-too-old",
         "constraint-violation",
@@ -58,25 +60,57 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
 async def post_transaction(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
 ) -> WholeAnswer[wire.Committed]:
-    """Write and delete several documents in one block, if all conditions are met."""
-    (ledger,) = call.names
+    """Write, update and delete several documents in one block, if all conditions are met."""
     wanted, documents, canonical = await bodies.transaction(call, schemas.TransactionBody)
-    for table in {each.table for each in wanted.operations}:
+    check_tables(call, [wanted])
+    repeat_key = idempotency_key(call)
+    command = command_of(call, query, writer.stamps, wanted, iter(documents), repeat_key, canonical)
+    tx, at = stamp(call, writer)
+    command = msgspec.structs.replace(command, tx=tx, at=at)
+    block = accepted(writer, command, await writer.commit_in_turn(command))
+    if (view := writer.view_after(command.ledger, block)) is not None:
+        call.ledger_id = view.ledger_id
+    response = answer(committed_body(writer.store, command, block))
+    if block.repeated:
+        response.headers[REPLAYED] = "true"
+    return response
+
+
+def check_tables(call: Call, transactions: Sequence[schemas.TransactionBody]) -> None:
+    """Raise Problem (forbidden) unless the sender may send these transactions."""
+    (ledger,) = call.names
+    operations = [each for wanted in transactions for each in wanted.operations]
+    for table in {each.table for each in operations}:
         require(call.principal, "write", ledger, table)
-    for table in {each.table for each in wanted.conditions}:
+    for table in {each.table for each in operations if isinstance(each, schemas.UpdateBody)}:
+        require(call.principal, "read", ledger, table)
+    for table in {each.table for wanted in transactions for each in wanted.conditions}:
         if not call.principal.may("write", ledger, table):
             require(call.principal, "read", ledger, table)
-    payloads = iter(documents)
-    operations = tuple([_operation(writer.stamps, payloads, *each) for each in enumerate(wanted.operations)])
+
+
+def command_of(
+    call: Call,
+    query: LedgerQuery,
+    stamps: Stamps,
+    wanted: schemas.TransactionBody,
+    payloads: Iterator[bytes],
+    repeat_key: str | None,
+    canonical: bytes,
+) -> Transact:
+    """The command of a transaction, without its id and time. Raises Problem."""
+    operations = tuple([_operation(stamps, payloads, *each) for each in enumerate(wanted.operations)])
     conditions = tuple([_condition(wanted, index) for index in range(len(wanted.conditions))])
-    repeat_key = idempotency_key(call)
-    signed = _signatures(wanted.operations)
-    request = _without_signatures(wanted, operations) if signed else canonical
-    tx, at = stamp(call, writer)
-    command = Transact(
-        ledger,
-        tx,
-        at,
+    whole = [each for each in wanted.operations if not isinstance(each, schemas.UpdateBody)]
+    signed, has_updates = _signatures(whole), len(whole) < len(operations)
+    if signed and has_updates:
+        detail = "a signed transaction has whole documents: replace each update by a put"
+        raise Problem("invalid-field", detail, field="operations")
+    request = _without_signatures(wanted, whole, operations) if signed else canonical
+    return (Updating if has_updates else Transact)(
+        call.names[0],
+        b"",
+        0,
         call.principal.name,
         operations,
         conditions,
@@ -86,38 +120,48 @@ async def post_transaction(
         ledger_id=query.wanted_ledger,
         signed=signed,
     )
-    outcome = await writer.committer.submit(command)
+
+
+def accepted(writer: Writer, command: Transact, outcome: Outcome) -> Committed:
+    """The block of a transaction. Raises Problem if it was refused."""
     if isinstance(outcome, Refused) and outcome.reason == "version-mismatch":
         # 412 is for conditions in headers. Here, the condition is part of the body.
         outcome = msgspec.structs.replace(outcome, reason="condition-failed")
-    block = committed(writer.accepted(command, outcome))
-    if (view := writer.view_after(ledger, block)) is not None:
-        call.ledger_id = view.ledger_id
-    response = answer_struct(
-        wire.Committed(
-            tx=block.tx.hex(),
-            seq=block.seq,
-            at=datetime_of(block.at),
-            revisions=[
-                wire.RevisionMade(table=operation.table, key=operation.key, version=version)
-                for operation, version in zip(operations, block.versions, strict=True)
-            ],
+    return committed(writer.accepted(command, outcome))
+
+
+def committed_body(store: Store, command: Transact, block: Committed, *, has_values: bool = True) -> bytes:
+    """The JSON of `wire.Committed`."""
+    revisions = [
+        b'{"table":"%b","key":%b,"version":%d%b}'
+        % (
+            each.table.encode(),
+            encode(each.key),
+            block.versions[index],
+            new_values(store, command.ledger, block, index, each)
+            if each.op == "update" and has_values
+            else b"",
         )
-    )
-    if block.repeated:
-        response.headers[REPLAYED] = "true"
-    return response
+        for index, each in enumerate(command.operations)
+    ]
+    head = block.tx.hex().encode(), block.seq, format_time(block.at).encode()
+    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]}' % (*head, b",".join(revisions))
 
 
 def _operation(
-    stamps: Stamps, payloads: Iterator[bytes], index: int, operation: schemas.PutBody | schemas.DeleteBody
+    stamps: Stamps,
+    payloads: Iterator[bytes],
+    index: int,
+    operation: schemas.PutBody | schemas.DeleteBody | schemas.UpdateBody,
 ) -> Operation:
     """Build an operation. Raises Problem.
 
     `payloads` yields the documents of this put and of the following ones.
     """
     field = f"operations[{index}]"
-    _check_names(field, operation.table, operation.key)
+    check_names(field, operation.table, operation.key)
+    if isinstance(operation, schemas.UpdateBody):
+        return Operation("update", operation.table, operation.key, change_of(operation, field), stamps.salt())
     signed = operation.signed
     salt = stamps.salt() if isinstance(signed, UnsetType) else bytes.fromhex(signed.salt)
     if isinstance(operation, schemas.DeleteBody):
@@ -142,14 +186,18 @@ def _signatures(
     )
 
 
-def _without_signatures(wanted: schemas.TransactionBody, operations: Sequence[Operation]) -> bytes:
+def _without_signatures(
+    wanted: schemas.TransactionBody,
+    bodies: Sequence[schemas.PutBody | schemas.DeleteBody],
+    operations: Sequence[Operation],
+) -> bytes:
     """The parts of a signed request that identify it when it is repeated.
 
     Signing again uses new salts, and versions that are no longer next once the first attempt was committed.
     """
     signers = [
         [] if isinstance(each.signed, UnsetType) else [signature.key for signature in each.signed.signatures]
-        for each in wanted.operations
+        for each in bodies
     ]
     written = [(each.op, each.table, each.key, len(each.payload)) for each in operations]
     read_seq = None if isinstance(wanted.read_seq, UnsetType) else wanted.read_seq
@@ -162,7 +210,7 @@ def _condition(wanted: schemas.TransactionBody, index: int) -> Condition:
     field = f"conditions[{index}]"
     key = None if condition.key is UNSET else condition.key
     prefix = None if condition.prefix is UNSET else condition.prefix
-    _check_names(field, condition.table, key)
+    check_names(field, condition.table, key)
     if key is not None and prefix is not None:
         raise Problem("invalid-field", f"{field}: key and prefix exclude each other", field=field)
     if condition.version is not UNSET:
@@ -178,7 +226,7 @@ def _condition(wanted: schemas.TransactionBody, index: int) -> Condition:
     return Condition(condition.table, key, prefix, None, "unchanged")
 
 
-def _check_names(field: str, table: str, key: str | None) -> None:
+def check_names(field: str, table: str, key: str | None) -> None:
     try:
         check_table_name(table)
         if key is not None:

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
-from cyclopts import App
+from cyclopts import App, Parameter
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
 from stele.cli.exits import UsageError
 from stele.cli.output import item_of
+from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.load.sources import STANDARD_INPUT, read_whole
 
 REVISION_COLUMNS = ("version", "op", "seq", "at", "tx", "data")
 DOCUMENT_COLUMNS = ("key", "version", "seq", "at", "data")
 
+Repeated = Annotated[tuple[str, ...], Parameter(negative="")]
 
 document_app = App(name="document", help="Write and read documents.")
 
@@ -54,6 +58,62 @@ def put(
             table, key, document, if_version=if_version, if_absent=if_absent, idempotency_key=idempotency_key
         )
     session.printer().item(written)
+
+
+@document_app.command
+def update(
+    ledger: str,
+    table: str,
+    key: str,
+    /,
+    *,
+    add: Repeated = (),
+    set: Repeated = (),
+    remove: Repeated = (),
+    if_version: int | None = None,
+    idempotency_key: str | None = None,
+    author: Author = AUTHOR,
+    session: Session = SESSION,
+) -> None:
+    """Change some fields of a document, without conflicts, and print the result.
+
+    Parameters
+    ----------
+    add
+        A field and an amount, such as balance=-10.00. May be repeated, like the next two.
+    set
+        A field and its value, which is JSON or else a text, such as address.city=Bern.
+    remove
+        A field.
+    if_version
+        Write only if the document is at this version.
+    idempotency_key
+        A repeated write with the same key does not write again.
+    """
+    amounts = _assignments("--add", add)
+    values = {field: value_of(text) for field, text in _assignments("--set", set).items()}
+    with session.open() as client:
+        updated = client.ledger(ledger, signer=author.key()).update(
+            table,
+            key,
+            add=amounts,
+            set=values,
+            remove=remove,
+            if_version=if_version,
+            idempotency_key=idempotency_key,
+        )
+    session.printer().item(msgspec.structs.replace(updated, types=None))
+
+
+def _assignments(flag: str, given: Sequence[str]) -> dict[str, str]:
+    """Raises UsageError."""
+    found: dict[str, str] = {}
+    for each in given:
+        field, sign, value = each.partition("=")
+        if not sign or field in found:
+            raise UsageError(f"{flag} takes FIELD=VALUE, once for each field, and got {each!r}")
+        found[field] = value
+    return found
 
 
 @document_app.command

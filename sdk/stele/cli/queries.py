@@ -56,7 +56,7 @@ def query(
         except UnicodeDecodeError as error:
             raise UsageError(f"the query in {source} is not UTF-8: {error}") from error
     view = {**moment.options(), "strict": strict}
-    values = [*map(_value_of, parameters)]
+    values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify) as client, showing_warnings():
         found = client.ledger(ledger, signer=signer)
@@ -110,7 +110,7 @@ def columns_of(statement: str) -> Sequence[str]:
     return () if None in names else [name for name in names if name is not None]
 
 
-def _value_of(text: str) -> object:
+def value_of(text: str) -> object:
     """A parameter: unparsed JSON, so that no float rounds its numbers, or text.
 
     Raises UsageError for JSON that is nested too deeply.

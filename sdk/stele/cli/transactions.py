@@ -28,7 +28,8 @@ def transact(
     ----------
     file
         JSON (- for standard input): {"operations": [{"op": "put", "table", "key", "data"}, …],
-        "conditions": […], "read_seq": …}
+        "conditions": […], "read_seq": …}. An operation may also be {"op": "delete", "table", "key"}, or
+        {"op": "update", "table", "key", "add": {…}, "set": {…}, "remove": […]}
     idempotency_key
         A repeated transaction with the same key does not write again.
     """

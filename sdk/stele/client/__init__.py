@@ -58,7 +58,9 @@ from stele.client.models import (
     Revision,
     TransactionDocument,
     Unchanged,
+    Update,
     VersionIs,
+    Write,
 )
 from stele.client.results import QueryWarning, Rows
 from stele.client.transaction import Transaction
@@ -73,7 +75,7 @@ from stele.wire.cluster import ClusterStatus, ClusterWarning, MemberInfo, Member
 from stele.wire.journal import Consistency, Inclusion
 from stele.wire.ledgers import CorrectedTime, IndexInfo, LedgerInfo, TableInfo, TableUsage, TimeCorrection
 from stele.wire.retention import Erasure, ErasureReplica, Hold, TableRules
-from stele.wire.transactions import ApprovalState, Committed, TransactionStatus, Written
+from stele.wire.transactions import ApprovalState, Committed, TransactionStatus, Updated, Written
 
 __all__ = [
     "Client",
@@ -97,6 +99,9 @@ __all__ = [
     "Delete",
     "VersionIs",
     "Unchanged",
+    "Update",
+    "Updated",
+    "Write",
     "BulkLine",
     "BulkReport",
     "Refusal",

@@ -75,6 +75,7 @@ class BlockingTransaction(Bridged):
 
     get = blocking(Transaction.get)
     put = blocking(Transaction.put)
+    update = blocking(Transaction.update)
     delete = blocking(Transaction.delete)
     scan = blocking_iterator(Transaction.scan)
     query = blocking(Transaction.query)
@@ -127,6 +128,7 @@ class BlockingLedger(Bridged):
 
     put = blocking(Ledger.put)
     add = blocking(Ledger.add)
+    update = blocking(Ledger.update)
     get = blocking(Ledger.get)
     delete = blocking(Ledger.delete)
     history = blocking_iterator(Ledger.history)
@@ -136,6 +138,7 @@ class BlockingLedger(Bridged):
     rows = blocking_iterator_of_lists(Ledger.rows_together)
 
     write = blocking(Ledger.write)
+    write_many = blocking(Ledger.write_many)
     write_json = blocking(Ledger.write_json)
     transaction = blocking(Ledger.transaction)
 
@@ -191,7 +194,7 @@ class BlockingLedger(Bridged):
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
         reruns = Reruns(self._loop.timeout_s)
         while True:
-            transaction = self.begin()
+            transaction = BlockingTransaction(self._loop.call(self._inner._next_run()), self._loop)
             try:
                 with transaction:
                     result = work(transaction)

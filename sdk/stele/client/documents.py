@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
-from typing import Literal
+from decimal import Decimal
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -21,8 +22,9 @@ from stele.client.signed_writes import SignedWrites
 from stele.client.tables import Tables
 from stele.client.times import moment_of
 from stele.client.transport import Request
+from stele.client.updates import change_body, typed_revision, unsignable
 from stele.verify.entry import Moment
-from stele.wire.transactions import Written
+from stele.wire.transactions import Updated, Written
 
 ReadConsistency = Literal["strong", "snapshot"]
 
@@ -68,6 +70,36 @@ class Documents(Tables, SignedWrites, ProvedReads):
             key = hashlib.sha256(repeat_key.encode()).hexdigest()[:32]
             return await self.write_signed(Put(table, key, data), idempotency_key=repeat_key)
         return await self._write("POST", self._table_path(table) + "/documents", data, {}, idempotency_key)
+
+    async def update(
+        self,
+        table: str,
+        key: str,
+        *,
+        add: Mapping[str, Decimal | int | float | str] | None = None,
+        set: Mapping[str, Any] | None = None,
+        remove: Sequence[str] = (),
+        if_version: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> Updated:
+        """Change some fields of a document's newest revision, as `Update`. The result has the new `data`.
+
+        Raises NotFound, ConstraintViolation, and as `put`.
+
+            await ledger.update("accounts", "ada", add={"balance": Decimal("-10.00")})
+        """
+        if self._signer is not None:
+            raise unsignable()
+        request = Request(
+            "PATCH",
+            self._document_path(table, key),
+            body=change_body(add, set, remove),
+            headers=_precondition(if_version, False),
+            idempotency_key=idempotency_key_of(idempotency_key),
+        )
+        updated = (await self._call(request)).decode(Updated)
+        self.note_written(updated.seq)
+        return typed_revision(updated) if self._typed else updated
 
     async def delete(
         self, table: str, key: str, *, if_version: int | None = None, idempotency_key: str | None = None

@@ -9,9 +9,9 @@ revisions of one document from 0.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -192,6 +192,20 @@ class Delete(msgspec.Struct, frozen=True, tag_field="op", tag="delete"):
     key: str
 
 
+class Update(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="op", tag="update"):
+    """A change of some fields, which the cluster makes to the document's newest revision. It cannot conflict.
+
+    `add` has exact amounts, negative to subtract. A field is named by its path: `balance`, `address.city`, or
+    `"a.b".c` for a name with a dot.
+    """
+
+    table: str
+    key: str
+    add: Mapping[str, Any] = {}
+    set: Mapping[str, Any] = {}
+    remove: Sequence[str] = ()
+
+
 Operation = Put | Delete
 
 
@@ -212,6 +226,15 @@ class Unchanged(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 Condition = VersionIs | Unchanged
+
+
+class Write(NamedTuple):
+    """One transaction of Ledger.write_many. Its members are as the arguments of Ledger.write."""
+
+    operations: Sequence[Operation | Update]
+    conditions: Sequence[Condition] = ()
+    read_seq: int | None = None
+    idempotency_key: str | None = None
 
 
 class Read(Protocol):

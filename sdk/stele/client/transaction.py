@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing, nullcontext, suppress
+from dataclasses import dataclass, field
+from decimal import Decimal
 from itertools import pairwise
 from types import TracebackType
 from typing import Any, NamedTuple
@@ -17,6 +19,7 @@ from stele.client.answer import Answer
 from stele.client.encoding import encode_json, parameter_members
 from stele.client.errors import (
     ConditionFailed,
+    Forbidden,
     Invalid,
     NotFound,
     OutcomeUnknown,
@@ -24,6 +27,8 @@ from stele.client.errors import (
     TransactionEnded,
     Unavailable,
     VerificationFailed,
+    error_of,
+    parse_problem,
 )
 from stele.client.ledger_base import document_path, table_path
 from stele.client.limits import (
@@ -35,8 +40,16 @@ from stele.client.limits import (
     RERUN_WAIT_MAX_S,
 )
 from stele.client.models import Delete, Json, Operation, Put, QueryRows, TransactionDocument
-from stele.client.results import Rows, decode_exactly, rows_of, typed_document, types_in
+from stele.client.results import (
+    Rows,
+    decode_exactly,
+    may_have_long_numbers,
+    rows_of,
+    typed_document,
+    types_in,
+)
 from stele.client.transport import Request
+from stele.client.updates import change_body, unsignable
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
@@ -46,6 +59,17 @@ from stele.wire.transactions import Begun, Committed, SessionCommitted
 
 ANY_KEY = "-"
 """A key to ask for, whether it exists or not, when only the table matters."""
+
+BUFFERED_PUTS_MAX = 16
+BUFFERED_PUT_SIZE_BYTES_MAX = 2_048
+"""The puts that wait for the next statement or the commit. Others are sent at once."""
+
+_BUFFERED_LEVELS_MAX = 50
+_READ_SEQ = "Stele-Read-Seq"
+
+
+class _RunAgain(SteleError):
+    """`transact` must begin another transaction at once."""
 
 
 class _Page(msgspec.Struct, frozen=True):
@@ -62,12 +86,25 @@ class Looked(NamedTuple):
     declaration: Declaration | None = None
 
 
+@dataclass
+class Habits:
+    """What the runs of `transact` on one Ledger have shown.
+
+    `needs_snapshot`: a function uses `id` or `read_seq`, so transactions must begin first, and keep their
+    snapshot. `writable`: the tables that have taken a put, so that further ones can wait for the commit.
+    """
+
+    needs_snapshot: bool = False
+    writable: set[str] = field(default_factory=set)
+
+
 class Transaction:
     """Reads one state of the ledger, including its own writes.
 
     Made by Ledger.transact and Ledger.begin. `id` is the id of the transaction, `read_seq` the block whose
     state it reads. `committed` has the result of the commit; it is None before, and for a read-only
-    transaction. Reads are not verified.
+    transaction. Reads are not verified. In `transact`, the state advances while the transaction waits for a
+    contended document, unless the function uses `read_seq`; it then runs again once.
 
     After Unavailable or TransactionEnded, the transaction cannot be committed any more.
     """
@@ -76,20 +113,25 @@ class Transaction:
         self,
         call: Callable[[Request], Awaitable[Answer]],
         ledger_path: str,
-        begun: Begun,
+        begun: Begun | Habits,
         written: Callable[[int], None],
         sign: Callable[[Sequence[tuple[Operation, int | None]]], Awaitable[list[dict[str, Any]]]]
         | None = None,
         *,
         typed: bool = True,
     ) -> None:
-        """`written` is called with the block that the commit makes.
+        """`written` is called with the block that the commit makes. With Habits, it has not begun yet.
 
         `sign` makes the signatures with which the writes are committed. It gets each with the block as of
         which its document was proved, None for a write that does not depend on it. `typed` is as for Client.
         """
-        self.id = begun.session
-        self.read_seq = begun.read_seq
+        self._habits = begun if isinstance(begun, Habits) else None
+        self._id, self._read_seq = ("", -1) if isinstance(begun, Habits) else (begun.session, begun.read_seq)
+        self._beginning = asyncio.Lock()
+        self._takes_puts = False
+        """Whether the leader accepts puts with a query or the commit."""
+        self._buffered: dict[tuple[str, str], bytes] = {}
+        self._is_running = True
         self.committed: Committed | None = None
         self.failure: SteleError | None = None
         """Why the transaction cannot be committed. Nothing was written, and running it again may help."""
@@ -108,7 +150,6 @@ class Transaction:
         """Serializes writes and statements, because a signed statement takes many requests."""
         self._is_partial = False
         """Whether a signed statement has made only some of its writes."""
-        self._path = f"{ledger_path}/sessions/{begun.session}"
         self._ledger_path = ledger_path
         self._typed = typed
         self._send = call
@@ -120,13 +161,40 @@ class Transaction:
         self._evaluated: dict[str, Any] = {}
         """The time and the new keys of the last statement that was evaluated here."""
 
+    @property
+    def id(self) -> str:
+        if not self._id:
+            self._require_snapshot()
+        return self._id
+
+    @property
+    def read_seq(self) -> int:
+        self._require_snapshot()
+        return self._read_seq
+
+    def _require_snapshot(self) -> None:
+        """Make `transact` run its function again, in a transaction that has begun and keeps its snapshot."""
+        if self._habits is not None and self._is_running:
+            self._habits.needs_snapshot = True
+            self.failure = _RunAgain("the transaction runs again, because it needs its id or read_seq")
+            raise self.failure
+
+    @property
+    def _path(self) -> str:
+        return f"{self._ledger_path}/sessions/{self._id}"
+
     async def __aenter__(self) -> Transaction:
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is None:
+        self._is_running = False
+        if isinstance(self.failure, _RunAgain):
+            await self.abort()
+            if error is None or isinstance(error, Exception):  # The function may have wrapped it.
+                raise self.failure
+        elif error is None:
             if not self._is_aborted:
                 await self.commit()
         elif self.failure is None and not isinstance(error, GeneratorExit):
@@ -141,7 +209,11 @@ class Transaction:
         return await self._get(table, key, typed=self._typed)
 
     async def _get(self, table: str, key: str, *, typed: bool) -> TransactionDocument:
-        answer = await self._call("GET", document_path(self._path, table, key))
+        suffix = document_path("", table, key)
+        answer = None if self._id else await self._begin({"get": {"table": table, "key": key}})
+        if answer is None:
+            await self._flush((table, key))
+            answer = await self._call("GET", self._path + suffix)
         return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
 
     async def put(self, table: str, key: str, data: Json) -> None:
@@ -151,9 +223,81 @@ class Transaction:
 
     async def _put(self, table: str, key: str, data: Json) -> None:
         body = encode_json(data, "data")
-        await self._call("PUT", document_path(self._path, table, key), body)
+        suffix, habits = document_path("", table, key), self._habits
+        if habits is not None and table in habits.writable and self._may_buffer(data, body):
+            self._check_not_aborted()
+            await self._flush((table, key))  # The node must see both writes of a key.
+            self._buffered[table, key] = body
+            return
+        await self._flush((table, key))
+        await self._call("PUT", self._path + suffix, body)
+        if habits is not None:
+            habits.writable.add(table)
         if self._sign is not None:
             self._writes[table, key] = Put(table, key, msgspec.Raw(body))
+
+    def _may_buffer(self, data: Json, body: bytes) -> bool:
+        """Whether a put is small, and certain to be accepted, so that no error comes late."""
+        return (
+            self._takes_puts
+            and type(data) is dict
+            and len(self._buffered) < BUFFERED_PUTS_MAX
+            and len(body) <= BUFFERED_PUT_SIZE_BYTES_MAX
+            and body.count(b"{") + body.count(b"[") <= _BUFFERED_LEVELS_MAX
+            and not may_have_long_numbers(body)
+        )
+
+    async def _flush(self, only: tuple[str, str] | None = None) -> None:
+        """Begin the transaction, and send the buffered puts, or that of one document."""
+        if not self._id:
+            await self._begin({})
+        if not self._buffered or (only is not None and only not in self._buffered):
+            return
+        async with self._beginning:
+            for place in [each for each in self._buffered if only in (None, each)]:
+                await self._call("PUT", document_path(self._path, *place), self._buffered[place])
+                del self._buffered[place]
+
+    def _puts(self) -> dict[str, Any]:
+        """The member of a request that has the buffered puts."""
+        puts = [
+            {"table": table, "key": key, "data": msgspec.Raw(body)}
+            for (table, key), body in self._buffered.items()
+        ]
+        return {"puts": puts} if puts else {}
+
+    async def _begin(self, first_read: dict[str, Any]) -> Answer | None:
+        """Begin the transaction. Returns the response to its first read, unless that is still to be made."""
+        async with self._beginning:
+            if self._id:
+                return None
+            body = encode_json({"queues": True, **first_read})
+            # A repeated request begins another transaction, so a statement that writes can be repeated.
+            answer = await self._call("POST", f"{self._ledger_path}/sessions", body)
+            begun = answer.decode(Begun)
+            self._id, self._read_seq = begun.session, begun.read_seq
+        self._takes_puts = bool(begun.result or begun.problem)  # Nodes of earlier versions ignore the body.
+        if begun.problem:
+            raise error_of(parse_problem(answer.status, bytes(begun.problem), ""))
+        return Answer(answer.status, answer.headers, bytes(begun.result)) if begun.result else None
+
+    async def update(
+        self,
+        table: str,
+        key: str,
+        *,
+        add: Mapping[str, Decimal | int | float | str] | None = None,
+        set: Mapping[str, Any] | None = None,
+        remove: Sequence[str] = (),
+    ) -> TransactionDocument:
+        """Change some fields as Ledger.update, and return the new document. This reads the document, too."""
+        if self._sign is not None:
+            raise unsignable()
+        suffix, body = document_path("", table, key), change_body(add, set, remove)
+        async with self._turn:
+            await self._flush((table, key))
+            answer = await self._call("PATCH", self._path + suffix, body, repeat=False)
+        return typed_document(answer.decode(TransactionDocument), types_in(answer) if self._typed else None)
 
     async def delete(self, table: str, key: str) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
@@ -161,6 +305,7 @@ class Transaction:
             await self._delete(table, key)
 
     async def _delete(self, table: str, key: str) -> None:
+        await self._flush((table, key))
         try:
             await self._call("DELETE", document_path(self._path, table, key))
         except NotFound as error:
@@ -186,6 +331,7 @@ class Transaction:
     ) -> AsyncGenerator[TransactionDocument, None]:
         query = {"prefix": prefix, "after": after}
         while left is None or left > 0:
+            await self._flush()
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
             answer = await self._call("GET", table_path(self._path, table) + "/documents", query=query)
             page = answer.decode(_Page)
@@ -209,9 +355,15 @@ class Transaction:
             return await self._query(statement, parameters)
 
     async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
-        body = encode_json({"statement": statement, **parameter_members(parameters)})
-        # Not retried: the statement may write.
-        answer = await self._call("POST", f"{self._path}/query", body, repeat=False)
+        members = {"statement": statement, **parameter_members(parameters)}
+        answer = None if self._id else await self._begin(members if statement else {})
+        if answer is None:
+            # No flush may follow the statement: it would undo its writes.
+            async with self._beginning if self._buffered else nullcontext():
+                body = encode_json(members | self._puts())
+                # Not retried: the statement may write.
+                answer = await self._call("POST", f"{self._path}/query", body, repeat=False)
+                self._buffered.clear()
         return rows_of(decode_exactly(answer.body, QueryRows), typed=self._typed)
 
     async def _change(self, statement: str, parameters: Sequence[object]) -> Rows:
@@ -308,7 +460,10 @@ class Transaction:
         if self._is_partial:
             await self.abort()
             raise Invalid("a statement failed after some of its writes, so the transaction wrote nothing")
-        body, signed = None, list[dict[str, Any]]()
+        self._is_running = False
+        if not self._id:
+            await self._begin({})
+        body, signed = encode_json(self._puts()) if self._buffered else None, list[dict[str, Any]]()
         try:
             if self._sign is not None and self._writes:
                 writes = [
@@ -317,9 +472,8 @@ class Transaction:
                 ]
                 signed = await self._sign(writes)
                 body = encode_json({"signed": signed})
-            answer = (await self._send(Request("POST", f"{self._path}/commit", body=body))).decode(
-                SessionCommitted
-            )
+            response = await self._send(Request("POST", f"{self._path}/commit", body=body))
+            answer = response.decode(SessionCommitted)
         except (ConditionFailed, TransactionEnded) as error:
             self.failure = error
             if not signed or self.commit_again is None or isinstance(error, TransactionEnded):
@@ -333,6 +487,12 @@ class Transaction:
         except OutcomeUnknown as error:
             error.tx = self.id
             raise
+        except (NotFound, Forbidden):
+            if self._habits is not None:
+                self._habits.writable.clear()
+            raise
+        if (read_seq := response.headers.get(_READ_SEQ, "")).isdecimal():
+            self._read_seq = int(read_seq)
         if answer.seq is not None and answer.at is not None:
             self.committed = Committed(answer.tx, answer.seq, answer.at, answer.revisions)
             self._written(answer.seq)
@@ -344,6 +504,8 @@ class Transaction:
         after a minute.
         """
         self._is_aborted = True
+        if not self._id:
+            return
         with suppress(TransactionEnded, Unavailable):
             await self._send(Request("DELETE", self._path, repeat=False, only_reads=True))
 
@@ -383,6 +545,8 @@ class Reruns:
         Raises `error` if it is not the `failure` of the transaction, or if the time is over: then as
         Unavailable if the transaction has ended without a conflict.
         """
+        if error is failure and isinstance(error, _RunAgain):
+            return 0.0
         wait_s = self.next_wait_s() if error is failure else None
         if wait_s is not None:
             return wait_s

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Sequence
+from functools import cached_property
 from typing import Any, TypeVar, overload
 
 import msgspec
 
+from stele.client.batches import write_batch
 from stele.client.bulk import BulkLoad, BulkReport, Load, OnAcknowledged, load
 from stele.client.bulk_lines import Line
 from stele.client.bulk_target import Following, read_target
@@ -15,10 +17,11 @@ from stele.client.documents import Documents
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger_base import idempotency_key_of
-from stele.client.models import Condition, Delete, Operation, Put, Read
+from stele.client.models import Condition, Delete, Operation, Put, Read, Update, Write
 from stele.client.signed_load import SignedLoad
-from stele.client.transaction import Reruns, Transaction
+from stele.client.transaction import Habits, Reruns, Transaction
 from stele.client.transport import Request
+from stele.client.updates import signable, typed_commit
 from stele.format.deprecation import warn_replaced
 from stele.wire.transactions import Begun, Committed
 
@@ -81,13 +84,23 @@ class Transactions(Documents):
         reruns = Reruns(self._transport.timeout_s)
         while True:
             async with self._transport.transaction_turn():
-                transaction = await self.begin()
+                transaction = await self._next_run()
                 try:
                     async with transaction:
                         return await work(transaction)
                 except SteleError as error:
                     wait_s = reruns.wait_s(transaction.failure, error)
             await asyncio.sleep(wait_s)
+
+    async def _next_run(self) -> Transaction:
+        """A transaction for one run of `transact`. If it can, it begins with its first read."""
+        if self._signer is not None or self._habits.needs_snapshot:
+            return await self.begin()
+        return Transaction(self._call, self.path, self._habits, self.note_written, typed=self._typed)
+
+    @cached_property
+    def _habits(self) -> Habits:
+        return Habits()
 
     async def begin(self) -> Transaction:
         """Open a transaction to commit or abort explicitly. `transact` is the usual way.
@@ -100,7 +113,7 @@ class Transactions(Documents):
 
     async def write(
         self,
-        operations: Sequence[Operation],
+        operations: Sequence[Operation | Update],
         *,
         conditions: Sequence[Condition] = (),
         reads: Iterable[Read] = (),
@@ -109,7 +122,8 @@ class Transactions(Documents):
     ) -> Committed:
         """Write several documents in one block.
 
-        Writes nothing if a condition does not hold. It takes one request. For writes that depend on reads,
+        Writes nothing if a condition does not hold. It takes one request. An Update cannot conflict, and its
+        entry in `revisions` has the new document. For other writes that depend on reads,
         `transact` is simpler. `reads` are the answers that the operations rely on, including NotFound errors:
         whatever an Unchanged condition names must not have changed since the oldest of them, or since the
         block `read_seq`. Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
@@ -123,8 +137,20 @@ class Transactions(Documents):
         if read_seq is not None:
             body["read_seq"] = read_seq
         if self._signer is not None:
-            return await self._write_signed_body(body, operations, idempotency_key)
+            return await self._write_signed_body(body, signable(operations), idempotency_key)
         return await self._write_body(encode_json(body), idempotency_key)
+
+    async def write_many(self, writes: Iterable[Write]) -> list[Committed | SteleError]:
+        """Commit up to 1,000 independent transactions in one request, each in a block of its own.
+
+        Returns the outcome of each, in order: Committed, or the error that `write` would raise, with its
+        `idempotency_key`. After a temporary error, one may be committed later than those that follow it.
+        Raises, and writes nothing, if one is malformed or forbidden, and Invalid with a signer.
+        """
+        if self._signer is not None:
+            raise Invalid("write_many cannot sign: use write for each transaction")
+        found = await write_batch(self._call, self.path + "/batches", [*writes], self._transport.timeout_s)
+        return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
 
     async def write_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
         """As write, with the request body as JSON text."""
@@ -148,9 +174,11 @@ class Transactions(Documents):
     async def _write_body(self, body: bytes, idempotency_key: str | None) -> Committed:
         key = idempotency_key_of(idempotency_key)
         request = Request("POST", self.path + "/transactions", body=body, idempotency_key=key)
-        committed = (await self._call(request)).decode(Committed)
+        return self._noted((await self._call(request)).decode(Committed))
+
+    def _noted(self, committed: Committed) -> Committed:
         self.note_written(committed.seq)
-        return committed
+        return typed_commit(committed) if self._typed else committed
 
     async def bulk(
         self,

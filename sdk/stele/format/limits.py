@@ -43,3 +43,6 @@ SIGNER_KEYS_CACHED: Final = 1_024
 
 TIMESTAMP_MAX_S: Final = 2**63 - 1
 """POSIX seconds in a cosignature (C2SP tlog-cosignature)."""
+
+BATCH_TRANSACTIONS_MAX = 1_000
+"""Independent transactions in one request."""

@@ -140,12 +140,17 @@ def _number(value: Any) -> Decimal:
     return number
 
 
+def number_in(value: Any) -> Decimal | None:
+    """The number that a JSON number or a text stands for, if any."""
+    kind = type(value)
+    if kind is str:
+        return Decimal(value) if len(value) <= _NUMBER_LENGTH_MAX and _is_number(value) else None
+    return Decimal(repr(value)) if kind is int or kind is float else None
+
+
 def _decimal_text(field: Field, value: Any) -> str:
-    if not isinstance(value, str):
-        number = _number(value)
-    elif len(value) <= _NUMBER_LENGTH_MAX and _is_number(value):
-        number = Decimal(value)
-    else:
+    number = number_in(str(value)) if isinstance(value, str) else _number(value)
+    if number is None:
         raise Unfit("is a text that is no number")
     before = field.precision - field.scale
     if not number:

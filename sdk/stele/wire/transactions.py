@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
+
+from msgspec import Raw
 
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
@@ -18,10 +20,24 @@ class Written(Response, frozen=True):
     at: Time
 
 
-class RevisionMade(Response, frozen=True):
+class Updated(Written, frozen=True):
+    """A committed update of one document. `data` and `types` are as in RevisionMade."""
+
+    data: Omitted[dict[str, Any] | None] = None
+    types: Omitted[dict[str, Any] | None] = None
+
+
+class RevisionMade(Response, frozen=True, omit_defaults=True):
+    """The revision that an operation has made.
+
+    An update has the new document as `data`, unless the request is repeated after an erasure.
+    """
+
     table: str
     key: str
     version: Count
+    data: Omitted[dict[str, Any] | None] = None
+    types: Omitted[dict[str, Any] | None] = None
 
 
 class Committed(Response, frozen=True):
@@ -63,10 +79,15 @@ class ApprovalState(Response, frozen=True):
 
 
 class Begun(Response, frozen=True):
-    """The answer to the request that opens a transaction."""
+    """The answer to the request that opens a transaction.
+
+    If that had a first read, `result` or `problem` is the response to it.
+    """
 
     session: Hex32
     read_seq: ReadSeq
+    result: Omitted[Raw] = Raw()
+    problem: Omitted[Raw] = Raw()
 
 
 class SessionCommitted(Response, frozen=True):

@@ -1,0 +1,121 @@
+"""Many independent transactions in one request, each with its own outcome."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from consensus.errors import ConsensusError
+from node import limits
+from node.api.edge.answers import WholeAnswer, answer
+from node.api.edge.bodies import Bodies
+from node.api.edge.failures import problem_of
+from node.api.edge.parameters import LedgerQuery
+from node.api.edge.route import Call, Routes
+from node.api.v1 import schemas
+from node.api.v1.transactions import accepted, check_tables, command_of, committed_body
+from node.ledger.committer import CommitError
+from node.problems import Problem
+from node.service.writer import Writer
+from storage.commands import Transact
+from storage.outcomes import Outcome
+
+ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/batches")
+
+BATCH_OPERATIONS_MAX = 10_000
+_TRANSACTIONS_AT_ONCE = 100
+"""Prepared before other requests get a turn."""
+
+
+class _Texts(msgspec.Struct):
+    transactions: list[msgspec.Raw]
+
+
+@ROUTES(
+    "POST",
+    "",
+    "The outcome of each transaction, in order.",
+    permission="write",
+    by_table=True,
+    body=schemas.BatchBody,
+    body_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
+)
+async def post_batch(
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+) -> WholeAnswer[schemas.BatchOutcomes]:
+    """Commit many transactions in order, each in a block of its own or not at all.
+
+    If one is malformed or forbidden, none is committed. Each has an idempotency key, so that it can be sent
+    again in a batch after a lost response or a `retryable` problem. Beyond 8 MiB, the response has no further
+    `data` of updates.
+    """
+    batch, documents, canonical = await bodies.transaction(call, schemas.BatchBody)
+    if sum(len(each.operations) + len(each.conditions) for each in batch.transactions) > BATCH_OPERATIONS_MAX:
+        detail = f"a batch has at most {BATCH_OPERATIONS_MAX} operations and conditions: split it"
+        raise Problem("invalid-field", detail, field="transactions", limit=BATCH_OPERATIONS_MAX)
+    check_tables(call, batch.transactions)
+    texts, payloads = msgspec.json.decode(canonical, type=_Texts).transactions, iter(documents)
+    commands: list[Transact] = []
+    for index, (wanted, text) in enumerate(zip(batch.transactions, texts, strict=True)):
+        if index and not index % _TRANSACTIONS_AT_ONCE:
+            await asyncio.sleep(0)
+        try:
+            command = command_of(
+                call, query, writer.stamps, wanted, payloads, wanted.idempotency_key, bytes(text)
+            )
+        except Problem as problem:
+            place = f"transactions[{index}]"
+            field = ".".join(filter(None, (place, problem.members.get("field"))))
+            raise Problem(problem.slug, f"{place}: {problem.detail}", field=field) from problem
+        at_us = writer.stamps.now_us()
+        commands.append(msgspec.structs.replace(command, tx=writer.stamps.transaction_id(at_us), at=at_us))
+    async with writer.sessions.turns.passing(commands):
+        outcomes = await _outcomes(writer, commands)
+    if (info := writer.store.ledger(call.names[0])) is not None and query.wanted_ledger in (b"", info.id):
+        call.ledger_id = info.id
+    return answer(b'{"outcomes":[%b]}' % b",".join(_encoded(writer, commands, outcomes)))
+
+
+async def _outcomes(writer: Writer, commands: list[Transact]) -> list[Outcome | Exception]:
+    """Raises NotLeader if nothing was proposed, so that the request is forwarded."""
+    waiting: list[asyncio.Future[Outcome] | Exception] = []
+    for command in commands:
+        try:
+            waiting.append(writer.committer.submit(command))
+        except ConsensusError as error:
+            if not waiting:
+                raise
+            waiting.append(error)
+        except CommitError as error:
+            waiting.append(error)
+    found: list[Outcome | Exception] = []
+    for each in waiting:
+        try:
+            found.append(each if isinstance(each, Exception) else await each)
+        except (CommitError, ConsensusError) as error:
+            found.append(error)
+    return found
+
+
+def _encoded(writer: Writer, commands: list[Transact], outcomes: list[Outcome | Exception]) -> list[bytes]:
+    found: list[bytes] = []
+    size_bytes = 0
+    for command, outcome in zip(commands, outcomes, strict=True):
+        if isinstance(outcome, Exception):
+            problem = problem_of(outcome)
+            if problem is None:
+                raise outcome
+            found.append(b'{"problem":%b}' % problem.encoded())
+            continue
+        try:
+            block = accepted(writer, command, outcome)
+        except Problem as refusal:
+            found.append(b'{"problem":%b}' % refusal.encoded())
+            continue
+        has_values = size_bytes < limits.PAGE_SIZE_BYTES_MAX
+        found.append(
+            b'{"committed":%b}' % committed_body(writer.store, command, block, has_values=has_values)
+        )
+        size_bytes += len(found[-1])
+    return found

@@ -1,0 +1,51 @@
+"""Updates in requests and responses."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+import msgspec
+
+from node.api.edge.answers import encode
+from node.api.v1.schemas import ChangeBody
+from node.problems import Problem
+from stele.rules.updates import Change, fault_of
+from stele.rules.value_types import declared_types
+from storage.commands import Operation
+from storage.index.definition import IndexInvalid, parse_field
+from storage.outcomes import Committed, Updated
+from storage.store import Store
+
+_PATHS_CACHED = 4_096
+_path_of = lru_cache(_PATHS_CACHED)(parse_field)
+
+
+def change_of(body: ChangeBody, field: str = "") -> bytes:
+    """The payload of an update. `field` is its place in the request. Raises Problem (invalid-field)."""
+    try:
+        change = Change(
+            tuple([(_path_of(name), amount) for name, amount in body.add.items()]),
+            tuple([(_path_of(name), value) for name, value in body.set.items()]),
+            tuple(map(_path_of, body.remove)),
+        )
+        fault = fault_of(change)
+    except IndexInvalid as error:
+        fault = str(error)
+    if fault is not None:
+        raise Problem("invalid-field", f"{field}: {fault}" if field else fault, field=field or msgspec.UNSET)
+    return encode(change)
+
+
+def new_values(store: Store, ledger: str, block: Committed, index: int, operation: Operation) -> bytes:
+    """The members `data` and `types` for an update, after a comma; nothing if the content is gone."""
+    if isinstance(block, Updated):
+        payload = block.documents[index]
+    else:  # The request is a repeated one.
+        info = store.ledger(ledger)
+        view = None if info is None or info.size <= block.seq else store.view(ledger, block.seq)
+        found = None if view is None else view.version(operation.table, operation.key, block.versions[index])
+        payload = b"" if found is None or found.erased_by is not None else found.payload
+    if not payload:
+        return b""
+    types = declared_types(store.declaration(ledger, operation.table))
+    return b',"data":' + payload + (b"" if types is None else b',"types":' + encode(types))

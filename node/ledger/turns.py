@@ -1,0 +1,180 @@
+"""Fair queues for contended documents and index ranges, on the leader.
+
+After a conflict, the transactions that read its subject take turns, first come first served. Turns only avoid
+conflicts: every commit keeps its conditions, so a turn may end at any time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+
+from storage.commands import Condition, Transact
+
+TURN_S_MAX = 0.2
+"""How long a transaction keeps its turn before it commits: the delay that a stalled client causes."""
+
+TURN_WAIT_S_MAX = 5.0
+"""How long a transaction waits for turns in all. It then goes on without."""
+
+CONTENDED_S = 1.0
+"""A subject stays contended for this long after a conflict, or after a transaction had to wait for it."""
+
+CONTENDED_SUBJECTS_MAX = 10_000
+
+Subject = tuple[str, Condition]
+"""A ledger, and a read of a transaction."""
+
+
+class Party:
+    """A transaction that takes turns. Those that read nothing share their turns with each other."""
+
+    __slots__ = ("awaited", "held", "is_committing", "shares", "wait_left_s")
+
+    def __init__(self, *, shares: bool = False) -> None:
+        self.shares = shares
+        self.is_committing = False
+        """Its turns no longer expire, because only the cluster can delay it."""
+        self.wait_left_s = TURN_WAIT_S_MAX
+        self.held: dict[_Queue, asyncio.TimerHandle] = {}
+        self.awaited: tuple[_Queue, asyncio.Future[None]] | None = None
+
+
+class _Queue:
+    __slots__ = ("contended_until_s", "holders", "waiting")
+
+    def __init__(self) -> None:
+        self.contended_until_s = 0.0
+        self.holders: set[Party] = set()
+        self.waiting: deque[Party] = deque()
+
+    def is_over(self, now_s: float) -> bool:
+        return now_s > self.contended_until_s and all(each.shares for each in (*self.waiting, *self.holders))
+
+
+class Turns:
+    """The queues of all ledgers. Belongs to one event loop."""
+
+    def __init__(self) -> None:
+        self._queues: dict[Subject, _Queue] = {}
+        self._sweep: asyncio.TimerHandle | None = None
+
+    def __bool__(self) -> bool:
+        """Whether anything may be contended."""
+        return bool(self._queues)
+
+    def note_conflict(self, command: Transact, condition: int | None) -> None:
+        """Make the subject of a failed condition contended."""
+        if condition is None or command.conditions[condition].kind != "unchanged":
+            return
+        subject, loop = (command.ledger, command.conditions[condition]), asyncio.get_running_loop()
+        if subject in self._queues or len(self._queues) < CONTENDED_SUBJECTS_MAX:
+            self._queues.setdefault(subject, _Queue()).contended_until_s = loop.time() + CONTENDED_S
+            self._sweep = self._sweep or loop.call_later(CONTENDED_S, self._forget)
+
+    def needed(self, party: Party, ledger: str, reads: Iterable[Condition]) -> Subject | None:
+        """The first of these reads for which the party must wait its turn."""
+        for each in reads if party.wait_left_s > 0 else ():
+            queue = self._queues.get((ledger, each))
+            if queue is not None and queue not in party.held:
+                return ledger, each
+        return None
+
+    async def take(self, party: Party, subject: Subject) -> None:
+        """Wait for a turn. Gives up at the party's limit, and where waiting would be a deadlock."""
+        queue, loop = self._queues.get(subject), asyncio.get_running_loop()
+        if queue is None or queue in party.held:
+            return
+        if not queue.waiting and all(party.shares and each.shares for each in queue.holders):
+            self._grant(queue, party)
+            return
+        if _waits_for(queue, party):
+            return
+        began_s, turn = loop.time(), loop.create_future()
+        if not party.shares:
+            queue.contended_until_s = began_s + CONTENDED_S
+        party.awaited = queue, turn
+        queue.waiting.append(party)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(party.wait_left_s):
+                    await turn
+        finally:
+            party.wait_left_s -= loop.time() - began_s
+            self._stop_waiting(party)
+
+    def release(self, party: Party) -> None:
+        """End all turns of a party, and its wait."""
+        self._stop_waiting(party)
+        for queue in [*party.held]:
+            self._end_turn(queue, party)
+
+    @asynccontextmanager
+    async def passing(self, commands: Sequence[Transact]) -> AsyncIterator[None]:
+        """Hold the turns for writes that come in one request, which would starve those that read first."""
+        party = Party(shares=True)
+        try:
+            for command in commands if self._queues else ():
+                for each in command.operations:
+                    subject = command.ledger, Condition(each.table, each.key, None, None, "unchanged")
+                    if subject in self._queues and party.wait_left_s > 0:
+                        await self.take(party, subject)
+            party.is_committing = True
+            yield
+        finally:
+            self.release(party)
+
+    def _grant(self, queue: _Queue, party: Party) -> None:
+        queue.holders.add(party)
+        party.held[queue] = asyncio.get_running_loop().call_later(TURN_S_MAX, self._expire, queue, party)
+
+    def _expire(self, queue: _Queue, party: Party) -> None:
+        if not party.is_committing:
+            self._end_turn(queue, party)
+
+    def _end_turn(self, queue: _Queue, party: Party) -> None:
+        party.held.pop(queue).cancel()
+        queue.holders.remove(party)
+        self._admit(queue)
+
+    def _stop_waiting(self, party: Party) -> None:
+        if party.awaited is not None:
+            queue = party.awaited[0]
+            self._wake(queue, party)
+            self._admit(queue)
+
+    def _admit(self, queue: _Queue) -> None:
+        """Begin the next turn. All parties that share get it together."""
+        if queue.holders or not queue.waiting:
+            return
+        first = queue.waiting[0]
+        for party in [each for each in queue.waiting if each.shares] if first.shares else [first]:
+            self._wake(queue, party)
+            self._grant(queue, party)
+
+    def _wake(self, queue: _Queue, party: Party) -> None:
+        queue.waiting.remove(party)
+        awaited, party.awaited = party.awaited, None
+        if awaited is not None and not awaited[1].done():
+            awaited[1].set_result(None)
+
+    def _forget(self) -> None:
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
+        self._queues = {subject: each for subject, each in self._queues.items() if not each.is_over(now_s)}
+        self._sweep = loop.call_later(CONTENDED_S, self._forget) if self._queues else None
+
+
+def _waits_for(queue: _Queue, party: Party) -> bool:
+    """Whether a holder of the queue waits for a turn that `party` has, directly or through others."""
+    seen, rest = {queue}, [queue]
+    while rest and party.held:
+        for holder in rest.pop().holders:
+            if holder is party:
+                return True
+            if holder.awaited is not None and holder.awaited[0] not in seen:
+                seen.add(holder.awaited[0])
+                rest.append(holder.awaited[0])
+    return False

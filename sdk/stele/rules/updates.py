@@ -1,0 +1,188 @@
+"""Evaluate an update of one document: add to fields, set them, and remove them.
+
+Every replica evaluates it, so the result must be the same in every release. Nothing is rounded.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal, Inexact, InvalidOperation
+from typing import Any
+
+import msgspec
+
+from stele.format.canonical import canonicalize
+from stele.format.errors import CanonicalError
+from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, INTEGER_MAX
+from stele.rules.declaration import ION, Declaration, Field, quoted
+from stele.rules.documents import Document, rules_of
+from stele.rules.errors import ConstraintViolated
+from stele.rules.values import kind_of, number_in
+
+Path = tuple[str, ...]
+"""Exact names, from the document to a field."""
+
+FIELDS_MAX = 100
+"""The fields that one update names."""
+
+_EXACT = Context(prec=400, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[Inexact, InvalidOperation])
+_is_ion_decimal = re.compile(r"-?[0-9]{1,200}\.[0-9]{0,200}").fullmatch
+_decode = msgspec.json.Decoder(Document).decode
+
+
+class Change(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """What an update does. An amount to add is a number, or the text of one."""
+
+    add: tuple[tuple[Path, Any], ...] = ()
+    set: tuple[tuple[Path, Any], ...] = ()
+    remove: tuple[Path, ...] = ()
+
+
+decode_change = msgspec.json.Decoder(Change).decode
+
+
+def fault_of(change: Change) -> str | None:
+    """Why no document can be updated in this way, if that is so."""
+    paths = sorted([*[path for path, _ in (*change.add, *change.set)], *change.remove])
+    if not 0 < len(paths) <= FIELDS_MAX:
+        return f"an update names 1 to {FIELDS_MAX} fields"
+    for place, path in enumerate(paths):
+        if not path or path[0] == ION:
+            return f"an update cannot change the whole document, or its member {ION}"
+        if place and path[: len(paths[place - 1])] == paths[place - 1]:
+            return f"field {_shown(paths[place - 1])} is named twice, also by its parts"
+    for path, amount in change.add:
+        if number_in(amount) is None:
+            return f"the amount for field {_shown(path)} is neither a number nor the text of one"
+    return None
+
+
+def updated(declaration: Declaration | None, payload: bytes, change: Change) -> bytes:
+    """The document after a change that has no fault, in its stored form. Raises ConstraintViolated.
+
+    The caller checks the result against the declaration.
+    """
+    document = _decode(payload)
+    for path in change.remove:
+        if (holder := _holder(document, path, "remove")) is not None:
+            _ion_entries(document, path, "remove").pop(path[-1], None)
+            holder.pop(path[-1], None)
+    for path, value in change.set:
+        if (holder := _holder(document, path, "set")) is not None:
+            _ion_entries(document, path, "set").pop(path[-1], None)
+            holder[path[-1]] = value
+    for path, amount in change.add:
+        _add(document, path, number_in(amount) or Decimal(0), _declared(declaration, path))
+    if declaration is not None:
+        document = rules_of(declaration).stored(document)
+    try:
+        found = canonicalize(document)
+    except CanonicalError as error:  # Its message may quote a value.
+        raise ConstraintViolated("", "set", f"the result cannot be stored ({error.code})") from None
+    if len(found) > DOCUMENT_SIZE_BYTES_MAX:
+        raise ConstraintViolated("", "set", f"the result has more than {DOCUMENT_SIZE_BYTES_MAX} bytes")
+    return found
+
+
+def _holder(document: Document, path: Path, rule: str) -> Document | None:
+    """The object for the last name of a path. Only "set" creates missing ones."""
+    holder = document
+    for depth, name in enumerate(path[:-1], start=1):
+        if holder.get(name) is None:
+            if rule != "set":
+                return None
+            holder[name] = {}
+        if type(holder[name]) is not dict:
+            raise _violation(path[:depth], rule, f"is {kind_of(holder[name])}, and has no fields")
+        holder = holder[name]
+    return holder
+
+
+def _ion_entries(document: Document, path: Path, rule: str) -> Document:
+    """The part of `$ion` for the object that holds a field; a detached, empty one if there is none."""
+    entries = document.get(ION)
+    for name in path[:-1]:
+        entries = entries.get(name) if type(entries) is dict else entries
+    if type(entries) is str:
+        raise _violation(path, rule, "is in an Ion value that changes only as a whole: use a statement")
+    return entries if type(entries) is dict else {}
+
+
+def _declared(declaration: Declaration | None, path: Path) -> Field | None:
+    found, fields = None, () if declaration is None else declaration.fields
+    for name in path:
+        found = next((each for each in fields if each.name == name), None)
+        fields = () if found is None else found.fields
+    return found
+
+
+def _add(document: Document, path: Path, amount: Decimal, field: Field | None) -> None:
+    holder, name = _holder(document, path, "add") or {}, path[-1]
+    value = holder.get(name)
+    if value is None:
+        raise _violation(path, "add", "is missing or null: set it first")
+    entry = _ion_entries(document, path, "add").get(name)
+    is_decimal = field is not None and field.type == "DECIMAL"
+    before = number_in(value)
+    if field is None and ION in document and before is not None:
+        before, is_decimal = _ion_number(before, value, entry, path)
+    if before is None or (type(value) is str and not is_decimal):
+        advice = "" if before is None else ": declare it as DECIMAL"
+        raise _violation(path, "add", f"is {kind_of(value)}{advice}")
+    try:
+        total = _EXACT.add(before, amount)
+    except ArithmeticError:
+        raise _violation(path, "add", f"would have more than {_EXACT.prec} digits") from None
+    if field is not None:
+        holder[name] = total
+    elif is_decimal:
+        _store_ion_number(document, holder, path, total, is_whole=entry == "int")
+    elif (number := _json_number(total)) is not None:
+        holder[name] = number
+    else:
+        raise _violation(path, "add", "would have more digits than a float: declare it as DECIMAL")
+
+
+def _ion_number(number: Decimal, value: Any, entry: Any, path: Path) -> tuple[Decimal, bool]:
+    """A number that a QLDB driver may have stored, with its scale, and whether it is exact in Ion."""
+    if entry is None:
+        return number, type(value) is float
+    if entry in ("decimal", "int"):
+        return number, type(value) is str
+    if type(entry) is not str or not _is_ion_decimal(entry):
+        raise _violation(path, "add", "is neither an integer nor a plain decimal in Ion: use a statement")
+    is_current = Decimal(entry) == number  # An entry counts only while it matches the value.
+    return (Decimal(entry), True) if is_current else (number, type(value) is float)
+
+
+def _store_ion_number(
+    document: Document, holder: Document, path: Path, total: Decimal, *, is_whole: bool
+) -> None:
+    if not -_EXACT.prec < total.adjusted() < _EXACT.prec:
+        raise _violation(path, "add", f"would have more than {_EXACT.prec} digits")
+    entries = document
+    for name in (ION, *path[:-1]):
+        if type(entries.get(name)) is not dict:
+            entries[name] = {}
+        entries = entries[name]
+    text, number = f"{total:f}", _json_number(total)
+    kind = "int" if is_whole and "." not in text else "decimal"
+    text = text if "." in text or kind == "int" else f"{text}."
+    holder[path[-1]], entries[path[-1]] = (text, kind) if number is None else (number, text)
+
+
+def _json_number(number: Decimal) -> int | float | None:
+    if number.copy_abs() > INTEGER_MAX:
+        return None
+    if number == int(number):
+        return int(number)
+    return float(number) if Decimal(repr(float(number))) == number else None
+
+
+def _shown(path: Sequence[str]) -> str:
+    return ".".join(map(quoted, path))
+
+
+def _violation(path: Path, rule: str, fact: str) -> ConstraintViolated:
+    return ConstraintViolated(_shown(path), rule, f"field {_shown(path)} {fact}")

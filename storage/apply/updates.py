@@ -1,0 +1,68 @@
+"""Turn the updates of a transaction into puts of whole documents. Deterministic, like all of apply."""
+
+from __future__ import annotations
+
+from stele.rules.errors import ConstraintViolated
+from stele.rules.updates import decode_change, updated
+from storage import keys, limits, rows
+from storage.apply.transition import Transition
+from storage.commands import Operation, Updating
+from storage.errors import InvariantBroken
+from storage.ledger_state import LedgerState, TableState
+from storage.outcomes import Missing, Refused, Violated
+
+_PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
+_OVERLOADED = Refused("overloaded", "concurrent updates change too many bytes; repeat this one")
+_TOO_LARGE = Refused(
+    "rule-refused",
+    f"a transaction may update documents of {limits.UPDATED_SIZE_BYTES_MAX} bytes in all: split it",
+)
+
+
+def evaluated(
+    state: LedgerState, transition: Transition, command: Updating
+) -> tuple[Operation, ...] | Refused:
+    """The operations with a put for each update, which sees the earlier ones. Their tables must be active."""
+    found: list[Operation] = []
+    written: dict[tuple[str, str], bytes] = {}
+    size_bytes = 0
+    for operation in command.operations:
+        place = operation.table, operation.key
+        if operation.op == "update":
+            table = state.tables[operation.table]
+            before = written[place] if place in written else _stored(transition, table, operation.key)
+            if isinstance(before, Refused):
+                return before
+            if not before:
+                return Missing(len(found)).refused(*place)
+            size_bytes += len(before)
+            if size_bytes > limits.UPDATED_SIZE_BYTES_MAX:
+                return _TOO_LARGE
+            transition.updated_size_bytes_left -= len(before)
+            if transition.updated_size_bytes_left < 0:
+                return _OVERLOADED
+            try:
+                after = updated(table.entry.declaration, before, decode_change(operation.payload))
+            except ConstraintViolated as error:
+                return Violated(error.code, str(error.within(*place)), field=error.field, rule=error.rule)
+            operation = Operation("put", *place, after, operation.salt)
+        written[place] = operation.payload
+        found.append(operation)
+    return tuple(found)
+
+
+def _stored(transition: Transition, table: TableState, key: str) -> bytes | Refused:
+    """A document's content, or the refusal of its update."""
+    encoded = key.encode()
+    current = transition.current(table, table.current_prefix + encoded)
+    if current is None:
+        return Missing(0).refused(table.name, key)
+    if current.op == _DELETE:
+        return Missing(0, current.version, current.seq).refused(table.name, key)
+    if current.op != _PUT:
+        return Refused("document-missing", f"the content of document {key!r} was erased")
+    place = encoded + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
+    row = transition.revision(table.revisions_prefix + place)
+    if row is None:
+        raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
+    return row[rows.REVISION_HEAD_SIZE_BYTES :]
