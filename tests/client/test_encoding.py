@@ -151,6 +151,7 @@ NEW_YORK = timezone(timedelta(hours=-5))
         (datetime(2026, 1, 2, 3, 4, 5, 6, tzinfo=NEW_YORK), "2026-01-02T03:04:05.000006-05:00"),
         (date(2026, 1, 2), "2026-01-02"),
         (Decimal("99999999999999.990"), "99999999999999.990"),
+        ([Decimal("1E+3"), None, Decimal("-0.00")], ["1E+3", None, "-0.00"]),
         (UUID(int=1), "00000000-0000-0000-0000-000000000001"),
         (Fraction(1, 2), 0.5),
         ({1: "a"}, {"1": "a"}),
@@ -187,6 +188,8 @@ def test_values_are_taken_for_what_they_are(value: Any, written: Any) -> None:
         (1j, "text"),
         ("\ud800", "Unicode"),
         ({None: 1}, "str"),
+        ({Decimal(1): 1}, "str"),
+        (Decimal("-Infinity"), "None"),
     ],
 )
 def test_what_json_cannot_hold_is_refused_with_its_place(value: Any, way_out: str) -> None:

@@ -45,7 +45,7 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
     """Read the whole body. Raises ServerFailed beyond ANSWER_SIZE_BYTES_MAX."""
     pieces: list[bytes] = []
     size_bytes = 0
-    async for piece in response.content.iter_any():
+    while piece := await response.content.readany():
         size_bytes += len(piece)
         if size_bytes > ANSWER_SIZE_BYTES_MAX:
             raise ServerFailed(f"the answer is larger than {ANSWER_SIZE_BYTES_MAX} bytes")

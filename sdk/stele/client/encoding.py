@@ -99,7 +99,8 @@ def _is_plain(value: Any) -> bool:
     It would encode bytes as base64, a time without its zone, a set in any order. This check runs on every
     document. It uses the garbage collector's get_referents, which costs one C loop per level of nesting.
     """
-    level: Sequence[Any] = (value,)
+    parents: Sequence[Any] = (value,)
+    level = parents
     if type(value) is dict:
         level = get_referents(value)
     elif isinstance(value, msgspec.Struct):
@@ -108,11 +109,18 @@ def _is_plain(value: Any) -> bool:
         if not _WRITTEN.issuperset(map(type, level)):
             level = _opened(level)
             if not _WRITTEN.issuperset(map(type, level)):
-                return False
-        level = get_referents(*level)
+                level = [each for each in level if type(each) is not Decimal or not each.is_finite()]
+                if not _WRITTEN.issuperset(map(type, level)) or _has_decimal_key(parents):
+                    return False
+        parents, level = level, get_referents(*level)
         if not level:
             return True
     return False
+
+
+def _has_decimal_key(members: Sequence[Any]) -> bool:
+    """get_referents does not tell keys from values, and only a value may be a Decimal."""
+    return Decimal in {type(key) for member in members if type(member) is dict for key in member}
 
 
 def _opened(level: Sequence[Any]) -> list[Any]:
@@ -136,8 +144,12 @@ def _is_finite(members: Iterable[Any]) -> bool:
         elif kind is dict:
             if not _is_finite(member.values()):
                 return False
-        elif kind not in _PLAIN and not _is_finite(
-            msgspec.structs.astuple(member) if isinstance(member, msgspec.Struct) else member
+        elif (
+            kind not in _PLAIN
+            and kind is not Decimal
+            and not _is_finite(
+                msgspec.structs.astuple(member) if isinstance(member, msgspec.Struct) else member
+            )
         ):
             return False
     return True

@@ -1,13 +1,10 @@
-"""Retry policy: which errors are retried, and after what delay.
-
-tenacity does the waiting.
-"""
+"""Retry policy: which errors are retried, and after what delay."""
 
 from __future__ import annotations
 
 import os
 import random
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator
 
 import aiohttp
 from tenacity import (
@@ -81,27 +78,11 @@ def _wait_s(state: RetryCallState) -> float:
     return wait_s(None if state.outcome is None else state.outcome.exception(), state.attempt_number)
 
 
-def attempts(
-    timeout_s: float,
-    *,
-    repeat: bool = True,
-    unrepeated: Collection[str] = (),
-    is_over: Callable[[], bool] = lambda: False,
-) -> AsyncIterator[AttemptManager]:
-    """Attempts of one request until `timeout_s` has passed.
-
-    Without `repeat`, only a request that the rate limit has refused is sent again.
-    Problems whose slug is in `unrepeated` end them, and a failure after which `is_over()`.
-    """
-
-    def again(error: BaseException) -> bool:
-        slug = slug_of(error)
-        is_safe = repeat or slug == "rate-limited"  # The node has refused it before any work.
-        return is_safe and passes(error) and slug not in unrepeated and not is_over()
-
+def attempts(timeout_s: float) -> AsyncIterator[AttemptManager]:
+    """Attempts to open a stream until `timeout_s` has passed."""
     return aiter(
         AsyncRetrying(
-            retry=retry_if_exception(again),
+            retry=retry_if_exception(passes),
             stop=stop_after_delay(timeout_s),
             wait=_wait_s,
             reraise=True,

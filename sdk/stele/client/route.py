@@ -65,6 +65,8 @@ class Route:
         """
         preferred = [url for url in (self._leader_url, self._last_good) if url is not None]
         urls = dict.fromkeys([*preferred, *self.endpoints, *self._url_of_node.values()])
+        if not self._down_until_s and not leader_last:
+            return list(urls)
         return sorted(
             urls,
             key=lambda url: (

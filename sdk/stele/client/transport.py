@@ -10,7 +10,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from types import TracebackType
 from urllib.parse import quote
@@ -146,6 +146,14 @@ class _Call:
             return  # The server's last answer says more than the silence after it.
         self._last = cause
 
+    def may_repeat(self, error: Exception) -> bool:
+        """Whether another attempt follows the one that raised `error`."""
+        request, slug = self._request, retry.slug_of(error)
+        if slug in request.unrepeated or (request.once and self.uncertain):
+            return False
+        is_safe = request.repeat or slug == "rate-limited"  # The node has refused it before any work.
+        return is_safe and retry.passes(error)
+
     def explain(self, error: Exception) -> SteleError:
         """The error to raise: the last failure rather than "deadline passed"."""
         cause = error
@@ -238,39 +246,52 @@ class Transport:
         finally:
             turns.release()
 
-    def _turn(self, call: _Call) -> AbstractAsyncContextManager[None]:
-        """Context manager: wait until an attempt may be sent. A write that may have happened goes first."""
-        self._watched()
-        return self._window.turn(first=call.uncertain)
-
     async def call(self, request: Request) -> Answer:
         """Send a request, retrying until it is answered or the deadline has passed.
 
         Raises SteleError.
         """
-        call = _Call(request)
+        call, failures = _Call(request), 0
+        deadline_s = asyncio.get_running_loop().time() + self.timeout_s
         try:
-            async with asyncio.timeout(self.timeout_s):
-                async for attempt in retry.attempts(
-                    self.timeout_s,
-                    repeat=request.repeat,
-                    unrepeated=request.unrepeated,
-                    is_over=lambda: request.once and call.uncertain,
-                ):
-                    with attempt:
-                        # The wait is no part of the attempt: nothing is sent, so nothing becomes uncertain.
-                        async with self._turn(call):
-                            call.has_begun = True
-                            await self.refresh()
-                            with call:
-                                return await self._once(request)
+            async with asyncio.timeout_at(deadline_s):
+                # Not retry.attempts: tenacity would take a fifth of the processor time of a read.
+                while True:
+                    try:
+                        return await self._attempt(call, request)
+                    except Exception as error:
+                        if not call.may_repeat(error) or asyncio.get_running_loop().time() >= deadline_s:
+                            raise
+                        failures += 1
+                        wait_s = retry.wait_s(error, failures)
+                    await asyncio.sleep(wait_s)
         except (SteleError, retry.RetryLater, *retry.CONNECTION_ERRORS) as error:
             raise call.explain(error) from error
-        raise ServerFailed("no attempt was made")  # tenacity yields at least one
+
+    async def _attempt(self, call: _Call, request: Request) -> Answer:
+        """Wait for a turn, and send the request. A write that may have happened goes first."""
+        self._watched()
+        window = self._window
+        # The wait is no part of the attempt: nothing is sent, so nothing becomes uncertain.
+        turn = await window.enter(first=call.uncertain)
+        call.has_begun = True
+        try:
+            await self.refresh()
+            with call:
+                answer = await self._once(request)
+        except BaseException as error:
+            window.leave(turn, error)
+            raise
+        window.leave(turn, None)
+        return answer
 
     async def _once(self, request: Request) -> Answer:
-        async with asyncio.timeout(request.attempt_timeout_s), self.open(request) as response:
-            return Answer(response.status, response.headers, await read_body(response))
+        async with asyncio.timeout(request.attempt_timeout_s):
+            response = await self._response(request, None)
+            try:
+                return Answer(response.status, response.headers, await read_body(response))
+            finally:
+                response.close()
 
     @asynccontextmanager
     async def open(
@@ -282,6 +303,15 @@ class Transport:
         another endpoint, if there was one. Any other status raises a typed error, wrapped in RetryLater if
         the server sent Retry-After.
         """
+        response = await self._response(request, body)
+        try:
+            yield response
+        finally:
+            # Closes the connection unless the body was read completely.
+            response.close()
+
+    async def _response(self, request: Request, body: AsyncIterator[bytes] | None) -> aiohttp.ClientResponse:
+        """As `open`; the caller must close the response."""
         refusal: Exception | None = None
         tls_failure: aiohttp.ClientSSLError | None = None
         for url in self.route.order(time.monotonic(), leader_last=request.leader_last):
@@ -309,17 +339,12 @@ class Transport:
                 raise
             try:
                 await self._check(url, response)
-            except Invalid as error:
-                if (older := request.for_older_node(error)) is None:
-                    raise
-                async with self.open(older) as second:
-                    yield second
-            else:
-                yield response
-            finally:
-                # Closes the connection unless the body was read completely.
+            except BaseException as error:
                 response.close()
-            return
+                if isinstance(error, Invalid) and (older := request.for_older_node(error)) is not None:
+                    return await self._response(older, None)
+                raise
+            return response
         if refusal is not None and tls_failure is not None:
             raise refusal from tls_failure
         raise refusal or tls_failure or ServerFailed("there is no endpoint to ask")

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 from stele.client import retry
 from stele.client.limits import WINDOW_REQUESTS_MAX, WINDOW_REQUESTS_MIN
@@ -24,29 +22,14 @@ class Window:
         self._halvings = 0
         self._waiting: deque[asyncio.Future[None]] = deque()
 
-    @asynccontextmanager
-    async def turn(self, *, first: bool) -> AsyncIterator[None]:
-        """Context manager for one attempt. With `first`, it overtakes those that wait."""
-        await self._enter(first)
-        halvings = self._halvings
-        try:
-            yield
-        except Exception as error:
-            is_pressure = isinstance(error, retry.CONNECTION_ERRORS) or retry.slug_of(error) == "rate-limited"
-            # Requests that were sent together fail together, and count once.
-            if is_pressure and halvings == self._halvings and self._running > WINDOW_REQUESTS_MIN:
-                self._size = max(WINDOW_REQUESTS_MIN, self._size / 2)
-                self._halvings += 1
-            raise
-        else:
-            self._size = min(WINDOW_REQUESTS_MAX, self._size + 1 / self._size)
-        finally:
-            self._leave()
+    async def enter(self, *, first: bool) -> int:
+        """Wait for the turn of one attempt. With `first`, it overtakes those that wait.
 
-    async def _enter(self, first: bool) -> None:
+        The caller must pass the result to `leave`.
+        """
         if self._running < int(self._size):
             self._running += 1
-            return
+            return self._halvings
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if first:
             self._waiting.appendleft(turn)
@@ -56,10 +39,23 @@ class Window:
             await turn
         except asyncio.CancelledError:
             if not turn.cancelled():  # It got its turn in the same iteration of the event loop.
-                self._leave()
+                self._release()
             raise
+        return self._halvings
 
-    def _leave(self) -> None:
+    def leave(self, halvings: int, error: BaseException | None) -> None:
+        """End an attempt, which failed if there is an `error`."""
+        if error is None:
+            self._size = min(WINDOW_REQUESTS_MAX, self._size + 1 / self._size)
+        else:
+            is_pressure = isinstance(error, retry.CONNECTION_ERRORS) or retry.slug_of(error) == "rate-limited"
+            # Requests that were sent together fail together, and count once.
+            if is_pressure and halvings == self._halvings and self._running > WINDOW_REQUESTS_MIN:
+                self._size = max(WINDOW_REQUESTS_MIN, self._size / 2)
+                self._halvings += 1
+        self._release()
+
+    def _release(self) -> None:
         self._running -= 1
         while self._waiting and self._running < int(self._size):
             turn = self._waiting.popleft()
