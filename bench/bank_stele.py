@@ -14,8 +14,7 @@ from bench import limits
 from bench.bank_load import OPENING_BALANCE, Case, GaveUp, Result, Transfer, check_books, drive, transfers
 from bench.connection import BenchmarkError
 from bench.stele import Stele
-from stele import client as sdk
-from stele.client import Client, ConditionFailed, Ledger, Put, SteleError, Transaction
+from stele.client import Client, ConditionFailed, Ledger, Put, SteleError, Transaction, Update, Write
 
 # The driver needs an older amazon.ion than Stele, and newer SDKs do not know QLDB.
 PYQLDB_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
@@ -28,10 +27,10 @@ def _posting(transfer: Transfer) -> dict[str, Any]:
     return {"payer": transfer.payer, "payee": transfer.payee, "amount": transfer.amount}
 
 
-def _operations(transfer: Transfer) -> list[Any]:
+def _operations(transfer: Transfer) -> list[Update | Put]:
     return [
-        sdk.Update("accounts", str(transfer.payer), add={"balance": -transfer.amount}),
-        sdk.Update("accounts", str(transfer.payee), add={"balance": transfer.amount}),
+        Update("accounts", str(transfer.payer), add={"balance": -transfer.amount}),
+        Update("accounts", str(transfer.payee), add={"balance": transfer.amount}),
         Put("postings", str(transfer.posting), _posting(transfer)),
     ]
 
@@ -42,7 +41,7 @@ async def _update(ledger: Ledger, work: Iterator[Transfer]) -> int:
 
 
 async def _write_many(ledger: Ledger, work: Iterator[Transfer]) -> int:
-    writes = [sdk.Write(_operations(each)) for each in islice(work, limits.BANK_TRANSFERS_A_REQUEST)]
+    writes = [Write(_operations(each)) for each in islice(work, limits.BANK_TRANSFERS_A_REQUEST)]
     for outcome in await ledger.write_many(writes):
         if isinstance(outcome, SteleError):
             raise outcome
