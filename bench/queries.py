@@ -60,13 +60,12 @@ async def load(leader: Address, documents: int) -> None:
 
 
 async def _past(leader: Address, documents: int, seconds: float, report: Callable[[str], None]) -> float:
-    """Measure a sum, then the same as of that time, after a hundredth of the documents got other values.
+    """Measure a sum now, and as of a time before a hundredth of the documents got other values.
 
     The table also grows by a third. Returns the duration of the first sum as of the time, in seconds.
     """
     bounds = 0, SUMMED_DOCUMENTS - 1
     present = _query(SUM.format(""), *bounds)
-    report(line("a sum by an index", await measure(leader, [present], connections=1, seconds=seconds)))
     expected = json.loads(await _ask(leader, present))["rows"]
     past = _query(SUM.format("AS OF TIME ?"), datetime.now(UTC).isoformat(), *bounds)
     await _write(leader, range(0, documents, 100), offset=documents)
@@ -76,6 +75,7 @@ async def _past(leader: Address, documents: int, seconds: float, report: Callabl
     first_s = perf_counter() - began_s
     if found != expected:
         raise BenchmarkError(f"the sum was {expected}, and as of that time it is {found}")
+    report(line("a sum by an index", await measure(leader, [present], connections=1, seconds=seconds)))
     report(line("the same as of a time", await measure(leader, [past], connections=1, seconds=seconds)))
     return first_s
 

@@ -9,6 +9,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from node.ledger.transaction import Transaction
 from node.query.codec import codec
@@ -16,6 +17,7 @@ from node.query.reading import Tables
 from node.service import statement_reads
 from node.service.statement_reads import StatementReads
 from stele.query.plan.statement import plan
+from stele.query.syntax.schema import Index
 from stele.rules.declaration import Field
 from storage.commands import CreateTable, DropTable, Erase
 from storage.errors import TableDropped
@@ -159,6 +161,21 @@ def test_a_table_that_only_grows_needs_no_later_block(monkeypatch):
     replica.apply(replica.write(("new", {"n": 7})))
     monkeypatch.delattr(departures, "stored_block")
     assert run(replica, text) == ([{"c": 10}], {"by_n": 10})
+
+
+def test_a_write_once_table_needs_no_later_block(monkeypatch):
+    replica, _ = accounts()
+    replica.apply(replica.write(("007", {"n": 8})))
+    assert isinstance(replica.apply(replace(replica.declare(), write_once=True))[0], Committed)
+    text = f"SELECT COUNT(*) AS c FROM cars AS OF SEQ {replica.state.size - 1} WHERE n = 7"
+    replica.apply(replica.write(("new", {"n": 7})))
+    monkeypatch.delattr(departures, "stored_block")
+    assert run(replica, text) == ([{"c": 9}], {"by_n": 9})
+
+
+def test_an_index_that_reads_the_past_counts_as_used():
+    planned = plan("SELECT * FROM t AS OF SEQ 1 WHERE n = 1", ["t"], indexes={"t": [Index("i", ("n",))]})
+    assert [each.access.index.name for each in planned.readings if each.table == "t"] == ["i"]
 
 
 def test_statements_scan_until_they_have_read_the_later_blocks(monkeypatch):

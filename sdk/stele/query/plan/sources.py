@@ -229,6 +229,9 @@ class SourcePlanner:
         for each in (access, *access.arms):
             if each.index is not None:
                 self.used_indexes[table, each.index.name] = None
+                if past is not None and (present := scope.table(past.table)) is not None:
+                    # The advice must not take the index for unused.
+                    self.steps.readings.append(Reading(present, each, each.text, ()))
         lacking = _usable(found, wishes.is_for_all)
         ors = [[_usable(arm, wishes.is_for_all) for arm in arms] for arms in alternatives]
         wanted = () if past is not None else wanted_index(indexes, lacking, order, access, ors)
