@@ -28,10 +28,6 @@ TABLES = (
     ) WITH (closed = TRUE, write_once = TRUE)""",
 )
 
-# The ledger adds: it never rounds, whereas Python's Decimal does beyond 28 digits.
-POST = """UPDATE accounts BY id SET balance = balance + ?, last_posting = last_posting + 1
-    WHERE id = ? RETURNING balance, last_posting"""
-
 STATEMENT = """SELECT number, reference, amount, balance FROM postings
     WHERE account = ? AND number > ? ORDER BY number LIMIT ?"""
 
@@ -81,10 +77,8 @@ async def transfer(ledger: Ledger, reference: str, payer: str, payee: str, amoun
             return False
         await transaction.put("entries", reference, {"legs": legs})
         for leg in legs:
-            changed = await transaction.query(POST, leg["amount"], leg["account"])
-            if not changed:
-                raise Refused(f"there is no account {leg['account']}")
-            number, balance = changed[0]["last_posting"], changed[0]["balance"]
+            account = await _add(transaction, leg["account"], leg["amount"])
+            number, balance = account["last_posting"], account["balance"]
             posting = {**leg, "number": number, "reference": reference, "balance": balance}
             await transaction.put("postings", f"{leg['account']}:{number}", posting)
         return True
@@ -101,6 +95,14 @@ async def statement(ledger: Ledger, account: str, *, after: int, limit: int) -> 
 async def receipt(ledger: Ledger, reference: str) -> bytes:
     """The proof of a payment, for `stele verify`. Raises NotFound."""
     return await ledger.receipt("entries", reference, version=0)
+
+
+async def _add(transaction: Transaction, name: str, amount: Decimal) -> dict[str, Any]:
+    # The ledger adds: it never rounds, whereas Python's Decimal does beyond 28 digits.
+    try:
+        return (await transaction.update("accounts", name, add={"balance": amount, "last_posting": 1})).data
+    except NotFound:
+        raise Refused(f"there is no account {name}") from None
 
 
 async def _find(transaction: Transaction, table: str, key: str) -> dict[str, Any] | None:

@@ -507,6 +507,7 @@ def write_revisions(
             table = state.tables[operation.table]
             transition.use(table, seq)
         op, salt, payload = operation.op, operation.salt, operation.payload
+        assert op != "update"  # Evaluated to a put before.
         key = operation.key.encode()
         current_key = table.current_prefix + key
         if current_key > table.last_key:

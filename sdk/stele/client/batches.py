@@ -87,7 +87,7 @@ def _outcomes(answer: Answer, expected: int) -> list[Committed | SteleError]:
     """Raises ServerFailed, after which the transactions may have been committed."""
     try:
         outcomes = answer.decode(_Outcomes).outcomes
-        found = [each.committed or (each.problem and error_of(each.problem)) for each in outcomes]
+        found = [each.committed if each.problem is None else error_of(each.problem) for each in outcomes]
         known = [each for each in found if each is not None]
         if not len(known) == len(found) == expected:
             raise ServerFailed(f"the response has {len(known)} outcomes for {expected} transactions")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from msgspec import Raw
+from msgspec import Raw, field
 
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
@@ -86,8 +86,8 @@ class Begun(Response, frozen=True):
 
     session: Hex32
     read_seq: ReadSeq
-    result: Omitted[Raw] = Raw()
-    problem: Omitted[Raw] = Raw()
+    result: Omitted[Raw] = field(default_factory=Raw)
+    problem: Omitted[Raw] = field(default_factory=Raw)
 
 
 class SessionCommitted(Response, frozen=True):
