@@ -507,7 +507,8 @@ def write_revisions(
             table = state.tables[operation.table]
             transition.use(table, seq)
         op, salt, payload = operation.op, operation.salt, operation.payload
-        assert op != "update"  # Evaluated to a put before.
+        if op == "update":
+            raise InvariantBroken(f"ledger {state.name!r}: an update was not evaluated")
         key = operation.key.encode()
         current_key = table.current_prefix + key
         if current_key > table.last_key:

@@ -208,7 +208,7 @@ def _published(components: dict[str, Any]) -> dict[str, Any]:
     for schema in schemas.values():
         for name, member in schema.get("properties", {}).items():
             if IS_REQUIRED in member:
-                del member["default"]
+                member.pop("default", None)
                 if member.pop(IS_REQUIRED):
                     schema["required"].append(name)
                 if "anyOf" in member:  # None is only the default: nodes never send null here.
