@@ -17,8 +17,8 @@ from node.qldb.reads import DriverReads
 from node.qldb.sessions import Definition, Open, Redaction
 from node.qldb.strand import Strands
 from node.query.ion_codec import row_of
+from node.query.messages import Answer, Ask
 from node.query.qldb_blocks import MakeInformation, Written, parameter
-from node.query.worker import Answer, Ask
 from node.service.sender import Sender
 from node.service.statements import Statements, check_name, command_of
 from node.service.views import Views

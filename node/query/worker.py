@@ -34,9 +34,7 @@ from node.query.execution import (
     refusal_of,
     schemas_of,
 )
-from node.query.messages import HEAD, Given, Refusal, Wants, framed
-from node.query.messages import Answer as Answer
-from node.query.messages import Ask as Ask
+from node.query.messages import HEAD, Answer, Ask, Given, Refusal, Wants, framed
 from node.query.reading import Page, ReadPages, Wanted
 from stele.format.deprecation import moved
 from stele.query.syntax.schema import Table

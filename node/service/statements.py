@@ -18,7 +18,7 @@ from node.access.roles import Principal, require
 from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
-from node.query.worker import Answer, Ask
+from node.query.messages import Answer, Ask
 from node.service.declaring import Declaring
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.sender import Sender

@@ -153,6 +153,7 @@ async def test_a_transaction_that_has_lost_a_request_is_not_committed(single: Cl
         async def work(transaction: Transaction) -> None:
             nonlocal runs
             runs += 1
+            await transaction.query("SELECT 1")  # A lost begin is simply sent again.
             if runs == 1:
                 between.lose("POST")
             try:

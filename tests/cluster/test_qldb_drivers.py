@@ -18,12 +18,12 @@ import asyncpg
 import pytest
 
 from bench import postgres
+from bench.bank_stele import PYQLDB_PACKAGES
 from stele.client import BlockingClient
 from tests.cluster.cluster import Cluster, Node, leader_of
 from tests.waiting import eventually
 
 # Drivers need an older amazon.ion than Stele, and newer SDKs do not know QLDB.
-PYTHON_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
 NODE_PACKAGES = ("amazon-qldb-driver-nodejs@3.1.0", "@aws-sdk/client-qldb-session@3.918.0")
 PYTHON_BANK = Path(__file__).with_name("qldb_bank.py")
 PYTHON_NUMBERS = Path(__file__).with_name("qldb_numbers.py")
@@ -54,7 +54,7 @@ def drivers(tmp_path_factory: pytest.TempPathFactory) -> Path:
         installing = [
             subprocess.Popen(command, env=environment, stdout=output, stderr=output)
             for command in (
-                [str(uv), "pip", "install", "--quiet", *into_python, *PYTHON_PACKAGES],
+                [str(uv), "pip", "install", "--quiet", *into_python, *PYQLDB_PACKAGES],
                 ["npm", "install", *into_node, *NODE_PACKAGES],
             )
         ]
