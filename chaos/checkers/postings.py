@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Journal
@@ -12,6 +13,22 @@ ACCOUNTS, POSTINGS = "accounts", "postings"
 
 _MEMBERS = {ACCOUNTS: {"balance"}, POSTINGS: {"payer", "payee", "amount"}}
 _is_amount = re.compile(r"-?[0-9]{1,36}\.[0-9]{2}").fullmatch
+
+
+class Returned(NamedTuple):
+    """The new balance that an update has returned, and the block of its transaction."""
+
+    seq: int
+    account: str
+    balance: str
+
+
+def check_returned(journal: Journal, returned: Iterable[Returned]) -> Iterator[Anomaly]:
+    for each in returned:
+        block = journal.blocks.get(each.seq, [])
+        found = [one.data for one in block if (one.table, one.key) == (ACCOUNTS, each.account)]
+        if found != [{"balance": each.balance}]:
+            yield Anomaly("an update returns what it has written", f"{each}, but the block has {found}")
 
 
 def check(

@@ -139,6 +139,21 @@ class Client:
         begun = await self.ask(Request("POST", "/sessions"))
         return f"/sessions/{begun.body['session']}" if begun.outcome == "ok" else None
 
+    async def begin_queued(self, key: str) -> tuple[str, dict[str, Any]] | None:
+        """Opens a queued transaction with a read. Returns its path and the response, or None."""
+        await self.turn()
+        body = {"queues": True, "get": {"table": TABLE, "key": key}}
+        begun = await self.ask(Request("POST", "/sessions", body))
+        return (f"/sessions/{begun.body['session']}", begun.body) if begun.outcome == "ok" else None
+
+    async def commit_with_puts(
+        self, kind: Kind, transaction: str, documents: Mapping[str, dict[str, object]]
+    ) -> Operation:
+        """Like `commit`, in one request."""
+        puts = [{"table": TABLE, "key": key, "data": data} for key, data in documents.items()]
+        writes = tuple(Write(TABLE, key, data) for key, data in documents.items())
+        return await self.write(kind, writes, Request("POST", f"{transaction}/commit", {"puts": puts}))
+
     async def commit(
         self, kind: Kind, transaction: str, documents: Mapping[str, dict[str, object]]
     ) -> Operation | None:

@@ -66,7 +66,8 @@ class Mix:
             _Act(2, self._delete),
             _Act(2, self._transfer),
             _Act(2, self._append),
-            _Act(2, self._append_in_steps),
+            _Act(1, self._append_in_steps),
+            _Act(2, self._append_in_turn),
             _Act(1, self._insert),
             _Act(2, self._past.read),
         )
@@ -97,7 +98,7 @@ class Mix:
     async def work_on_lists(self, client: Client, stopped: asyncio.Event) -> None:
         """Like `work`, but only lists, in interactive transactions."""
         while not stopped.is_set():
-            await self._rng.choice((self._append_in_steps, self._look_at_list))(client)
+            await self._rng.choice((self._append_in_steps, self._append_in_turn, self._look_at_list))(client)
 
     async def open_act(self, client: Client) -> None:
         """One operation of the open loop, on its own registers: too many clients for the search."""
@@ -205,11 +206,36 @@ class Mix:
         transaction = await client.begin()
         if transaction is None:
             return
+        documents = await self._longer_in(client, transaction, at, self._lists())
+        if documents is not None:
+            await client.commit("append", transaction, documents)
+
+    async def _append_in_turn(self, client: Client) -> None:
+        """Like `_append_in_steps`, but as the SDK does it: queued, and with fewer requests."""
+        at, numbers = self._round(), self._lists()
+        self._rng.shuffle(numbers)  # Transactions may then wait for each other.
+        key = self._list(at, numbers[0])
+        opened = await client.begin_queued(key)
+        if opened is None:
+            return
+        transaction, begun = opened
+        if "result" not in begun and not begun.get("problem", {}).get("type", "").endswith(":not-found"):
+            await client.ask(Request("DELETE", transaction))  # A node of an earlier release has not read.
+            return
+        first = self._longer(numbers[0], begun.get("result", {}).get("data"))
+        others = await self._longer_in(client, transaction, at, numbers[1:])
+        if others is not None:
+            await client.commit_with_puts("append", transaction, {key: first, **others})
+
+    async def _longer_in(
+        self, client: Client, transaction: str, at: int, numbers: list[int]
+    ) -> dict[str, dict[str, object]] | None:
+        """Reads lists in a transaction, and returns them with a new element; None if a read fails."""
         documents: dict[str, dict[str, object]] = {}
-        for number in self._lists():
+        for number in numbers:
             key = self._list(at, number)
             shown = await client.ask(Request("GET", transaction + document_path(key)))
             if shown.outcome != "ok" and shown.error != "not-found":
-                return
+                return None
             documents[key] = self._longer(number, shown.body.get("data"))
-        await client.commit("append", transaction, documents)
+        return documents

@@ -45,3 +45,12 @@ def test_wrong_books_are_found(revisions, promise):
     journal = Journal(balances(0, "0.01", f"{LARGE}.00") + revisions)
     found = postings.check(journal, {"a": 1, "b": LARGE * 100}, {"p": POSTING}, {"refused"})
     assert next((each.promise for each in found), None) == promise
+
+
+@pytest.mark.parametrize(
+    ("seq", "account", "balance", "count"),
+    [(1, "a", "0.00", 0), (1, "a", "0.01", 1), (1, "b", "0.00", 1), (2, "a", "0.00", 1)],
+)
+def test_a_returned_balance_must_be_that_of_its_block(seq, account, balance, count):
+    returned = postings.Returned(seq, account, balance)
+    assert len([*postings.check_returned(Journal(SOUND), [returned])]) == count
