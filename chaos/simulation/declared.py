@@ -40,6 +40,18 @@ def stored(field: Field, value: Any) -> Any:
     return f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}Z" if field.type == "TIMESTAMP" else value
 
 
+def in_stored_form(declaration: Declaration | None, document: dict[str, Any]) -> dict[str, Any] | None:
+    """A document with its declared fields in their stored form; None if one has a wrong type."""
+    found = dict(document)
+    for field in () if declaration is None else declaration.fields:
+        if found.get(field.name) is not None:
+            value = _value(field, found[field.name])
+            if value is None:
+                return None
+            found[field.name] = stored(field, value)
+    return found
+
+
 def key_type(declaration: Declaration | None, name: str) -> str:
     """The type by whose values an index orders a field; empty if it takes them as they are written."""
     fields = () if declaration is None else declaration.fields

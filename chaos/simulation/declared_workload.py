@@ -1,10 +1,10 @@
-"""The requests of `Workload` on tables that are declared or write-once."""
+"""The requests of `Workload` on tables that are declared or write-once, and updates."""
 
 from __future__ import annotations
 
 import json
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
@@ -27,7 +27,9 @@ from storage.commands import (
     CreateTable,
     DeclareTable,
     DropTable,
+    Transact,
     UndropWithIndexes,
+    Updating,
 )
 from storage.index.encoding import between
 
@@ -89,6 +91,22 @@ _ODD_MEMBERS: tuple[Mapping[str, object], ...] = (
     {"n": None},
     {"n": "1"},
 )
+_ADDED = ("0.01", "-0.01", "7", -3, 0.5, "-25.10", "1e2", "0.005", f"{10**30}")
+_CHANGES: tuple[Mapping[str, object], ...] = (
+    *({"add": [[["amount"], each]]} for each in _ADDED),
+    *({"add": [[["n"], each]], "set": [[["amount"], "9.5"]]} for each in (1, "-1", 0.5, 2**53 - 1)),
+    *({"add": [[["mark"], each], [["n"], 1]]} for each in (1, -1, "2.0")),
+    *({"set": [[["amount"], each]]} for each in (7, "100", 25.1, "-20", "lots", None)),
+    *({"set": [[["booked"], each]], "add": [[["n"], 1]]} for each in (*_TIMES[:3], 5)),
+    *({"remove": [[each]]} for each in ("amount", "booked", "mark", "n", "note")),
+    {"set": [[["note", "count"], 0.1]]},
+    {"add": [[["note", "count"], 0.2]]},
+    {"remove": [["note", "count"]], "add": [[["n"], 1]]},
+    {"set": [[["n", "part"], 1]]},
+    {"remove": [["booked", "part"]]},
+    {"set": [[["Amount"], 1]], "remove": [["amount"]]},
+)
+"""The payloads of updates."""
 
 
 class DeclaredWorkload(Workload):
@@ -180,6 +198,28 @@ class DeclaredWorkload(Workload):
         elif chance < 0.16:
             del document["amount"]
         return op, name, key, json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+
+    def _transaction(self) -> Callable[[Stamps], Transact]:
+        """Every third one has updates, some of a document that it has just written."""
+        plain = super()._transaction()
+        if self._rng.random() > 1 / 3:
+            return plain
+        seed = self._rng.getrandbits(64)
+
+        def make(stamps: Stamps) -> Updating:
+            rng, command = random.Random(seed), plain(stamps)
+            kept = [each for each in command.operations if rng.random() < 0.3]
+            updates = [
+                replace(
+                    each, op="update", payload=json.dumps(rng.choice(_CHANGES)).encode(), salt=stamps.salt()
+                )
+                for each in rng.choices(command.operations, k=rng.choice((1, 1, 2)))
+            ]
+            place = rng.choice((0, len(kept), len(kept)))
+            operations = *kept[:place], *updates, *kept[place:]
+            return Updating(*astuple(replace(command, operations=operations)))
+
+        return make
 
     def _condition(self, place: Place) -> Condition:
         if self._rng.random() < 0.7:

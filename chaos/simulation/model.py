@@ -12,10 +12,13 @@ from decimal import Context
 from fractions import Fraction
 from typing import TypeAlias
 
+from msgspec.structs import replace
+
 from chaos.simulation import approvals
 from chaos.simulation.declared import fits, indexed, key_type
 from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
+from chaos.simulation.updates import updated
 from stele.format.expiring_key import expires_at
 from storage import limits
 from storage.commands import (
@@ -52,6 +55,7 @@ from storage.commands import (
     Transact,
     UndropTable,
     UndropWithIndexes,
+    Updating,
 )
 from storage.index.encoding import encode
 from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION
@@ -378,11 +382,19 @@ class Model:
         expired_at = None if key is None else expires_at(key)
         if expired_at is not None and expired_at <= ledger.forgotten_until:
             return Answer("idempotency-key-expired")
-        refused = _refusal(ledger, command) or self._approval_refusal(ledger, command, request)
+        refused = _refusal(ledger, command)
+        operations = refused or _without_updates(ledger, command.operations)
+        if isinstance(operations, str):
+            return Answer(operations)
+        command = replace(command, operations=operations)
+        refused = _declared_refusal(ledger, operations) or _delete_refusal(ledger, operations)
+        refused = refused or self._approval_refusal(ledger, command, request)
         refused = refused or _unique_refusal(ledger, command.operations)
         answer = Answer(refused) if refused else self._commit(ledger, command)
         if key is not None and not refused:
             ledger.answers[key] = (command.request_digest, answer)
+        if isinstance(command, Updating) and not refused:
+            return answer._replace(documents=tuple([each.payload for each in operations]))
         return answer
 
     def _approval_refusal(self, ledger: Ledger, command: Transact, request: Request | None) -> str:
@@ -480,7 +492,7 @@ def _is_obsolete(command: Command) -> bool:
 
 
 def _refusal(ledger: Ledger, command: Transact) -> str:
-    """Why the transaction is refused; empty when it is not."""
+    """Why the tables or the conditions refuse the transaction; empty when they do not."""
     for operation in command.operations:
         refused = table_refusal(ledger, operation.table)
         if refused:
@@ -494,7 +506,26 @@ def _refusal(ledger: Ledger, command: Transact) -> str:
         )
         if refused:
             return refused
-    return _declared_refusal(ledger, command.operations) or _delete_refusal(ledger, command.operations)
+    return ""
+
+
+def _without_updates(ledger: Ledger, operations: Sequence[Operation]) -> tuple[Operation, ...] | str:
+    """The operations with a put in place of each update, or why one cannot be evaluated."""
+    found = list(operations)
+    for at, operation in enumerate(operations):
+        if operation.op != "update":
+            continue
+        table = ledger.tables[operation.table]
+        documents = table.live() | {
+            each.key: each.payload for each in found[:at] if each.table == operation.table
+        }
+        if not documents.get(operation.key):
+            return "document-missing"
+        payload = updated(table.declaration, documents[operation.key], operation.payload)
+        if payload is None:
+            return "constraint-violation"
+        found[at] = replace(operation, op="put", payload=payload)
+    return tuple(found)
 
 
 def _declared_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:

@@ -30,7 +30,7 @@ from storage.commands import CloseTime, DropLedger, Group, Transact, decode_grou
 from storage.errors import InvariantBroken
 from storage.journal.blocks import Journal
 from storage.limits import TIME_AHEAD_US
-from storage.outcomes import Committed, LedgerChanged, Outcome
+from storage.outcomes import Committed, LedgerChanged, Outcome, Updated
 
 _ENTRIES_OF_A_LEADER_CHECKED_MAX = 256
 
@@ -331,7 +331,8 @@ def _rows_of_a_start(disk: SimulatedDisk) -> dict[bytes, bytes]:
 def answer_of(outcome: Outcome) -> Answer:
     """An outcome as the model states it."""
     if isinstance(outcome, Committed):
-        return Answer("committed", outcome.seq, outcome.versions, outcome.repeated, outcome.at)
+        documents = outcome.documents if isinstance(outcome, Updated) else ()
+        return Answer("committed", outcome.seq, outcome.versions, outcome.repeated, outcome.at, documents)
     if isinstance(outcome, LedgerChanged):
         return Answer("created" if outcome.created else "unchanged")
     return Answer(outcome.reason)

@@ -17,6 +17,8 @@ class Answer(NamedTuple):
     versions: tuple[int, ...] = ()
     repeated: bool = False
     at: int = 0
+    documents: tuple[bytes, ...] = ()
+    """Of a transaction with updates, the content that each operation has left."""
 
 
 class Shown(NamedTuple):

@@ -1,4 +1,4 @@
-"""Histories of declared and write-once tables on a real store, compared with the model.
+"""Histories of declared and write-once tables, with updates, on a real store, compared with the model.
 
 The store restarts, and is replaced by its snapshot. Afterwards fsck and the verifier must accept it.
 """
@@ -105,6 +105,7 @@ def test_the_store_agrees_with_the_model(seeds, tmp_path):
     counts = sum((play(seed, tmp_path / str(seed)) for seed in seeds), Counter())
     reached = {
         "Transact": ("committed", "constraint-violation", "write-once", "unique-violation"),
+        "Updating": ("committed", "constraint-violation", "document-missing"),
         "DeclareTable": ("committed", "condition-failed", "write-once"),
         "UndropWithIndexes": ("committed",),
         "Erase": ("committed",),
