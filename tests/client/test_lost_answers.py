@@ -11,7 +11,18 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from stele.client import Client, DeletionProtected, Gone, NotFound, OutcomeUnknown, ServerFailed, SteleError
+from stele.client import (
+    Client,
+    DeletionProtected,
+    Gone,
+    NotFound,
+    OutcomeUnknown,
+    Put,
+    ServerFailed,
+    SteleError,
+    Update,
+    Write,
+)
 from stele.wire.ledgers import IndexInfo
 from tests.client.conftest import url_of
 from tests.client.served import drop, problem, serving
@@ -198,3 +209,12 @@ async def test_a_statement_whose_answer_is_lost_writes_once(single: Cluster, led
         with pytest.raises(SteleError):
             await shop.query("CREATE TABLE boats")
         assert between.sent == 1
+
+
+async def test_a_refusal_in_a_repeated_batch_is_not_certain(single: Cluster, ledger: str) -> None:
+    async with lossy(single) as (between, client, _):
+        writes = [Write([Put("cars", "new", {})]), Write([Update("cars", "none", add={"n": 1})])]
+        between.lose("POST")
+        written, refused = await client.ledger(ledger).write_many(writes)
+        assert (written.revisions[0].version, refused.may_have_happened) == (0, True)
+        assert not (await client.ledger(ledger).write_many(writes[1:]))[0].may_have_happened

@@ -390,8 +390,10 @@ async def commit_session(
             except (Problem, TableUnknown, TableDropped):
                 transactions.sessions.end(tx)
                 raise
-            call.shows(transaction.view.ledger_id, transaction.read_seq)
+            shown = transaction.view.ledger_id, transaction.read_seq
             outcome = await writer.commit_open(tx, transaction, call.principal, signed)
+            if not isinstance(outcome, Refused):  # A repeated refusal could not name the block.
+                call.shows(*shown)
     except (SessionUnknown, SessionExpired):
         # It may have been committed, perhaps by another leader, without an answer to the client.
         outcome = await writer.fate(call.names[0], tx, call.principal.name)

@@ -22,6 +22,8 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+    follows_doubt: bool = False
+    """An earlier attempt of the request may have been carried out, or may still be."""
 
     def decode(self, kind: type[T]) -> T:
         """Decode the body as `kind`. Raises ServerFailed if it does not match."""

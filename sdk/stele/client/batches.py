@@ -64,7 +64,7 @@ async def write_batch(
             uncertain.update(pending if error.may_have_happened else ())
             break
         found |= dict(zip(pending, outcomes, strict=True))
-        # The transport may have repeated the request after a lost response.
+        uncertain.update(pending if answer.follows_doubt else ())
         pending = [place for place in pending if _may_pass(found[place])]
         uncertain.update(pending)
         wait_s = retry.wait_s(None, attempt)

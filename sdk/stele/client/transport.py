@@ -283,7 +283,7 @@ class Transport:
             window.leave(turn, error)
             raise
         window.leave(turn, None)
-        return answer
+        return replace(answer, follows_doubt=True) if call.uncertain else answer
 
     async def _once(self, request: Request) -> Answer:
         async with asyncio.timeout(request.attempt_timeout_s):
