@@ -13,6 +13,7 @@ from chaos.model.declared import FIELDS
 from chaos.model.exchange import Answer
 from chaos.model.queries import READS, WRITES
 from chaos.model.script import Step
+from chaos.model.updates import CHANGES
 
 LEDGERS = ("a", "a", "a", "b")
 TABLES = ("t", "t", "t", "u")
@@ -111,6 +112,7 @@ class Generator:
             self._list: 8,
             self._history: 6,
             self._transact: 16,
+            self._update: 8,
             self._get_transaction: 2,
             self._begin: 3,
             self._in_session: 30,
@@ -343,6 +345,14 @@ class Generator:
         body = f'{{"read_seq":{self._seq()},"conditions":[{conditions}],"operations":[{operations}]}}'
         query = self._query(self._id()) if self._one_in(8) else ""
         return Step(0, "POST", f"{self._ledger()}/transactions{query}", self._headers(), body)
+
+    def _update(self) -> Step:
+        """A transaction of updates, which may follow a put of the same document."""
+        place = f'"table":"{self._rng.choice(TABLES)}","key":"{self._rng.choice(("k", "k", "l"))}"'
+        put = f'{{"op":"put",{place},"data":{{"amount":9.5}}}},' if self._one_in(3) else ""
+        changes = self._rng.choices(CHANGES, k=self._rng.choice((1, 1, 2)))
+        updates = ",".join(f'{{"op":"update",{place},{each}}}' for each in changes)
+        return Step(0, "POST", f"{self._ledger()}/transactions", body=f'{{"operations":[{put}{updates}]}}')
 
     def _get_transaction(self) -> Step:
         return Step(0, "GET", f"{self._ledger()}/transactions/{self._member('tx', '0' * 32)}")

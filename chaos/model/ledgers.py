@@ -19,6 +19,7 @@ from chaos.model.exchange import Answer, Request, Wrong
 from chaos.model.indexes import Index, is_index
 from chaos.model.rules import Rules, is_retention
 from chaos.model.texts import Bad, is_key, is_name
+from chaos.model.updates import updated
 
 STATUS = {
     **dict.fromkeys(("invalid-json", "duplicate-member", "invalid-number", "invalid-utf8"), 400),
@@ -952,7 +953,7 @@ class Model:
         if case.problems - {"ledger-unknown", "body-too-large"} or body is None:
             case.refused()
             return
-        operations = body["operations"]
+        operations = self._as_puts(case, ledger, body["operations"])
         failed = [
             index
             for index, condition in enumerate(body.get("conditions", []))
@@ -987,8 +988,31 @@ class Model:
             if table is not None:
                 version = ledger.write(table, each["key"], each.get("data"), found["seq"])
                 revisions.append({"table": each["table"], "key": each["key"], "version": version})
+                if "shown" in each:
+                    revisions[-1] |= each["shown"]
         case.expect(revisions=revisions)
         self._remember(case, ledger, repr(body))
+
+    def _as_puts(self, case: Case, ledger: Ledger | None, operations: list[Any]) -> list[dict[str, Any]]:
+        """The operations, with a put for each update. Its `shown` has what the response adds."""
+        found: list[dict[str, Any]] = []
+        for each in operations:
+            table = None if ledger is None else ledger.table(each["table"])
+            if each["op"] != "update" or ledger is None or table is None:
+                found.append(each)
+                continue
+            declared, now = table.declared, table.shown(each["key"], ledger.last)
+            earlier = [one for one in found if (one["table"], one["key"]) == (each["table"], each["key"])]
+            before = declared.stored(earlier[-1].get("data")) if earlier else now and now.data
+            if before is None or (not earlier and now and now.erased is not None):
+                case.problems |= {"not-found", "gone"}
+            after = updated(before or {}, each, is_declared=declared.has_fields)
+            if after is None:
+                case.refuse("constraint-violation")
+            types = {"types": {"amount": "decimal"}} if declared.has_fields else {}
+            shown = {"data": declared.stored(after), **types}
+            found.append({**each, "op": "put", "data": after or {}, "shown": shown})
+        return found
 
     def _holds(
         self, case: Case, ledger: Ledger | None, condition: dict[str, Any], read_seq: int | None
@@ -1261,6 +1285,8 @@ def _is_transaction(body: dict[str, Any]) -> bool:
 def _is_operation(operation: Any) -> bool:
     if not isinstance(operation, dict) or not _names_document(operation):
         return False
+    if operation.get("op") == "update":
+        return bool(operation.keys() & {"add", "set", "remove"})
     put = operation.get("op") == "put" and isinstance(operation.get("data"), dict)
     return operation.keys() == ({"op", "table", "key", "data"} if put else {"op", "table", "key"}) and (
         put or operation["op"] == "delete"

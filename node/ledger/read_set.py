@@ -66,6 +66,10 @@ class ReadSet:
         return sum(each.size_bytes for each in self._reads.values())
 
     @property
+    def entries(self) -> int:
+        return sum(map(len, self._reads.values()))
+
+    @property
     def tables(self) -> set[str]:
         return {table for table, _ in self._reads}
 
@@ -93,7 +97,8 @@ class ReadSet:
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions that nothing in the read set has changed since `read_seq`."""
         found: list[Condition] = []
-        for (table, index), reads in self._reads.items():
+        # Documents come first, so that a conflict names the document rather than a range that has it.
+        for (table, index), reads in sorted(self._reads.items(), key=lambda each: each[0][1] is not None):
             found += [
                 Condition(table, None, None, None, "unchanged", index=index, low=low, high=high)
                 for low, high in sorted(reads.ranges)
@@ -102,7 +107,7 @@ class ReadSet:
         return tuple(found)
 
     def _check_size(self) -> None:
-        if sum(map(len, self._reads.values())) <= self._entries_max:
+        if self.entries <= self._entries_max:
             return
         largest = max(self._reads.values(), key=len)
         if len(largest) == 1:

@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 from node import limits
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.read_set import ReadSet, TransactionTooLarge
-from node.ledger.turns import Party
+from node.ledger.turns import FOUND_ENTRIES_MAX, Party
 from node.stamps import Stamps
 from stele.format.block import statements_information
 from stele.rules.conversion import stored_payload
@@ -178,6 +178,14 @@ class Transaction:
         if not is_new:
             self.remember_keys(table, prefix, after, end)
         return DocumentPage(documents[:count], end)
+
+    def remember_found(self, table: str, key: str) -> None:
+        """Add a document that an index has shown, to take turns with those who name it by its key.
+
+        The index's range already covers it, so a long read set does without.
+        """
+        if self.party is not None and self.reads.entries < FOUND_ENTRIES_MAX:
+            self.remember_key(table, key)
 
     def remember_key(self, table: str, key: str) -> None:
         """Add a document to the read set, even if the transaction has written it."""

@@ -24,6 +24,9 @@ CONTENDED_S = 1.0
 
 CONTENDED_SUBJECTS_MAX = 10_000
 
+FOUND_ENTRIES_MAX = 64
+"""Up to this size of its read set, a transaction also takes turns for documents that it finds by an index."""
+
 Subject = tuple[str, Condition]
 """A ledger, and a read of a transaction."""
 

@@ -162,6 +162,8 @@ class StatementReads:
                 documents, place = self.view.index_contents(wanted.table, index, *_range(wanted))
                 return Page(documents, place=place)
             page = self.transaction.index_range(wanted.table, index, *_range(wanted))
+        if len(page.documents) == 1:
+            self.transaction.remember_found(wanted.table, page.documents[0].key)
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
 
     async def _current(self, view: View, wanted: Wanted) -> tuple[list[Revision], str | None]:

@@ -66,8 +66,16 @@ async def test_after_a_conflict_nothing_runs_twice(books, add):
     assert len(runs) == await count(books, "a") == CLIENTS * ROUNDS
 
 
-async def test_updates_do_not_starve_those_who_read(books):
-    await contend(books, by_key, "a")
+@pytest.mark.parametrize("add", [by_key, by_index])
+async def test_updates_do_not_starve_those_who_read(books, add):
+    first = []
+
+    async def conflict_once(transaction):
+        if not first:
+            await add(transaction, "a")
+            first.append(await books.update("t", "a", add={"n": 0}))
+
+    await books.transact(conflict_once)
     runs, updates = [], []
 
     async def update():
@@ -75,7 +83,7 @@ async def test_updates_do_not_starve_those_who_read(books):
             updates.append(await books.update("t", "a", add={"n": 1}))
 
     async def work(transaction):
-        runs.append(await by_key(transaction, "a"))
+        runs.append(await add(transaction, "a"))
 
     async def transact():
         for _ in range(ROUNDS):

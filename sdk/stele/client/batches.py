@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from copy import copy
 from itertools import count
 
@@ -44,6 +44,8 @@ async def write_batch(
     """The outcome of each transaction. Raises an error of the whole request only if nothing was written."""
     if len(writes) > BATCH_TRANSACTIONS_MAX:
         raise Invalid(f"a request has at most {BATCH_TRANSACTIONS_MAX} transactions, not {len(writes)}")
+    if not all(isinstance(each, Write) and isinstance(each.operations, Iterable) for each in writes):
+        raise Invalid("each transaction must be a Write with a list of operations")
     keys = [idempotency_key_of(each.idempotency_key) for each in writes]
     texts = [
         encode_json(_members(each, key), f"writes[{place}]")
