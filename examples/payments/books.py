@@ -68,6 +68,7 @@ async def transfer(ledger: Ledger, reference: str, payer: str, payee: str, amoun
     """
     if payer == payee or not amount.is_finite() or amount <= 0:
         raise Refused("a payment needs two different accounts and a positive amount")
+    legs: list[dict[str, Any]]
     legs = [{"account": payer, "amount": amount.copy_negate()}, {"account": payee, "amount": amount}]
 
     async def work(transaction: Transaction) -> bool:

@@ -24,7 +24,7 @@ from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
 from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of
-from node.api.v1.schemas import QueryAnswer, QueryBody
+from node.api.v1.schemas import QueryAnswer
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.ledger.reads import Reads
@@ -78,16 +78,16 @@ class BufferedPut(schemas.Strict, kw_only=True, frozen=True):
 Puts = Annotated[tuple[BufferedPut, ...], Meta(max_length=OPERATIONS_PER_TRANSACTION_MAX)]
 
 
-class SessionQueryBody(QueryBody, kw_only=True, frozen=True):
+class QueryBody(schemas.QueryBody, kw_only=True, frozen=True):
     puts: Puts = ()
 
 
-class Place(schemas.Strict, kw_only=True, frozen=True):
+class FirstDocument(schemas.Strict, kw_only=True, frozen=True):
     table: schemas.Name
     key: schemas.Key
 
 
-class BeginBody(QueryBody, kw_only=True, frozen=True):
+class BeginBody(schemas.QueryBody, kw_only=True, frozen=True):
     """How the transaction begins. Its first read may be a `statement`, or the document `get`.
 
     With `queues`, it waits its turn for contended documents instead of conflicting. Its `read_seq` then
@@ -95,7 +95,7 @@ class BeginBody(QueryBody, kw_only=True, frozen=True):
     """
 
     statement: Annotated[str, Meta(max_length=limits.QUERY_SIZE_BYTES_MAX)] = ""
-    get: Place | UnsetType = UNSET
+    get: FirstDocument | UnsetType = UNSET
     queues: bool = False
 
 
@@ -426,7 +426,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     "All rows.",
     permission="verify",
     by_table=True,
-    body=SessionQueryBody,
+    body=QueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=(
@@ -448,7 +448,7 @@ async def query_session(
     statements: Statements,
 ) -> WholeAnswer[QueryAnswer]:
     """Run a PartiQL statement in a transaction."""
-    asked, _ = await parse_statement(call, bodies, SessionQueryBody)
+    asked, _ = await parse_statement(call, bodies, QueryBody)
     async with transactions.of(call, query) as transaction:
         _put_all(call, transaction, asked.puts)
         return answer_rows(await statements.run_in(transactions.sender(call), transaction, ask_of(asked)))

@@ -172,6 +172,10 @@ class Transaction:
         self._require_snapshot()
         return self._read_seq
 
+    @read_seq.setter
+    def read_seq(self, seq: int) -> None:
+        self._read_seq = seq
+
     def _require_snapshot(self) -> None:
         """Make `transact` run its function again, in a transaction that has begun and keeps its snapshot."""
         if self._habits is not None and self._is_running:

@@ -254,9 +254,9 @@ def test_unknown_addresses_and_methods_are_problems_too(node: ServedNode, unwrit
         "//",
     ):
         assert node.ask("GET", path).slug == "route-unknown", path
-    refused = node.ask("PATCH", f"/v1/ledgers/{unwritten}/tables/cars/documents/there", b"{}")
+    refused = node.ask("POST", f"/v1/ledgers/{unwritten}/tables/cars/documents/there", b"{}")
     assert (refused.status, refused.slug) == (405, "method-not-allowed")
-    assert refused.headers["Allow"] == "DELETE, GET, HEAD, PUT"
+    assert refused.headers["Allow"] == "DELETE, GET, HEAD, PATCH, PUT"
 
 
 @pytest.mark.parametrize(
