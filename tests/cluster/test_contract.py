@@ -78,5 +78,5 @@ def test_the_api_is_what_its_schema_says(cluster: Cluster, tmp_path: Path, phase
     command = [str(tool), "run", "openapi.json", "--url", url]
     command += ["--phases", phase, "--max-examples", "10", "--workers", "1", "--no-color"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=400, check=False, cwd=tmp_path)
-    assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
+    assert done.returncode == 0, done.stdout.partition("= WARNINGS =")[0][-8000:] + done.stderr[-2000:]
     assert "Operations" in done.stdout

@@ -185,6 +185,8 @@ async def begin_session(
     body, _ = await parse_statement(call, bodies, BeginBody)
     if body.statement and body.get is not UNSET:
         raise Problem("invalid-field", "get and statement exclude each other", field="get")
+    if body.parameters and not body.statement:
+        raise Problem("invalid-field", "parameters need a statement", field="parameters")
     await writer.reads.strong()
     if query.wanted_ledger:
         writer.store.check_identity(ledger, query.wanted_ledger)
