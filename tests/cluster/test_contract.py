@@ -23,6 +23,9 @@ SETTINGS = """
 unexpected-methods = ["PATCH"]
 [checks.not_a_server_error]
 expected-statuses = ["2xx", "3xx", "4xx", "503"]
+[checks.negative_data_rejection]
+# The defaults, and 413: a batch with too many transactions can be too large as well.
+expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429, "5xx"]
 [checks.positive_data_acceptance]
 enabled = false
 [[operations]]
