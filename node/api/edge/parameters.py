@@ -6,6 +6,7 @@ Unknown and repeated parameters are refused: with a misspelt `as_of_seq`, the an
 from __future__ import annotations
 
 import re
+from functools import cache
 from typing import Annotated, Any, Literal, TypeVar
 from urllib.parse import parse_qsl
 
@@ -184,22 +185,27 @@ def parse_query(kind: type[QueryType], text: str) -> QueryType:
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
         raise Problem("invalid-parameter", f"{twice!r} is given twice", field=twice)
-    for field in msgspec.structs.fields(kind):
-        if field.name in values:
-            _check_text(field, values[field.name])
+    for name, plain in _plain_types(kind).items():
+        if name in values:
+            _check_text(name, plain, values[name])
     try:
         return msgspec.convert(values, kind, strict=False)
     except msgspec.ValidationError as error:
         raise parameter_problem(error, kind) from error
 
 
-def _check_text(field: msgspec.structs.FieldInfo, text: str) -> None:
+@cache
+def _plain_types(kind: type[Query]) -> dict[str, Any]:
+    """Cached, because msgspec evaluates the annotations at each call."""
+    return {field.name: _plain_type(field.type) for field in msgspec.structs.fields(kind)}
+
+
+def _check_text(name: str, kind: Any, text: str) -> None:
     # msgspec's lax mode also accepts 1e2, 5.0 and TRUE.
-    kind = _plain_type(field.type)
     if kind is int and not _INTEGER.fullmatch(text):
-        raise Problem("invalid-parameter", f"{field.name!r} must be a whole number", field=field.name)
+        raise Problem("invalid-parameter", f"{name!r} must be a whole number", field=name)
     if kind is bool and text not in ("true", "false"):
-        raise Problem("invalid-parameter", f"{field.name!r} must be true or false", field=field.name)
+        raise Problem("invalid-parameter", f"{name!r} must be true or false", field=name)
 
 
 def _plain_type(kind: Any) -> Any:
