@@ -347,12 +347,23 @@ class Generator:
         return Step(0, "POST", f"{self._ledger()}/transactions{query}", self._headers(), body)
 
     def _update(self) -> Step:
-        """A transaction of updates, which may follow a put of the same document."""
+        if self._one_in(4):
+            document = f"{self._rng.choice(TABLES)}/documents/{self._rng.choice(('k', 'l'))}"
+            change = self._rng.choice(CHANGES)
+            return Step(0, "PATCH", f"{self._ledger()}/tables/{document}", body=f"{{{change}}}")
+        if self._one_in(3):
+            keys = [f'"idempotency_key":"batch-{len(self._steps)}-{number}"' for number in range(3)]
+            listed = ",".join(f"{{{key},{self._updates()}}}" for key in keys)
+            return Step(0, "POST", f"{self._ledger()}/batches", body=f'{{"transactions":[{listed}]}}')
+        return Step(0, "POST", f"{self._ledger()}/transactions", body=f"{{{self._updates()}}}")
+
+    def _updates(self) -> str:
+        """The operations of a transaction: updates, which may follow a put of the same document."""
         place = f'"table":"{self._rng.choice(TABLES)}","key":"{self._rng.choice(("k", "k", "l"))}"'
         put = f'{{"op":"put",{place},"data":{{"amount":9.5}}}},' if self._one_in(3) else ""
         changes = self._rng.choices(CHANGES, k=self._rng.choice((1, 1, 2)))
         updates = ",".join(f'{{"op":"update",{place},{each}}}' for each in changes)
-        return Step(0, "POST", f"{self._ledger()}/transactions", body=f'{{"operations":[{put}{updates}]}}')
+        return f'"operations":[{put}{updates}]'
 
     def _get_transaction(self) -> Step:
         return Step(0, "GET", f"{self._ledger()}/transactions/{self._member('tx', '0' * 32)}")

@@ -19,7 +19,7 @@ from chaos.model.exchange import Answer, Request, Wrong
 from chaos.model.indexes import Index, is_index
 from chaos.model.rules import Rules, is_retention
 from chaos.model.texts import Bad, is_key, is_name
-from chaos.model.updates import updated
+from chaos.model.updates import transactions_of, updated
 
 STATUS = {
     **dict.fromkeys(("invalid-json", "duplicate-member", "invalid-number", "invalid-utf8"), 400),
@@ -339,6 +339,9 @@ class Model:
                 self._history(case, name, table, key)
             case "POST", name, "transactions":
                 self._transact(case, name)
+            case ("POST", _, "batches") | ("PATCH", _, "tables", _, "documents", _):
+                for each in transactions_of(request, answer):
+                    self.check(*each)
             case "GET", name, "transactions", tx:
                 self._get_transaction(case, name, tx)
             case "POST", name, "bulk":
