@@ -99,6 +99,8 @@ def table_path(base: str, table: str) -> str:
 
 def document_path(base: str, table: str, key: str) -> str:
     """As `table_path`, for a document."""
+    if not isinstance(key, str):
+        raise Invalid(f"a document's key is a str, not {type(key).__name__}")
     # Also checked here because a proxy may resolve "." and ".." as path segments.
     try:
         segment = path_segment(check_document_key(key))
