@@ -41,7 +41,7 @@ class Stele:
         self._port = processes.free_ports(*range(nodes), *range(100, 100 + nodes))
         self._ready_file = folder / "ready.json"
         self._demo: subprocess.Popen[bytes] | None = None
-        self._loaded = 0
+        self._loads = 0
         self.version = version("stele-server")
         command = f"steled demo --nodes {nodes} --data … --port {self._port}"
         self.command = " ".join([command, *self._flags])
@@ -59,8 +59,12 @@ class Stele:
             if self._demo.poll() is not None or time.monotonic() > deadline_s:
                 raise BenchmarkError(f"steled demo did not start; see {self.folder / 'demo.log'}")
             await asyncio.sleep(0.1)
+        await self._create(LEDGER)
+        await self._create(BULK_LEDGER)
+
+    async def _create(self, ledger_path: str) -> None:
         leader = await self.leader()
-        for path in (LEDGER, TABLE, BULK_LEDGER, f"{BULK_LEDGER}/tables/transfers"):
+        for path in (ledger_path, f"{ledger_path}/tables/transfers"):
             status, body = await ask(leader, request("PUT", path, b"{}"))
             if status not in (200, 201):
                 raise BenchmarkError(f"PUT {path}: {status} {body[:300]!r}")
@@ -112,9 +116,12 @@ class Stele:
         return [request("GET", f"{TABLE}/documents/{key(number)}") for number in range(limits.KEYS)]
 
     async def load(self, load: Load, documents: int, seconds: float) -> bulk.Loaded:
-        first = 0 if load.again else self._loaded
-        self._loaded = max(self._loaded, first + documents)
-        return await bulk.load(self.leader, BULK_PATH, streams=load.streams, documents=documents, first=first)
+        """New documents go to an empty ledger, so that all loads have the same start."""
+        if not load.again:
+            self._loads += 1
+            await self._create(f"{BULK_LEDGER}{self._loads}")
+        path = f"{BULK_LEDGER}{self._loads}/bulk?table=transfers"
+        return await bulk.load(self.leader, path, streams=load.streams, documents=documents)
 
     async def check(self) -> None:
         leader = await self.leader()
