@@ -13,7 +13,7 @@ from stele.format.canonical import canonicalize
 from stele.format.hold import Hold
 from stele.rules.table import TableEntry
 from storage import limits
-from storage.commands import Operation
+from storage.commands import Operation, Transact
 from storage.index.definition import IndexInvalid, check
 from storage.ledger_state import LedgerState
 from storage.legacy import Legacy
@@ -32,6 +32,11 @@ def quota_refusal(
         return None
     detail = f"ledger {state.name!r} holds {held} bytes of {what}, {added} more would exceed its quota"
     return Refused("quota-exceeded", f"{detail} of {quota}: raise the quota, or erase contents")
+
+
+def counted(command: Transact, operations: Sequence[Operation]) -> Sequence[Operation]:
+    """These operations of a command, with its writes to system tables."""
+    return [*operations, *command.system] if command.system else operations
 
 
 def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legacy) -> Refused | None:

@@ -20,6 +20,7 @@ from storage.commands import (
     CreateDeclaredTable,
     CreateIndex,
     CreateLedger,
+    CreateSystemTable,
     CreateTable,
     DeclareTable,
     DropIndex,
@@ -86,6 +87,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     SeparateCopies: 6,
     RequireVersion: 6,
     CreateDeclaredTable: 12,
+    CreateSystemTable: 12,
     DeclareTable: 12,
     UndropWithIndexes: 12,
     Updating: 12,
@@ -111,6 +113,8 @@ def _version_of_fields(command: Command) -> int:
             return max([6 if command.copy_nonce else 0, *map(version_of_block, command.blocks)])
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
+        case Transact() if command.system:
+            return 12
         case Load() if command.signed and any(each.op == "delete" for each in command.operations):
             return 6  # Earlier versions store wrong signatures after a delete that they leave out.
         case Transact():

@@ -101,6 +101,10 @@ class CreateDeclaredTable(CreateTable, array_like=True, frozen=True, tag="create
     write_once: bool = False
 
 
+class CreateSystemTable(CreateTable, array_like=True, frozen=True, tag="create-system-table"):
+    """Create one of `stele.format.system_tables`."""
+
+
 class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-table"):
     """Replace a table's declaration, if that is still `replaced`. `table_id` as in `DropTable`.
 
@@ -303,7 +307,8 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     With `stream`, the idempotency key covers a whole bulk stream (storage/apply/streams.py). `table_ids`:
     only these tables, not others that have their names now. `information`: further members of
     the block's information (stele.format.block.information_bytes). `signed`: one for each operation,
-    if any is signed.
+    if any is signed. `system`: puts of new documents in system tables, which `operations` cannot write;
+    they come last in the block.
     """
 
     ledger: str
@@ -320,6 +325,7 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     table_ids: tuple[str, ...] = ()
     information: bytes = b""
     signed: tuple[SignedOperation | None, ...] = ()
+    system: tuple[Operation, ...] = ()
 
 
 class Updating(Transact, array_like=True, frozen=True, tag="updating"):
@@ -546,6 +552,7 @@ Command = (
     | DropLedger
     | CreateTable
     | CreateDeclaredTable
+    | CreateSystemTable
     | DeclareTable
     | DropTable
     | UndropTable

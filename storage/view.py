@@ -120,6 +120,7 @@ class TableInfo(NamedTuple):
     documents: int = 0
     declaration: Declaration | None = None
     write_once_seq: int | None = None
+    is_system: bool = False
 
 
 class SchemaStamp(NamedTuple):
@@ -191,7 +192,9 @@ class View:
             return None
         shown: Literal["active", "dropped"] = "active" if state.active else "dropped"
         use, entry = self.use_of(name, state.number), state.entry
-        return TableInfo(name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq)
+        return TableInfo(
+            name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq, entry.system
+        )
 
     def use_of(self, name: str, created_seq: int) -> tuple[int, int]:
         """`last_seq` and `documents` of a table, as in `TableInfo`."""

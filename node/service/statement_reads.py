@@ -361,7 +361,7 @@ def _place(after: str) -> RevisionPlace | None:
 
 def former_tables_of(view: View) -> Iterator[TableInfo]:
     """Dropped tables whose names other tables have taken."""
-    now = {table.name: table.id for table in tables_of(view)}
+    now = {table.name: table.id for table in tables_of(view, with_system=True)}
     after = None
     while True:
         page = view.revisions(CATALOGUE_TABLE, 0, after)

@@ -65,7 +65,9 @@ def _held_schema(view: View) -> _Schema:
     ):
         view.hold_again(schema.indexes)
         return schema
-    schema = _Schema(stamp, [_forms(view, each) for each in tables_of(view)], view.held_indexes)
+    schema = _Schema(
+        stamp, [_forms(view, each) for each in tables_of(view, with_system=True)], view.held_indexes
+    )
     if stamp is not None:
         _SCHEMAS[id(stamp.catalogue)] = schema
         if len(_SCHEMAS) > LEDGERS_CACHED:
@@ -92,9 +94,9 @@ def _with_contents(view: View, table: str, index: IndexInfo) -> Index:
     return Index(index.name, index.fields, index.unique, contents)
 
 
-def tables_of(view: View, start: str = "") -> Iterator[TableInfo]:
-    """All tables after the name `start`, by name, including dropped ones."""
+def tables_of(view: View, start: str = "", *, with_system: bool = False) -> Iterator[TableInfo]:
+    """The users' tables after the name `start`, by name, including dropped ones."""
     after: str | None = start
     while after is not None:
         tables, after = view.tables(after)
-        yield from tables
+        yield from [each for each in tables if with_system or not each.is_system]

@@ -10,7 +10,7 @@ from typing import TypeVar
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
-from node.access.roles import Principal, require
+from node.access.roles import NODE, Principal, require
 from node.ledger.committer import Committer, CommitUnknown, Submit
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
@@ -23,6 +23,7 @@ from storage.commands import (
     Command,
     CreateDeclaredTable,
     CreateIndex,
+    CreateSystemTable,
     CreateTable,
     DropIndex,
     DropTable,
@@ -185,6 +186,26 @@ class Writer:
             if isinstance(command, UndropTable):
                 command = self._with_unique_indexes(command)
         return await self.committer.submit(command)
+
+    async def make_system_table(self, ledger: str, table: str, ledger_id: bytes) -> None:
+        """Create a system table unless the ledger has it. `ledger_id` may be empty.
+
+        Raises Problem, also if a user's table has the name, and what `define` raises.
+        """
+        if self._has_system_table(ledger, table):
+            return
+        at_us = self.stamps.now_us()
+        origin = self.origin(self.stamps.transaction_id(at_us), at_us, NODE.name, ledger_id)
+        outcome = await self.define(CreateSystemTable(ledger, table, *origin), NODE, None)
+        if not isinstance(outcome, Refused) or self._has_system_table(ledger, table):
+            return
+        if outcome.reason == "table-exists":
+            raise Problem("rule-refused", f"the cluster needs the name {table!r}: drop the table that has it")
+        raise refusal(outcome)
+
+    def _has_system_table(self, ledger: str, table: str) -> bool:
+        found = None if self.store.ledger(ledger) is None else self.store.view(ledger).table(table)
+        return found is not None and found.is_system
 
     def _with_unique_indexes(self, command: UndropTable) -> UndropTable:
         """A command that also restores the unique indexes which ended with the table, if it had any."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from node.ledger.committer import CommitError, Overloaded
-from storage.capacity import quota_refusal
+from storage.capacity import counted, quota_refusal
 from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     Command,
@@ -81,8 +81,9 @@ def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> st
     held = f"ledger {command.ledger!r} holds {size_bytes} bytes of contents and blocks"
     way_out = "raise the quota, or erase contents"
     if isinstance(command, Transact):
-        if any(each.op != "delete" for each in command.operations):
-            refused = quota_refusal(state, command.operations, command.information, legacy_at(LATEST_VERSION))
+        operations = counted(command, command.operations)
+        if any(each.op != "delete" for each in operations):
+            refused = quota_refusal(state, operations, command.information, legacy_at(LATEST_VERSION))
             return None if refused is None else refused.detail
         if not command.information:
             return None  # Each document can be deleted only once.

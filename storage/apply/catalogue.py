@@ -29,6 +29,7 @@ from storage.commands import (
     BuildIndex,
     CreateDeclaredTable,
     CreateIndex,
+    CreateSystemTable,
     CreateTable,
     DeclareTable,
     DropIndex,
@@ -104,6 +105,7 @@ def _next_entry(
     if isinstance(command, CreateTable):
         # Holds on former tables with this name pass to the new one.
         entry = TableEntry(command.table, "active", holds=() if table is None else table.entry.holds)
+        entry = replace(entry, system=isinstance(command, CreateSystemTable))
         return _declared(state, entry, command) if isinstance(command, CreateDeclaredTable) else entry
     if table is None:
         named = command.table_id if isinstance(command, UndropTable) else command.table

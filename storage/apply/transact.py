@@ -28,7 +28,7 @@ from storage.apply.forgetting import key_forgotten
 from storage.apply.index_writes import changes_of, forbidden_lines, write_changes
 from storage.apply.transition import Transition
 from storage.apply.updates import evaluated
-from storage.capacity import quota_refusal
+from storage.capacity import counted, quota_refusal
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact, Updating
 from storage.errors import BlockBackdated, InvariantBroken, TableDropped
 from storage.keys import revision_suffix
@@ -62,7 +62,7 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
 
 def _commit_updates(state: LedgerState, transition: Transition, command: Updating) -> Committed | Refused:
     for operation in command.operations:
-        if refused := _table_refusal(state, operation.table):
+        if refused := _write_refusal(state, operation.table):
             return refused
     operations = evaluated(state, transition, command)
     if isinstance(operations, Refused):  # A failed condition explains more.
@@ -113,7 +113,7 @@ def commit(
     operations: Sequence[Operation] = command.operations
     if len(indexes) < len(operations):
         operations = [operations[index] for index in indexes]
-    refused = refusal(state, transition, command, operations) if operations else None
+    refused = refusal(state, transition, command, operations) if operations or command.system else None
     if refused is not None:
         return refused
     missing: tuple[Missing, ...] = ()
@@ -149,10 +149,14 @@ def commit(
         changes = changes_of(state, transition, operations) if state.indexed else ()
     if isinstance(changes, Refused):
         return changes
-    if not operations:
+    if not operations and not command.system:
         return Committed(
             state.size - 1, state.last_at, command.tx, (), repeated=True, missing=missing, forbidden=forbidden
         )
+    signatures = [_signatures(command.signed[index]) for index in indexes] if command.signed else []
+    if command.system:
+        operations = [*operations, *command.system]
+        signatures += [b""] * len(command.system) if signatures else []
     outcome = append_block(
         state,
         transition,
@@ -161,7 +165,7 @@ def commit(
         command.idempotency_key,
         operations,
         command.information,
-        [_signatures(command.signed[index]) for index in indexes] if command.signed else (),
+        signatures,
     )
     if changes:
         write_changes(transition, changes, outcome.seq)
@@ -190,7 +194,7 @@ def refusal(
     for operation in operations:
         if operation.table != checked:
             checked = operation.table
-            refused = _table_refusal(state, checked) or _restoring_refusal(state.tables[checked])
+            refused = _write_refusal(state, checked) or _restoring_refusal(state.tables[checked])
             if refused is not None:
                 return refused
             entry = state.tables[checked].entry
@@ -198,8 +202,11 @@ def refusal(
             is_declared = is_declared or restricts_revisions(entry)
         if operation.op == "delete":
             deletes = True
+    for operation in command.system:
+        if refused := _system_refusal(state, transition, operation):
+            return refused
     if state.row.quota_size_bytes:
-        refused = quota_refusal(state, operations, command.information, transition.legacy)
+        refused = quota_refusal(state, counted(command, operations), command.information, transition.legacy)
         if refused is not None:
             return refused
     if command.read_seq is not None and command.read_seq >= state.size:
@@ -237,6 +244,21 @@ def _table_refusal(state: LedgerState, name: str) -> Refused | None:
         return Refused("table-unknown", f"there is no table {name!r}")
     if not table.active:
         return Refused("table-dropped", f"table {name!r} was dropped")
+    return None
+
+
+def _write_refusal(state: LedgerState, name: str) -> Refused | None:
+    if (refused := _table_refusal(state, name)) or not state.tables[name].entry.system:
+        return refused
+    return Refused("rule-refused", f"table {name!r} is a system table, which only the cluster writes")
+
+
+def _system_refusal(state: LedgerState, transition: Transition, operation: Operation) -> Refused | None:
+    table = state.tables.get(operation.table)
+    if table is None or not table.entry.system:
+        return Refused("table-unknown", f"there is no system table {operation.table!r}")
+    if transition.current_row(table, table.current_prefix + operation.key.encode()) is not None:
+        return Refused("write-once", f"document {operation.key!r} of {table.name!r} was written before")
     return None
 
 

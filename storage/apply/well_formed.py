@@ -20,6 +20,7 @@ from stele.format.names import (
     check_ledger_name,
     check_table_name,
 )
+from stele.format.system_tables import SYSTEM_TABLES
 from stele.rules.updates import decode_change, fault_of
 from storage import limits
 from storage.apply.catalogue import CatalogueChange
@@ -29,6 +30,7 @@ from storage.commands import (
     Command,
     CorrectTime,
     CreateLedger,
+    CreateSystemTable,
     CreateTable,
     DropLedger,
     Erase,
@@ -79,11 +81,15 @@ def _check(command: Command) -> None:
             raise _Malformed("signed lines of a stream belong to a bulk load")
         if command.operations:
             check_document_keys([each.key for each in command.operations])
+        if command.system:
+            _check_system(command)
     elif isinstance(command, CatalogueChange):
         _check_ids(command.tx)
         check_table_name(command.table)
         if len(command.salt) != SALT_SIZE_BYTES:
             raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
+        if isinstance(command, CreateSystemTable) and command.table not in SYSTEM_TABLES:
+            raise _Malformed(f"there is no system table {command.table!r}")
         if isinstance(command, UndropWithIndexes):
             _check_restored(command)
     elif isinstance(command, Erase):
@@ -110,6 +116,15 @@ def _check(command: Command) -> None:
         _check_ids(command.tx)
     elif isinstance(command, BuildIndex):
         check_table_name(command.table)
+
+
+def _check_system(command: Transact) -> None:
+    _check_operations(command.system)
+    check_document_keys([each.key for each in command.system])
+    if isinstance(command, Load) or command.stream is not None:
+        raise _Malformed("a bulk load writes no system table")
+    if len({(each.table, each.key) for each in command.system if each.op == "put"}) < len(command.system):
+        raise _Malformed("a system table takes only puts, one for each key")
 
 
 def _check_restored(command: UndropWithIndexes) -> None:

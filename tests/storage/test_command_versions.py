@@ -23,6 +23,7 @@ from storage.commands import (
     ImportedBlock,
     ImportedRevision,
     Load,
+    Operation,
     RequestApproval,
     RequireVersion,
     SetLedger,
@@ -62,6 +63,7 @@ ADDED = {
     "SetRetention.keeps_expiry": 6,
     "CatalogueEntry.declaration": 12,
     "CatalogueEntry.write_once_seq": 12,
+    **dict.fromkeys(("CatalogueEntry.system", "Transact.system", "Load.system", "SignedLoad.system"), 12),
 }
 """The version of each field that a released command, or a part of one, has got later."""
 
@@ -118,6 +120,8 @@ def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import
         (msgspec.structs.replace(WRITE, conditions=(PREFIX, msgspec.structs.replace(PREFIX, low=b"a"))), 4),
         (msgspec.structs.replace(WRITE, information=b'{"statements":[]}'), 4),
         (msgspec.structs.replace(LINES, signed=(SignedOperation(0, SIGNED),)), 4),
+        (msgspec.structs.replace(WRITE, system=(Operation("put", "_stele_contexts", "k", b"{}", b""),)), 12),
+        (imported("$tables@0", b'{"system":true}'), 12),
         (ERASURE, 3),
         (msgspec.structs.replace(ERASURE, signed=SIGNED), 4),
         (msgspec.structs.replace(LINES, signed=(None, SignedOperation(0, IN_COPY))), 6),

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.signed_write import ApprovalRule, disagreeing
+from stele.format.system_tables import CONTEXTS_TABLE, SYSTEM_TABLES
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
 from stele.rules.table import Table, TableEntry
@@ -26,13 +27,14 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
         raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
     number = entry.number(seq, prev_seq)
     if entry.is_creation:
-        bare = replace(entry, holds=(), declaration=None, write_once_seq=None)
+        bare = replace(entry, holds=(), declaration=None, write_once_seq=None, system=False)
         if bare != TableEntry(name, "active") or entry.has_own_holds:
             raise RuleBroken("malformed", "a new table must have no indexes, retention, holds or rules")
         _check_write_once(bare, entry, seq)
     elif not 0 < (number or 0) <= (prev_seq or 0):
         raise RuleBroken("malformed", "no earlier revision has created the table")
     _check_rules_stay(entry)
+    _check_system(entry)
     if entry.declaration is not None:
         rules_of(entry.declaration)
     return Table(f"{name}@{number}", entry)
@@ -73,6 +75,9 @@ def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> 
     undropped_seq = seq if (old.state, new.state) == ("dropped", "active") else old.undropped_seq
     if new.undropped_seq != undropped_seq:
         raise RuleBroken("malformed", f"undropped_seq is {new.undropped_seq}, not {undropped_seq}")
+    if new.system != old.system:
+        raise RuleBroken("malformed", "only a new table can be a system table, and it stays one")
+    _check_system(new)
     _check_holds(old, new, seq)
     _check_indexes(old, new, seq)
     _check_write_once(old, new, seq)
@@ -149,6 +154,17 @@ def _check_rules_stay(entry: TableEntry) -> None:
     if entry.state == "dropped" and entry.rules:
         fact = f"table {entry.name!r} cannot be dropped with its approval rules"
         raise RuleBroken("approval-required", fact, UNREQUIRE)
+
+
+def _check_system(entry: TableEntry) -> None:
+    if not entry.system:
+        return
+    bare = replace(entry, created_seq=None)
+    if entry.name == CONTEXTS_TABLE:
+        bare = replace(bare, retention=None, holds=(), released_by=(), released_in=None)
+    if entry.name not in SYSTEM_TABLES or bare != TableEntry(entry.name, "active", system=True):
+        allowed = "takes only a retention and holds" if entry.name == CONTEXTS_TABLE else "cannot be changed"
+        raise RuleBroken("rule-refused", f"the system table {entry.name!r} {allowed}")
 
 
 def _check_holds(old: TableEntry, new: TableEntry, seq: int) -> None:

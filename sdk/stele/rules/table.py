@@ -50,6 +50,8 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     declaration: Declaration | None = None
     write_once_seq: int | None = None
     """The block after which a key of the table gets no second revision."""
+    system: bool = False
+    """Whether it is one of `stele.format.system_tables`."""
 
     @property
     def is_creation(self) -> bool:
