@@ -17,6 +17,7 @@ from stele.client import BlockingLedger, NotFound, SignedCheckpoint
 from stele.format.canonical import canonicalize
 from stele.format.key_statement import set_replica_text
 from stele.format.note import sign_note
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.report.changes import Change, Changes
 from stele.report.findings import Period, Report, examine, now
 from stele.report.page import page
@@ -27,7 +28,7 @@ from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.guarded import Guarded
 from tests.node.served import ServedNode
-from tests.verify.journal import VERIFIER, Journal, Write, sample
+from tests.verify.journal import VERIFIER, Journal, Write, at, sample
 from tests.verify.key_ledger import Keys, cosigner_key
 
 ALWAYS = Period("2000-01-01T00:00:00.000000Z", "2999-01-01T00:00:00.000000Z")
@@ -112,6 +113,12 @@ def test_an_auditor_sees_who_has_approved_what(stele: Stele, ledger: str, tmp_pa
         (f"table t@1: hold {hold} on the whole table released", ben),
     ]
     assert [each["signed_by"] for each in report["erasures"]["events"]] == [ada]
+    assert [(each["kind"], each["until"] is None) for each in report["in_force"]] == [
+        *[("approvals", False)] * 2,
+        ("approvals", True),
+        ("hold", False),
+    ]
+    assert report["in_force"][-1]["from"]["seq"] == hold
     assert report["signers"] == [{"key": ada, "signed": 3}, {"key": ben, "signed": 1}]
     assert "timestamped any block" in (tmp_path / "report.html").read_text()
     assert "waited more than a day" not in (tmp_path / "report.html").read_text()
@@ -184,6 +191,86 @@ def test_tables_with_the_same_name_are_told_apart() -> None:
     report = Report(cluster="c", made_at=now(), made_by="a", period=ALWAYS, trust="policy", journal=found)
     assert "These are dropped now: t@1." in page(report)
     assert "<td>t@4</td>" in page(report)
+
+
+def test_rules_and_holds_of_the_period_are_listed_with_their_ends() -> None:
+    journal = Journal()
+    journal.create_table("t")
+    entry = {"name": "t", "state": "active", "created_seq": 1}
+
+    def change(**members: object) -> None:
+        entry.update(members)
+        journal.append([Write(CATALOGUE, "t", dict(entry))])
+
+    def holds(*ids: int) -> list[dict[str, object]]:
+        return [{"id": each, "by": "ada", "reason": f"case {each}"} for each in ids]
+
+    change(holds=holds(2))
+    change(holds=holds(2, 3))
+    change(holds=holds(3))
+    change(retention={"keep_days": 3})  # Block 5.
+    change(declaration={"fields": [{"name": "n", "type": "INT"}], "closed": True})
+    change(holds=[])
+    change(retention={"keep_days": 9})
+    change(state="dropped")
+    journal.create_table("t")  # Block 10.
+    change(state="active", created_seq=10, retention=None, declaration=None, write_once_seq=11)
+
+    def in_force(first: int, end: int) -> list[tuple[str, int, int | None]]:
+        found = examine("registry", journal.export(), VERIFIER, Period(at(first), at(end)))
+        assert found.verdict == "verified", found.fault
+        return [(each.kind, each.since.seq, each.until and each.until.seq) for each in found.in_force]
+
+    assert in_force(0, 2) == []
+    assert in_force(4, 5) == [("hold", 2, 4), ("hold", 3, 7)]
+    assert in_force(6, 8) == [("hold", 3, 7), ("retention", 5, 8), ("declaration", 6, 9)]
+    # The retention of a dropped table outlasts its name. No block lies in this period.
+    assert in_force(20, 21) == [("retention", 8, None), ("write-once", 11, None)]
+
+
+def test_inserts_overwrites_and_deletes_are_counted_apart() -> None:
+    journal = Journal()
+    table = journal.create_table("t")
+    for writes in (
+        {"old": {}, "back": {}},
+        {"back": None},
+        {"old": {}, "back": {}, "new": {}},  # Block 4.
+        {"back": {}, "new": None},
+        {"new": {}},
+    ):
+        journal.append([Write(table, key, data) for key, data in writes.items()])
+    (counted,) = examine("registry", journal.export(), VERIFIER, Period(at(4), ALWAYS.end)).tables
+    assert (counted.inserts, counted.overwrites, counted.deletes, counted.puts) == (3, 2, 1, 5)
+
+
+@pytest.mark.parametrize("system", [True, False])
+def test_system_tables_are_summed_up_unless_a_user_made_them(system: bool) -> None:
+    journal = Journal()
+    for name in (ATTACHMENTS_TABLE, CONTEXTS_TABLE):
+        journal.append([Write(CATALOGUE, name, {"name": name, "state": "active", "system": system})])
+    parts, contexts = f"{ATTACHMENTS_TABLE}@1", f"{CONTEXTS_TABLE}@2"
+    journal.append([Write(contexts, "tx", {}), *(Write(parts, f"part{n}", {}) for n in range(3))])
+    for table, key in ((contexts, "tx"), *((parts, f"part{n}") for n in range(3))):
+        journal.erase(table, key, 0)
+    found = examine("registry", journal.export(), VERIFIER, ALWAYS)
+    assert found.verdict == "verified", found.fault
+    assert [each.puts for each in found.system_tables] == ([3, 1] if system else [])
+    assert (len(found.tables), found.changes.count) == ((0, 0) if system else (3, 2))
+    assert (found.erasures.count, found.erased_parts.count) == ((1, 3) if system else (4, 0))
+    report = Report(cluster="c", made_at=now(), made_by="a", period=ALWAYS, trust="policy", journal=found)
+    assert (ATTACHMENTS_TABLE in page(report)) != system
+
+
+@pytest.mark.parametrize("readable", ["", "t", "u"])
+def test_only_contents_that_the_role_includes_count_as_missing(readable: str) -> None:
+    journal = Journal()
+    seq = journal.append([Write(journal.create_table(name), "k", {}) for name in ("t", "u")])
+    hidden = journal.blocks[seq]["revisions"][0]
+    del hidden["salt"], hidden["data"]
+    found = examine("registry", journal.export(), VERIFIER, ALWAYS, may_read=lambda table: table == readable)
+    report = Report(cluster="c", made_at=now(), made_by="a", period=ALWAYS, trust="policy", journal=found)
+    assert (found.withheld, found.unreadable) == (1, readable != "t")
+    assert ("may have been destroyed" in page(report)) == (readable == "t")
 
 
 def test_a_statement_about_keys_counts_only_with_its_signatures() -> None:
@@ -459,6 +546,8 @@ def test_an_auditor_s_report_has_the_newest_writes(
             assert made.code == 0, made.err
             report = json.loads((tmp_path / "report.json").read_text())
             assert report["journal"]["transactions"] == 1 + count
+            assert report["journal"]["unreadable"] == report["journal"]["withheld"] == count
+            assert 'class="warning"' not in (tmp_path / "report.html").read_text().partition("<h2>")[0]
             assert ("unknown" in report["alarms"][-1]) == bool(scope)
             assert scope or f"granted to auditor{count}" in report["access"]["changes"]["events"][-1]["what"]
     finally:

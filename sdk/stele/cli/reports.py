@@ -6,6 +6,7 @@ import hashlib
 import shlex
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from stele.client import (
     Unauthenticated,
     VerificationFailed,
 )
+from stele.client.journal import may_read
 from stele.client.times import time_text
 from stele.client.trust import parse_key
 from stele.files import write_whole
@@ -264,6 +266,8 @@ def _examined(
 def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
     """The nodes that may still have erased contents. Each one completes erasures in their order."""
     listed = [each.seq for each in (*journal.erasures.events, *journal.later_erasures.events)]
+    if journal.erased_parts.last_seq is not None:
+        listed.append(journal.erased_parts.last_seq)
     if not listed or journal.verdict != "verified":
         return []
     try:
@@ -300,6 +304,7 @@ def _journal(
         log = parse_key(ledger.verifier_key())
     except VerificationFailed as error:
         return JournalReport(ledger=name, fault=str(error))
+    whoami = cache(client.whoami)
     with progress_bar(f"verifying {name}", "blocks", total=checkpoint.size) as bar:
 
         def lines() -> Any:
@@ -326,6 +331,7 @@ def _journal(
                 made_at=made_at,
                 check_withheld=check_withheld,
                 export=ledger.export,
+                may_read=lambda table: may_read(whoami(), name, table),
             )
 
         found = examined(())

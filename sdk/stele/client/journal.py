@@ -70,7 +70,7 @@ class Journal(Receipts):
         who = (await self._transport.call(Request("GET", "/v1/access/whoami"))).decode(Whoami)
         late: list[LateErasure] = []
         for table in places.tables:
-            if not _may_read(who, self.name, table):
+            if not may_read(who, self.name, table):
                 continue
             for seq, group in groupby(places.of(table), key=lambda place: place[0]):
                 # Unlike an export, a single block names erasures of any later time.
@@ -374,7 +374,7 @@ class Journal(Receipts):
         await guard.admit(note, checkpoint, floor)
 
 
-def _may_read(who: Whoami, ledger: str, table: str) -> bool:
+def may_read(who: Whoami, ledger: str, table: str) -> bool:
     """Whether the principal's roles include the contents of a table (node/access/roles.py)."""
     if not who.access_control or ledger == "$system":
         return True

@@ -60,6 +60,8 @@ class Changes:
         """Whether it is one of the cluster's own ledgers, which have its keys, tokens and grants."""
         self._tables: dict[str, Table] = {}
         self._ids: list[str] = []
+        self.system_tables: dict[str, str] = {}
+        """By id, the names of the tables that only the cluster writes."""
         self._keys = KeyHistory()
         self._newest_statement = ""
         self.key_names: set[str] = set()
@@ -75,12 +77,18 @@ class Changes:
         """By id, the block since which each table is write-once."""
         return {each.id: seq for each in self._tables.values() if (seq := each.entry.write_once_seq)}
 
+    def table(self, name: str) -> Table:
+        """The newest entry of a name that the catalogue has."""
+        return self._tables[name]
+
     def _is_dropped(self, table_id: str) -> bool:
         table = self._tables.get(table_id.partition("@")[0])
         return table is not None and (table.id, table.entry.state) != (table_id, "active")
 
     def named(self, table_id: str) -> str:
         """A table by its id, because several tables may have had its name."""
+        if table_id in self.system_tables:
+            return f"system table {table_id}"
         return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
 
     def describe(self, revision: shape.Revision, seq: int) -> list[Change]:
@@ -91,9 +99,12 @@ class Changes:
         leaf, data = revision.leaf, revision.data
         if leaf.table == CATALOGUE and isinstance(data, msgspec.Raw):
             table = parse_table(leaf.key, parse_object(bytes(data))[1], seq, leaf.prev_seq)
+            if table.entry.system:
+                self.system_tables[table.id] = table.entry.name
             changes = self._of_table(table)
             # The cluster creates its own tables once. Any later change of them is worth a line.
-            return [] if self._is_own and leaf.version == 0 else changes
+            is_routine = table.entry.is_creation if table.entry.system else self._is_own and leaf.version == 0
+            return [] if is_routine else changes
         document = data if isinstance(data, msgspec.Raw) else None
         what = self._of_own(seq, leaf, document) if self._is_own else None
         return [] if what is None else [Change(what)]
@@ -149,11 +160,11 @@ class Changes:
             changes.append(Change(f"table {table.id}: {'dropped' if now.state == 'dropped' else 'restored'}"))
         named = self.named(table.id)
         if now.retention != before.retention:
-            changes.append(Change(f"{named}: {_of_retention(now.retention or Retention(0))}"))
+            changes.append(Change(f"{named}: {describe_retention(now.retention or Retention(0))}"))
         if now.approvals != before.approvals:
             signed = None if now.approvals is None else now.approvals.signed
             signers = () if signed is None else tuple([each.key for each in signed.signatures])
-            changes.append(Change(f"{named}: {_of_rules(before.rules, now.rules)}", "", signers))
+            changes.append(Change(f"{named}: {describe_rules(before.rules, now.rules)}", "", signers))
         if now.declaration != before.declaration:
             changes.append(Change(f"{named}: {_of_declaration(now.declaration)}"))
         if now.write_once_seq != before.write_once_seq:
@@ -171,7 +182,7 @@ class Changes:
         for hold in now.holds:
             if hold not in before.holds:
                 named = self.named(hold.table_id or table.id)
-                yield Change(f"{named}: hold {hold.id} placed on {_scope(hold)}", hold.reason)
+                yield Change(f"{named}: hold {hold.id} placed on {describe_hold(hold)}", hold.reason)
         for hold in before.holds:
             if hold not in now.holds:
                 signers = tuple(dict.fromkeys(each.key for each in now.released_by))
@@ -213,7 +224,7 @@ def listed(keys: Iterable[str]) -> str:
     return ", ".join(keys)
 
 
-def _of_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> str:
+def describe_rules(before: Sequence[ApprovalRule], now: Sequence[ApprovalRule]) -> str:
     """Describe the approval rules that differ; those that demand the same of several operations as one."""
     operations: dict[str, list[str]] = {}
     for each in now:
@@ -238,7 +249,8 @@ def _of_declaration(declaration: Declaration | None) -> str:
     return f"declared{' and closed' * declaration.closed}: {', '.join(definitions_of(declaration))}"
 
 
-def _of_retention(rules: Retention) -> str:
+def describe_retention(rules: Retention) -> str:
+    """How long contents are kept, and when they expire."""
     after = rules.erase_after_days
     erased = "not erased by age" if after is None else f"erased after {after} days without a change"
     return f"contents are kept {rules.keep_days} days, and {erased}"
@@ -253,7 +265,8 @@ def _covered(hold: Hold) -> str:
     return what
 
 
-def _scope(hold: Hold) -> str:
+def describe_hold(hold: Hold) -> str:
+    """What a hold covers, and who must sign its release."""
     what = _covered(hold)
     if hold.release_quorum:
         what += f"; {hold.release_quorum} of {listed(hold.release_keys)} must sign its release"

@@ -10,14 +10,18 @@ from typing import Literal
 import msgspec
 
 from stele.format.signed_write import Signed
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.qldb.outline import imported_block_hash
 from stele.report.changes import Changes, listed
+from stele.report.in_force import InForce, Place, Rule
 from stele.report.timestamps import Coverage, Timestamps
+from stele.report.writes import TableChanges, Writes
 from stele.spilled_puts import SpilledPuts
 from stele.verify import shape
 from stele.verify.corrections import Corrections
 from stele.verify.errors import Malformed, NewerFormat, VerificationError
 from stele.verify.export import ExportVerifier
+from stele.verify.history import CATALOGUE
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey
 from stele.verify.origin import Origin
@@ -78,17 +82,11 @@ class Signer(msgspec.Struct, frozen=True):
     signed: int
 
 
-class TableChanges(msgspec.Struct, frozen=True):
-    """A table's revisions in the period: puts and deletes.
+class ErasedParts(msgspec.Struct):
+    """Erasures of the chunks and manifests of attachments, which are too many to list."""
 
-    Those of the table `$tables` are changes of tables and their rules.
-    """
-
-    table: str
-    puts: int
-    deletes: int
-    table_id: str = ""
-    """Distinguishes tables that had the same name. Reports of earlier versions lack it."""
+    count: int = 0
+    last_seq: int | None = None
 
 
 class JournalReport(msgspec.Struct, kw_only=True):
@@ -113,6 +111,9 @@ class JournalReport(msgspec.Struct, kw_only=True):
     log_key: str = ""
     signed_by: list[str] = []
     withheld: int = 0
+    """Revisions with neither content nor a proved erasure."""
+    unreadable: int = 0
+    """Those of the withheld revisions that are in tables which the principal may not read."""
     corrections: Corrections = ()
     """Block and time of all corrections of the time, also outside the period."""
     early_erasures: tuple[int, ...] = ()
@@ -128,6 +129,11 @@ class JournalReport(msgspec.Struct, kw_only=True):
     writers: list[Writer] = []
     signers: list[Signer] = []
     tables: list[TableChanges] = []
+    system_tables: list[TableChanges] = []
+    """Contexts and attachments. They count neither in `tables` nor as revisions of `writers`."""
+    in_force: list[Rule] = []
+    """The rules and holds that were in force at any time of the period."""
+    in_force_unlisted: int = 0
     dropped_tables: list[str] = []
     """The ids of all tables that are dropped at the end of the journal, also outside the period."""
     write_once_tables: dict[str, int] = {}
@@ -135,6 +141,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     timestamps: Timestamps | None = None
     """Only of the ledger that the report is about."""
     erasures: Listing = msgspec.field(default_factory=Listing)
+    erased_parts: ErasedParts = msgspec.field(default_factory=ErasedParts)
+    """In the period. `erasures` has those of the revisions that owned the attachments."""
     later_erasures: Listing = msgspec.field(default_factory=Listing)
     """Erasures after the period, of contents that were written in it."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
@@ -209,7 +217,7 @@ class Report(msgspec.Struct, kw_only=True):
     @property
     def unlisted(self) -> int:
         """How many events are counted, but not listed, because they exceed LISTED_MAX."""
-        return sum(
+        return self.journal.in_force_unlisted + sum(
             listing.count - len(listing.events)
             for each in (self.journal, self.keys, self.access)
             if each is not None
@@ -243,6 +251,7 @@ def examine(
     made_at: str = "",
     check_withheld: Callable[[WithheldPlaces, int], list[LateErasure]] = lambda _places, _size: [],
     export: Callable[[int, int], Iterable[bytes]] = lambda _from_seq, _to_seq: (),
+    may_read: Callable[[str], bool] = lambda _table: True,
 ) -> JournalReport:
     """Verify an export under the log's key, and collect events of the period.
 
@@ -250,7 +259,7 @@ def examine(
     `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
     the period of blocks before them. `made_at` is the time of the report. `check_withheld` is as
     `Ledger.check_withheld`, but raises VerificationError. `export` is as `Ledger.export`; it reads the
-    blocks up to the erasures that this finds.
+    blocks up to the erasures that this finds. `may_read` says whether the roles include a table's contents.
 
     Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
     timestamps.
@@ -261,7 +270,7 @@ def examine(
     writers: Counter[str] = Counter()
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()
-    tables: Counter[tuple[str, str]] = Counter()
+    writes, in_force = Writes(), InForce(LISTED_MAX)
     shown_erased: Counter[int] = Counter()
     erasing_period: set[int] = set()
     changes = Changes(ledger)
@@ -284,6 +293,7 @@ def examine(
             is_of_period = is_of_period or period.holds(block.header.at)
             if coverage is not None:
                 coverage.append(block.header.seq, at, verifier.root, is_of_period=is_of_period)
+            revisions = 0
             for revision in block.revisions:
                 if isinstance(revision.erased, int):
                     shown_erased[revision.erased] += 1
@@ -294,6 +304,18 @@ def examine(
                     place = block.header.seq, block.header.at, block.info.by
                     found.changes.add(Event(*place, change.what, change.reason, listed(change.signers)))
                     signers.update(change.signers)
+                leaf, is_system = revision.leaf, revision.leaf.table in changes.system_tables
+                is_counted = is_of_period
+                if leaf.table == CATALOGUE:
+                    table = changes.table(leaf.key)
+                    in_force.append(
+                        table,
+                        Place(block.header.seq, block.header.at, block.info.by),
+                        "within" if is_of_period else "before" if at < period.begin else "after",
+                    )
+                    is_counted = is_counted and not (table.entry.system and table.entry.is_creation)
+                writes.append(leaf, is_counted=is_counted)
+                revisions += is_counted and not is_system
             erased = shown_erased.pop(block.header.seq, 0)
             recovery = changes.describe_recovery(block) if ledger == "$system" else None
             if recovery is not None and block.header.at >= recoveries_since:
@@ -302,11 +324,11 @@ def examine(
             _note_correction(found, block)
             if not is_of_period:
                 if block.header.seq in erasing_period:
-                    _note_erasure(found.later_erasures, block, changes, erased)
+                    _note_erasure(found, block, changes, erased, is_later=True)
                 continue
             found.first_seq = block.header.seq if found.first_seq is None else found.first_seq
             found.last_seq = block.header.seq
-            _note_erasure(found.erasures, block, changes, erased)
+            _note_erasure(found, block, changes, erased)
             signers.update(_signers(block))
             if block.header.kind != "tx":
                 continue
@@ -314,9 +336,7 @@ def examine(
             outline = block.info.qldb
             found.imported += isinstance(outline, str) and imported_block_hash(outline) is not None
             writers[block.info.by] += 1
-            written[block.info.by] += len(block.revisions)
-            for revision in block.revisions:
-                tables[revision.leaf.table, revision.leaf.op] += 1
+            written[block.info.by] += revisions
         result = verifier.finish()
     except NewerFormat:
         raise
@@ -326,6 +346,8 @@ def examine(
         found.verdict = "verified"
         found.ledger_id = result.ledger
         found.size, found.withheld = result.size, result.withheld
+        places = result.withheld_places
+        found.unreadable = sum(1 for each in places.tables if not may_read(each) for _ in places.of(each))
         found.root = "" if result.root is None else result.root.hex()
         found.state_root = "" if result.state_root is None else result.state_root.hex()
         found.signed_by, found.early_erasures = [log.name], result.early_erasures
@@ -346,10 +368,9 @@ def examine(
     found.key_names = sorted(changes.key_names)
     found.writers = [Writer(name, count, written[name]) for name, count in writers.most_common()]
     found.signers = [Signer(key, count) for key, count in signers.most_common()]
-    found.tables = [
-        TableChanges(each.partition("@")[0], tables[each, "put"], tables[each, "delete"], each)
-        for each in sorted({table for table, _ in tables})
-    ]
+    for each in writes.tables():
+        (found.system_tables if each.table_id in changes.system_tables else found.tables).append(each)
+    found.in_force, found.in_force_unlisted = in_force.rules(), in_force.unlisted
     found.dropped_tables, found.write_once_tables = changes.dropped_tables, changes.write_once_tables
     return found
 
@@ -383,12 +404,14 @@ def _note_late_erasure(
         found.withheld -= len(contents)
     first, last = found.first_seq, found.last_seq
     if period.holds(block.header.at):
-        _note_erasure(found.erasures, block, changes, None)
+        _note_erasure(found, block, changes, None)
     elif first is not None and last is not None and any(first <= seq <= last for seq in contents):
-        _note_erasure(found.later_erasures, block, changes, None)
+        _note_erasure(found, block, changes, None, is_later=True)
 
 
-def _note_erasure(listing: Listing, block: shape.Block, changes: Changes, shown: int | None) -> None:
+def _note_erasure(
+    found: JournalReport, block: shape.Block, changes: Changes, shown: int | None, *, is_later: bool = False
+) -> None:
     """List an erasure. `shown` revisions of the journal name the block as the one that erased them.
 
     It is None for an erasure during the export, which may have read some contents before.
@@ -399,9 +422,17 @@ def _note_erasure(listing: Listing, block: shape.Block, changes: Changes, shown:
         versions = ", ".join(str(a) if a == b else f"{a} to {b}" for a, b in erased.versions)
         word = "version" if versions.isdecimal() else "versions"
         what = f"{word} {versions} of {erased.key!r} in {changes.named(erased.table)}"
+        system_table = changes.system_tables.get(erased.table)
+        if system_table == CONTEXTS_TABLE:
+            what = f"the context of transaction {erased.key}"
         named = sum(last - first + 1 for first, last in erased.versions)
         if shown is not None and shown < named:
             what += f"; but the server shows only {shown} of these {named} as erased by this block"
+        elif system_table == ATTACHMENTS_TABLE:
+            if not is_later:
+                found.erased_parts = ErasedParts(found.erased_parts.count + 1, header.seq)
+            return
+        listing = found.later_erasures if is_later else found.erasures
         signers = [each.key for each in info.signed.signatures] if isinstance(info.signed, Signed) else []
         listing.add(Event(header.seq, header.at, info.by, what, erased.reason, listed(signers)))
 

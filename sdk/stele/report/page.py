@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.format.visible import make_visible
 from stele.report.changes import named_blocks
 from stele.report.findings import Report
@@ -46,6 +47,7 @@ def _folded(command: str) -> str:
     return command.replace(" --", " \\\n  --")
 
 
+_pages.globals["system_contents"] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "parts of attachments"}
 _pages.filters |= {
     "moment": _moment,
     "second": _second,

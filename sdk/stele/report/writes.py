@@ -1,0 +1,56 @@
+"""Counts of the revisions in a period, by table and kind."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import msgspec
+
+from stele.verify import shape
+
+
+class TableChanges(msgspec.Struct, frozen=True):
+    """A table's revisions in the period. `puts` is the sum of `inserts` and `overwrites`.
+
+    Those of the table `$tables` are changes of tables and their rules.
+    """
+
+    table: str
+    puts: int
+    deletes: int
+    table_id: str = ""
+    """Distinguishes tables that had the same name. Reports of earlier versions lack the members from here."""
+    inserts: int | None = None
+    """Puts of a key that was new or deleted."""
+    overwrites: int | None = None
+
+
+class Writes:
+    """Counts revisions. It remembers the deleted keys: a leaf does not say what its predecessor was."""
+
+    def __init__(self) -> None:
+        self._deleted: dict[str, set[str]] = {}
+        self._counts: Counter[tuple[str, str]] = Counter()
+
+    def append(self, leaf: shape.Leaf, *, is_counted: bool) -> None:
+        """Process the next revision of the journal."""
+        deleted = self._deleted.setdefault(leaf.table, set())
+        if leaf.op == "delete":
+            kind = "delete"
+            deleted.add(leaf.key)
+        else:
+            kind = "insert" if leaf.version == 0 or leaf.key in deleted else "overwrite"
+            deleted.discard(leaf.key)
+        if is_counted:
+            self._counts[leaf.table, kind] += 1
+
+    def tables(self) -> list[TableChanges]:
+        """The tables with counted revisions, by id."""
+        return [self._of(each) for each in sorted({table for table, _ in self._counts})]
+
+    def _of(self, table_id: str) -> TableChanges:
+        inserts, overwrites, deletes = (
+            self._counts[table_id, kind] for kind in ("insert", "overwrite", "delete")
+        )
+        name = table_id.partition("@")[0]
+        return TableChanges(name, inserts + overwrites, deletes, table_id, inserts, overwrites)
