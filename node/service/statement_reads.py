@@ -14,6 +14,7 @@ from node.access.roles import require
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.reading import Page, Wanted
+from node.service.authors import Authors
 from node.service.query_workers import ReadPage
 from node.service.sender import Sender
 from node.service.statement_tables import hold_tables
@@ -51,6 +52,7 @@ class StatementReads:
     """The tables that the statement has read."""
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
     """The views of the past, which hold their indexes."""
+    _authors: dict[int, Authors] = field(default_factory=dict, init=False)
 
     async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
@@ -78,6 +80,26 @@ class StatementReads:
             if self.transaction is not None:
                 survey = self.transaction.with_writes(wanted.table, index, survey)
         return Page([], contents=survey.contents)
+
+    def pages_for(self, statement: str) -> ReadPage:
+        """`page`, which also notes the documents for the log of reads."""
+        notes = self.sender.read_notes
+        if notes is None:
+            return self.page
+
+        async def noted(wanted: Wanted) -> Page:
+            page = await self.page(wanted)
+            if page.documents and wanted.table != USER_TABLES:
+                is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
+                keys = None if is_scan else [key for key, _ in page.documents]
+                notes.examined(self.view.ledger, self._table(wanted.table), statement, keys)
+            return page
+
+        return noted
+
+    def _table(self, name: str) -> str:
+        """The name or id in the catalogue of a table that the statement names."""
+        return name
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
@@ -272,14 +294,14 @@ class StatementReads:
         return [(each.key, self._with_metadata(view, table_id, each)) for each in revisions]
 
     def _with_metadata(self, view: View, table_id: str, revision: Revision) -> bytes:
-        """A revision in the format of Amazon QLDB, and the block that erased it.
+        """A revision in the format of Amazon QLDB, with its author and the block that erased it.
 
         A revision that deletes the document has no `data`.
         """
         content = b'"data":%b,' % revision.payload if revision.op == "put" else b""
         if revision.erased_by is not None:
             content = b'"erased":%d,' % revision.erased_by
-        return b'{"blockAddress":{"strandId":"%b","sequenceNo":%d},"hash":"%b",%b"metadata":%b}' % (
+        return b'{"blockAddress":{"strandId":"%b","sequenceNo":%d},"hash":"%b",%b"metadata":%b%b}}' % (
             view.ledger_id.hex().encode(),
             revision.seq,
             self._hash(view, table_id, revision).hex().encode(),
@@ -291,8 +313,14 @@ class StatementReads:
                     "txTime": format_time(revision.at),
                     "txId": revision.tx.hex(),
                 }
-            ),
+            )[:-1],
+            self._authors_in(view).members(revision),
         )
+
+    def _authors_in(self, view: View) -> Authors:
+        if view.seq not in self._authors:
+            self._authors[view.seq] = Authors(self.views.store.journal(view.ledger), view)
+        return self._authors[view.seq]
 
     def _hash(self, view: View, table_id: str, revision: Revision) -> bytes:
         """The hash of the revision's leaf in its block."""

@@ -55,7 +55,6 @@ from stele.query.syntax.tree import Delete, Insert, Update
 from storage import commands
 from storage.index.definition import IndexInvalid
 from storage.index.definition import check as check_index
-from storage.journal.blocks import decode_leaf
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
 from storage.view import View
@@ -92,6 +91,7 @@ class Commit(NamedTuple):
     signed: Signatures
     idempotency_key: str | None
     digest: bytes
+    context: bytes = b""
 
 
 class Runs:
@@ -131,12 +131,13 @@ class Statements:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
         reads = StatementReads(sender, self.views, view)
         with reads.tables() as tables:
-            named = NamedReads(tables, reads.page) if names_reads else None
+            read_page = reads.pages_for(ask.statement)
+            named = NamedReads(tables, read_page) if names_reads else None
             if names_reads:  # A count must read the documents, too.
                 tables = [replace(each, is_counted=False) for each in tables]
             ask = replace(_in_one_page(ask), tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
-                found = await self.workers.whole(ask, (named or reads).page)
+                found = await self.workers.whole(ask, read_page if named is None else named.page)
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
         return Done(found.lines, view.seq, reads=keys, warnings=found.warnings)
@@ -152,7 +153,8 @@ class Statements:
         with reads.tables() as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
-                return (await self.workers.answer(ask, reads.page, take_permitted)).warnings
+                found = await self.workers.answer(ask, reads.pages_for(ask.statement), take_permitted)
+        return found.warnings
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: Ask) -> Done:
         """Run a statement in an open transaction.
@@ -177,7 +179,10 @@ class Statements:
             ledger_id=reads.view.ledger_id,
         )
         async with reads.sender.unless_gone():
-            return await self.workers.whole(ask, reads.page)
+            found = await self.workers.whole(ask, reads.pages_for(ask.statement))
+        if (notes := reads.sender.read_notes) is not None:
+            await notes.flush()  # Before the changes, which a refusal could not undo.
+        return found
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
         async def read() -> Answer:
@@ -201,7 +206,7 @@ class Statements:
         NotLeader, Problem (condition-failed also for other changes than were signed), and what reading,
         committing and the transaction raise.
         """
-        ledger, ledger_id, signed, repeat_key, digest = wanted
+        ledger, ledger_id, signed, repeat_key, digest, context = wanted
         runs, tx = Runs(), b""
         while True:
             async with self._submitting(sender.principal, ledger, runs) as submit, AsyncExitStack() as stack:
@@ -222,6 +227,8 @@ class Statements:
                 if found.schema_change is not None:
                     if repeat_key is not None and not _is_key_of_earlier_client(repeat_key):
                         raise idempotency_key_refused("a statement that creates or drops")
+                    if context:
+                        raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
                     return await self._define(sender, transaction.view, ledger_id, found.schema_change)
                 if transaction.only_reads and not signed:
                     return Done(found.lines, transaction.read_seq)
@@ -233,6 +240,7 @@ class Statements:
                     transaction.command(tx, at_us, sender.principal.name, self.writer.stamps, signed),
                     idempotency_key=repeat_key,
                     request_digest=digest,
+                    system=await self.writer.context_puts(ledger, tx, context),
                 )
                 outcome = await self.writer.submit_read(transaction, command, submit)
             if isinstance(outcome, Refused) and outcome.reason in _SIGNED_OTHERWISE:
@@ -279,10 +287,9 @@ class Statements:
                 "RETURNING are sent only once: read the documents"
             )
             raise Problem("already-committed", detail, tx=first.tx.hex())
-        leaves = self.views.store.journal(ledger).block(first.seq).leaves
-        return Done(
-            b"".join([_row("documentId", decode_leaf(each).key) for each in leaves]), first.seq, repeated=True
-        )
+        journal = self.views.store.journal(ledger)
+        rows = [_row("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
+        return Done(b"".join(rows), first.seq, repeated=True)
 
     async def _define(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange) -> Done:
         """Execute a CREATE or DROP. Raises Problem."""

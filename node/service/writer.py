@@ -18,6 +18,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
+from stele.format.system_tables import CONTEXTS_TABLE
 from stele.rules.declaration import Declaration
 from storage.commands import (
     Command,
@@ -28,6 +29,7 @@ from storage.commands import (
     DropIndex,
     DropTable,
     Erase,
+    Operation,
     SignedOperation,
     Transact,
     UndropTable,
@@ -203,6 +205,13 @@ class Writer:
             raise Problem("rule-refused", f"the cluster needs the name {table!r}: drop the table that has it")
         raise refusal(outcome)
 
+    async def context_puts(self, ledger: str, tx: bytes, context: bytes) -> tuple[Operation, ...]:
+        """The `Transact.system` that records a context, if there is one. Raises as `make_system_table`."""
+        if not context:
+            return ()
+        await self.make_system_table(ledger, CONTEXTS_TABLE, b"")
+        return (Operation("put", CONTEXTS_TABLE, tx.hex(), context, self.stamps.salt()),)
+
     def _has_system_table(self, ledger: str, table: str) -> bool:
         found = None if self.store.ledger(ledger) is None else self.store.view(ledger).table(table)
         return found is not None and found.is_system
@@ -304,7 +313,12 @@ class Writer:
         return outcome
 
     async def commit_open(
-        self, tx: bytes, transaction: Transaction, principal: Principal, signed: Signatures
+        self,
+        tx: bytes,
+        transaction: Transaction,
+        principal: Principal,
+        signed: Signatures,
+        context: bytes = b"",
     ) -> Outcome | None:
         """Commit and end an open transaction; return its outcome, or None if it has only read.
 
@@ -314,7 +328,9 @@ class Writer:
         if transaction.only_reads:
             self.sessions.end(tx)
             return None
+        system = await self.context_puts(transaction.view.ledger, tx, context)
         command = transaction.command(tx, self.stamps.now_us(), principal.name, self.stamps, signed)
+        command = replace(command, system=system) if system else command
         try:
             outcome = await self.submit_read(transaction, command, self.committer.submit)
         except (CommitUnknown, asyncio.CancelledError):

@@ -58,6 +58,20 @@ class Journal:
             raise BlockUnknown(seq, self.size)
         return stored_block(self._disk, self._state.number, seq)
 
+    def information(self, seq: int) -> bytes:
+        """As `block(seq).information`, without decoding the leaves."""
+        row = self._disk.get(keys.block(self._state.number, seq)) if 0 <= seq < self.size else None
+        return self.block(seq).information if row is None else rows.information_of(row)
+
+    def is_system(self, table_id: str) -> bool:
+        """Whether the table with this id is a system table."""
+        table = self._state.tables.get(table_id.partition("@")[0])
+        return table is not None and table.entry.system and table.id == table_id
+
+    def own_leaves(self, block: rows.StoredBlock) -> list[Leaf]:
+        """The leaves of a block, without those of system tables."""
+        return [each for each in map(decode_leaf, block.leaves) if not self.is_system(each.table)]
+
     def signers(self, revision: Revision) -> tuple[str, ...]:
         """Verifier keys of the signers of a revision."""
         if not revision.is_signed:

@@ -137,6 +137,7 @@ class StreamedAnswer(web.StreamResponse):
         self._held_size_bytes = 0
 
     async def begin(self) -> None:
+        await self._call.log_reads()
         request = self._call.request
         if request.content.is_eof() or (request.content_length is None and request.version >= HttpVersion11):
             await self._send_head()
@@ -148,6 +149,7 @@ class StreamedAnswer(web.StreamResponse):
 
         Raises Problem (body-too-large) for HTTP/1.0 when more must be held back than fits.
         """
+        await self._call.log_reads()
         if self._held is not None:
             if not self._call.request.content.is_eof() and self._hold(bytes(data)):
                 return
@@ -155,6 +157,7 @@ class StreamedAnswer(web.StreamResponse):
         await super().write(data)
 
     async def write_eof(self, data: bytes = b"") -> None:
+        await self._call.log_reads()
         await self._let_go()
         await super().write_eof(data)
 
@@ -261,8 +264,8 @@ def listed_document(revision: Revision) -> bytes:
     )
 
 
-def listed_revision(revision: Revision, signers: Sequence[str] = ()) -> bytes:
-    """One revision of a history. `signers`: verifier keys."""
+def listed_revision(revision: Revision, signers: Sequence[str] = (), author: bytes = b"") -> bytes:
+    """One revision of a history. `signers`: verifier keys. `author`: further members."""
     data = b',"data":' + revision.payload if revision.op == "put" else b""
     if revision.erased_by is not None:
         data = b',"erased":%d' % revision.erased_by
@@ -274,7 +277,7 @@ def listed_revision(revision: Revision, signers: Sequence[str] = ()) -> bytes:
         revision.tx.hex().encode(),
         format_time(revision.at).encode(),
         revision.op.encode(),
-        data,
+        data + author,
     )
 
 

@@ -23,13 +23,16 @@ from consensus.errors import InvariantBroken as ReplicationBroken
 from consensus.errors import NotLeader
 from consensus.replica import Replica
 from node import limits
+from node.access.read_log import ReadLog
 from node.api.edge.answers import Response, WholeAnswer
 from node.api.edge.bodies import Bodies
 from node.api.edge.connection import Connection, Request, check_client
+from node.api.edge.context import check_context_is_taken
 from node.api.edge.denials import Denials
 from node.api.edge.failures import problem_of
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
+from node.api.edge.logged_reads import with_reads_logged
 from node.api.edge.parameters import Query, parse_query
 from node.api.edge.preconditions import refuse_if_ignored
 from node.api.edge.problems import SERVER, problem_response_to
@@ -94,6 +97,7 @@ class Dispatcher:
     metrics: Metrics
     web_pages: WebPages
     denials: Denials
+    read_log: ReadLog
     on_fatal: Callable[[BaseException], None]
     problem_page: Callable[[Call, Problem], web.Response | None]
 
@@ -170,6 +174,8 @@ class Dispatcher:
         if route.leader == "always" and not self.replica.is_leader:
             return await self._pass_on(call)
         try:
+            if self.read_log.is_on:
+                return await with_reads_logged(self.read_log, call, self._handle)
             return await self._handle(call)
         except NotLeader:
             if route.leader == "always" or call.streaming:
@@ -223,6 +229,7 @@ class Dispatcher:
         self.router.resolve(call, path)
         await self.gate.admit(call)
         _check_own_ledger(call)
+        check_context_is_taken(call)
         if question_mark and query:
             call.query = parse_query(call.route.query, query)
         else:

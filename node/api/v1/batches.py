@@ -10,11 +10,12 @@ from consensus.errors import ConsensusError
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer
 from node.api.edge.bodies import Bodies
+from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.route import Call, Routes
 from node.api.v1 import schemas
-from node.api.v1.transactions import accepted, check_tables, command_of, committed_body
+from node.api.v1.transactions import accepted, check_tables, command_of, committed_body, log_updates
 from node.ledger.committer import CommitError
 from node.problems import Problem
 from node.service.writer import Writer
@@ -38,6 +39,7 @@ class _Texts(msgspec.Struct):
     "The outcome of each transaction, in order.",
     permission="write",
     by_table=True,
+    headers=(CONTEXT,),
     body=schemas.BatchBody,
     body_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
 )
@@ -57,6 +59,7 @@ async def post_batch(
     check_tables(call, batch.transactions)
     texts, payloads = msgspec.json.decode(canonical, type=_Texts).transactions, iter(documents)
     commands: list[Transact] = []
+    context = sent_context(call)
     for index, (wanted, text) in enumerate(zip(batch.transactions, texts, strict=True)):
         if index and not index % _TRANSACTIONS_AT_ONCE:
             await asyncio.sleep(0)
@@ -69,7 +72,10 @@ async def post_batch(
             field = ".".join(filter(None, (place, problem.members.get("field"))))
             raise Problem(problem.slug, f"{place}: {problem.detail}", field=field) from problem
         at_us = writer.stamps.now_us()
-        commands.append(msgspec.structs.replace(command, tx=writer.stamps.transaction_id(at_us), at=at_us))
+        tx = writer.stamps.transaction_id(at_us)
+        system = await writer.context_puts(command.ledger, tx, context)
+        commands.append(msgspec.structs.replace(command, tx=tx, at=at_us, system=system))
+    await log_updates(call, commands)
     async with writer.sessions.turns.passing(commands):
         outcomes = await _outcomes(writer, commands)
     if (info := writer.store.ledger(call.names[0])) is not None and query.wanted_ledger in (b"", info.id):

@@ -8,7 +8,9 @@ from node import limits
 from node.api.edge.answers import encode
 from node.api.v1.journal import EXPORT_CHUNK_BLOCKS_MAX, EXPORT_CHUNK_SIZE_BYTES
 from node.problems import Problem
+from node.service.authors import author_members, principal_in
 from stele.format.erasure import Erasure, parse_erasure
+from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import format_time
 from storage.errors import TableUnknown
 from storage.journal.blocks import Journal, Leaf
@@ -147,6 +149,15 @@ class Feed:
         return self._end is not None
 
     @property
+    def next_seq(self) -> int:
+        return self._next_seq
+
+    @property
+    def table_ids(self) -> frozenset[str] | None:
+        """The followed tables; None for all."""
+        return self._tables
+
+    @property
     def is_behind(self) -> bool:
         """Whether there are events to send. Raises LedgerUnknown for a deleted ledger."""
         return self.journal.size > self._next_seq or self._has_ended
@@ -197,22 +208,44 @@ def _shown(journal: Journal, seq: int, tables: frozenset[str] | None) -> Shown:
     def wanted(leaf: Leaf) -> bool:
         if leaf.table == _CATALOGUE_ID:
             catalogue.append(leaf.key)
-        return tables is None or leaf.table in tables
+        return _is_followed(journal, tables, leaf.table) or _is_context(journal, leaf)
 
-    revisions = [_revision(leaf, row) for leaf, row in journal.changes(seq, block, wanted)]
+    revisions, context = [], None
+    for leaf, row in journal.changes(seq, block, wanted):
+        if _is_context(journal, leaf):
+            context = row
+        if _is_followed(journal, tables, leaf.table):
+            revisions.append(_revision(leaf, row))
     erasure = None
     if not block.leaves and block.commit().kind == "erasure":
         erasure = parse_erasure(block.information)
-        if tables is not None and erasure.table not in tables:
+        # A consumer that has copied contexts must learn of their erasure.
+        is_of_context = tables is None and erasure.table.startswith(f"{CONTEXTS_TABLE}@")
+        if not is_of_context and not _is_followed(journal, tables, erasure.table):
             erasure = None
     event = b""
     if tables is None or revisions or erasure is not None:
-        event = _event(journal, seq, block, revisions, erasure)
+        shown = () if context is None else (context.payload, context.erased_by)
+        author = author_members(principal_in(block.information), *shown) if revisions or erasure else b""
+        event = _event(journal, seq, block, revisions, erasure, author)
     return Shown(event, tuple(catalogue), len(block.leaves))
 
 
+def _is_followed(journal: Journal, tables: frozenset[str] | None, table_id: str) -> bool:
+    return not journal.is_system(table_id) if tables is None else table_id in tables
+
+
+def _is_context(journal: Journal, leaf: Leaf) -> bool:
+    return leaf.table.startswith(CONTEXTS_TABLE) and journal.is_system(leaf.table)
+
+
 def _event(
-    journal: Journal, seq: int, block: StoredBlock, revisions: list[bytes], erasure: Erasure | None
+    journal: Journal,
+    seq: int,
+    block: StoredBlock,
+    revisions: list[bytes],
+    erasure: Erasure | None,
+    author: bytes = b"",
 ) -> bytes:
     commit, erased = block.commit(), b""
     if erasure is not None:
@@ -226,7 +259,7 @@ def _event(
         commit.tx.hex().encode(),
         commit.prev.hex().encode(),
         b",".join(revisions),
-        erased,
+        erased + author,
     )
 
 

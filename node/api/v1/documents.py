@@ -21,6 +21,7 @@ from node.api.edge.answers import (
     written_body,
 )
 from node.api.edge.bodies import Bodies
+from node.api.edge.context import CONTEXT, context_of
 from node.api.edge.failures import problem_of
 from node.api.edge.parameters import (
     AnyTableId,
@@ -50,6 +51,7 @@ from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.updates import change_of, new_values
 from node.problems import Problem
+from node.service.authors import Authors, Proved
 from node.service.proofs import Proofs, Prover
 from node.service.views import Views
 from node.service.writer import Writer, committed
@@ -57,7 +59,6 @@ from node.stamps import Stamps
 from stele.verify.proof_shape import DocumentProof
 from storage.commands import Operation, Transact, Updating
 from storage.errors import TableDropped, TableUnknown
-from storage.journal.blocks import Journal
 from storage.view import Revision, View
 
 EMPTY_PAGES_MAX = 25
@@ -127,7 +128,7 @@ ROUTES = Routes("documents", "/v1/ledgers/{ledger}/tables/{table}/documents")
     "/{key}",
     {200: "A new revision of the document is committed.", 201: "The document is created."},
     permission="write",
-    headers=(IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY),
+    headers=(IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY, CONTEXT),
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
@@ -187,7 +188,7 @@ async def get_document(
     "/{key}",
     "The delete is committed.",
     permission="write",
-    headers=(IF_MATCH, IDEMPOTENCY_KEY),
+    headers=(IF_MATCH, IDEMPOTENCY_KEY, CONTEXT),
     answer_headers=_ETAG,
     problems=(
         "constraint-violation",
@@ -212,7 +213,7 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
     "/{key}",
     "The update is committed.",
     permission="write",
-    headers=(IF_MATCH, IDEMPOTENCY_KEY),
+    headers=(IF_MATCH, IDEMPOTENCY_KEY, CONTEXT),
     body=schemas.ChangeBody,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
@@ -237,7 +238,10 @@ async def patch_document(
     ledger, table, key = call.names
     require(call.principal, "read", ledger, table)
     body, _ = await bodies.change(call, schemas.ChangeBody)
-    return await _write(call, query, writer, "update", key, change_of(body))
+    change = change_of(body)
+    call.note_read(table, [key])
+    await call.log_reads()
+    return await _write(call, query, writer, "update", key, change)
 
 
 @ROUTES(
@@ -245,7 +249,7 @@ async def patch_document(
     "",
     {201: "The document is committed."},
     permission="write",
-    headers=(IDEMPOTENCY_KEY,),
+    headers=(IDEMPOTENCY_KEY, CONTEXT),
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     answer_headers=_ETAG,
@@ -292,6 +296,7 @@ async def _write(
         idempotency_key=repeat_key,
         request_digest=b"" if repeat_key is None else request_digest(call, payload),
         ledger_id=query.wanted_ledger,
+        system=await context_of(call, writer, tx),
     )
     block = committed(writer.accepted(command, await writer.commit_in_turn(command)))
     version, etag = block.versions[0], None
@@ -338,6 +343,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
         if page.revisions or page.after is None or pages >= EMPTY_PAGES_MAX:
             break
         after = page.after
+    call.note_read(table, (each.key for each in page.revisions))
     parts = [
         b'{"documents":[',
         b",".join([listed_document(revision) for revision in page.revisions]),
@@ -373,7 +379,7 @@ async def get_history(
     table = table_of(name, query.table_id)
     async with views.reads.turn():
         shown = _history_page(view, table, key, query)
-    return _history_answer(shown, view, table, None, views.store.journal(view.ledger))
+    return await _history_answer(call, views, shown, view, table, None)
 
 
 async def _get_proved(
@@ -417,7 +423,7 @@ async def _prove_history(
         return prover.history(table, key, shown), (shown, view)
 
     (shown, view), encoded = await proofs.document(call.reading(query), query, prove)
-    return _history_answer(shown, view, table, encoded, views.store.journal(view.ledger))
+    return await _history_answer(call, views, shown, view, table, encoded)
 
 
 def _problem(error: Exception) -> Problem:
@@ -471,10 +477,13 @@ def _history_page(view: View, table: str, key: str, query: HistoryQuery) -> list
     return found
 
 
-def _history_answer(
-    shown: list[Revision], view: View, table: str, proof: bytes | None, journal: Journal
+async def _history_answer(
+    call: Call, views: Views, shown: list[Revision], view: View, table: str, proof: bytes | None
 ) -> WholeAnswer[schemas.Revisions]:
-    listed = b",".join([listed_revision(revision, journal.signers(revision)) for revision in shown])
+    journal = views.store.journal(view.ledger)
+    proved = None if proof is None else Proved(call.principal.may("audit", view.ledger))
+    authors = zip(shown, await Authors(journal, view).listed(shown, views.reads, proved), strict=True)
+    listed = b",".join([listed_revision(each, journal.signers(each), author) for each, author in authors])
     parts = [b'{"revisions":[', listed, b'],"read_seq":%d' % view.seq, types_member(view, table)]
     if shown and shown[-1].version > 0:
         parts.append(b',"next":"%b"' % view.etag(table, shown[-1].version).encode())

@@ -13,6 +13,7 @@ from msgspec import Meta
 from node import limits
 from node.api.edge.answers import WholeAnswer, begin_stream, encode
 from node.api.edge.bodies import Bodies, document_problem
+from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import ViewQuery, field_problem
@@ -63,7 +64,7 @@ class StatementQuery(ViewQuery, kw_only=True, frozen=True):
     by_table=True,
     leader="asked",
     of_system_ledger=True,
-    headers=(IDEMPOTENCY_KEY,),
+    headers=(IDEMPOTENCY_KEY, CONTEXT),
     content=Content(NDJSON),
     body=StatementBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX + limits.COMMIT_SIZE_BYTES_MAX,
@@ -123,7 +124,8 @@ async def post_query(
         _check_present(call, query)
         repeat_key = idempotency_key(call)
         digest = b"" if repeat_key is None else request_digest(call, canonical)
-        wanted = Commit(call.names[0], query.wanted_ledger, signatures_of(asked.signed), repeat_key, digest)
+        signed, context = signatures_of(asked.signed), sent_context(call)
+        wanted = Commit(call.names[0], query.wanted_ledger, signed, repeat_key, digest, context)
         ask = msgspec.structs.replace(ask, now=asked.now_us, new_keys=asked.new_keys)
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))

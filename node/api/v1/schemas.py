@@ -25,6 +25,7 @@ from stele.format.limits import (
 from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
 from stele.rules.updates import FIELDS_MAX as UPDATE_FIELDS_MAX
+from stele.verify.authors import AuthorProof
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
 from stele.wire import cluster, transactions
 from stele.wire.ledgers import IndexInfo
@@ -229,7 +230,10 @@ class Documents(msgspec.Struct, kw_only=True, frozen=True):
 
 
 class ListedRevision(msgspec.Struct, kw_only=True, frozen=True):
-    """A revision. `erased` is the block of the erasure that removed its `data`."""
+    """A revision. `erased` is the block of the erasure that removed its `data`.
+
+    `principal` has written it. `context_erased` is the block that erased the `context` of its transaction.
+    """
 
     version: Count
     seq: Count
@@ -239,6 +243,10 @@ class ListedRevision(msgspec.Struct, kw_only=True, frozen=True):
     data: Document | UnsetType = UNSET
     erased: Count | UnsetType = UNSET
     signers: Signers = ()
+    principal: str
+    context: Document | UnsetType = UNSET
+    context_erased: Count | UnsetType = UNSET
+    author_proof: AuthorProof | UnsetType = UNSET
 
 
 class Revisions(msgspec.Struct, kw_only=True, frozen=True):

@@ -15,6 +15,7 @@ from node import limits
 from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode, types_member
 from node.api.edge.bodies import Bodies, document_too_large
+from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
@@ -31,6 +32,7 @@ from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Transaction
 from node.problems import Problem
+from node.service.authors import principal_in
 from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
 from stele.format.block import parse_header
@@ -39,7 +41,6 @@ from stele.rules.errors import ConstraintViolated
 from stele.rules.updates import decode_change, updated
 from stele.wire.transactions import Begun, RevisionMade, SessionCommitted
 from storage.errors import TableDropped, TableUnknown
-from storage.journal.blocks import decode_leaf
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
 from storage.store import Store
@@ -225,6 +226,8 @@ async def _first_read(
             check_names("get", table, key)
             require(call.principal, "read", call.names[0], table)
             document = await transactions.document(call, transaction, table, key)
+            call.note_read(table, [key])
+            await call.log_reads()
             result = _encoded(document, types_member(transaction.view, table))
     except (Problem, TableUnknown, TableDropped) as error:
         problem = problem_of(error)
@@ -271,6 +274,7 @@ async def list_session_documents(
     table = call.names[2]
     async with transactions.of(call, query) as transaction, reads.turn():
         page = transaction.scan(table, query.prefix, query.after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
+    call.note_read(table, (each.key for each in page.documents))
     following = b"" if page.after is None else b',"next":' + encode(page.after)
     following += types_member(transaction.view, table)
     return answer(b'{"documents":[%b]%b}' % (b",".join(map(_encoded, page.documents)), following))
@@ -320,6 +324,8 @@ async def patch_session_document(
     change = decode_change(change_of((await bodies.change(call, schemas.ChangeBody))[0]))
     async with transactions.of(call, query) as transaction:
         before = await transactions.document(call, transaction, table, key)
+        call.note_read(table, [key])
+        await call.log_reads()
         info = transaction.view.table(table)
         try:
             payload = updated(None if info is None else info.declaration, before.payload, change)
@@ -354,6 +360,7 @@ async def delete_session_document(
     "The transaction is committed.",
     permission="verify",
     by_table=True,
+    headers=(CONTEXT,),
     body=CommitBody,
     body_required=False,
     body_size_bytes_max=limits.COMMIT_SIZE_BYTES_MAX,
@@ -384,7 +391,7 @@ async def commit_session(
     writer = transactions.writer
     tx = transactions.id_of(call)
     body, _ = await bodies.parse(call, CommitBody)
-    signed = signatures_of(body.signed)
+    signed, context = signatures_of(body.signed), sent_context(call)
     try:
         async with transactions.of(call, query) as transaction:
             try:
@@ -393,7 +400,7 @@ async def commit_session(
                 transactions.sessions.end(tx)
                 raise
             shown = transaction.view.ledger_id, transaction.read_seq
-            outcome = await writer.commit_open(tx, transaction, call.principal, signed)
+            outcome = await writer.commit_open(tx, transaction, call.principal, signed, context)
             if not isinstance(outcome, Refused):  # A repeated refusal could not name the block.
                 call.shows(*shown)
     except (SessionUnknown, SessionExpired):
@@ -456,12 +463,6 @@ async def query_session(
         return answer_rows(await statements.run_in(transactions.sender(call), transaction, ask_of(asked)))
 
 
-class _Writer(msgspec.Struct, frozen=True):
-    """The author in a block's information."""
-
-    by: str
-
-
 def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:
     """Raises Problem, and what the transaction raises."""
     for index, each in enumerate(puts):
@@ -503,7 +504,7 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
     journal = store.journal(call.names[0])
     block = journal.block(seq)
     header = parse_header(block.header)
-    if msgspec.json.decode(block.information, type=_Writer).by != call.principal.name:
+    if principal_in(block.information) != call.principal.name:
         raise SessionUnknown(bytes.fromhex(header.tx))
     call.ledger_id = journal.ledger_id
     return answer_struct(
@@ -513,7 +514,7 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
             at=datetime_of(header.at_us),
             revisions=[
                 RevisionMade(table=leaf.table.partition("@")[0], key=leaf.key, version=leaf.version)
-                for leaf in map(decode_leaf, block.leaves)
+                for leaf in journal.own_leaves(block)
             ],
         )
     )

@@ -11,6 +11,7 @@ from node import limits
 from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies, document_too_large
+from node.api.edge.context import CONTEXT, context_of
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
@@ -38,7 +39,7 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
     "The transaction is committed.",
     permission="write",
     by_table=True,
-    headers=(IDEMPOTENCY_KEY,),
+    headers=(IDEMPOTENCY_KEY, CONTEXT),
     body=schemas.TransactionBody,
     body_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
     problems=(
@@ -65,8 +66,9 @@ async def post_transaction(
     check_tables(call, [wanted])
     repeat_key = idempotency_key(call)
     command = command_of(call, query, writer.stamps, wanted, iter(documents), repeat_key, canonical)
+    await log_updates(call, [command])
     tx, at = stamp(call, writer)
-    command = msgspec.structs.replace(command, tx=tx, at=at)
+    command = msgspec.structs.replace(command, tx=tx, at=at, system=await context_of(call, writer, tx))
     block = accepted(writer, command, await writer.commit_in_turn(command))
     if (view := writer.view_after(command.ledger, block)) is not None:
         call.ledger_id = view.ledger_id
@@ -87,6 +89,14 @@ def check_tables(call: Call, transactions: Sequence[schemas.TransactionBody]) ->
     for table in {each.table for wanted in transactions for each in wanted.conditions}:
         if not call.principal.may("write", ledger, table):
             require(call.principal, "read", ledger, table)
+
+
+async def log_updates(call: Call, commands: Sequence[Transact]) -> None:
+    """Log updates as reads, because they return the document. Raises Problem (read-log-failed)."""
+    if call.read_notes is not None:
+        for each in [each for command in commands for each in command.operations if each.op == "update"]:
+            call.note_read(each.table, [each.key])
+        await call.log_reads()
 
 
 def command_of(

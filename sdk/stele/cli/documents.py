@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from typing import Annotated
 
 import msgspec
 from cyclopts import App, Parameter
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
+from stele.cli.context import Context, assignments, context_of
 from stele.cli.exits import UsageError
 from stele.cli.output import item_of
 from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.load.sources import STANDARD_INPUT, read_whole
 
-REVISION_COLUMNS = ("version", "op", "seq", "at", "tx", "data")
+REVISION_COLUMNS = ("version", "op", "seq", "at", "tx", "principal", "context", "data")
 DOCUMENT_COLUMNS = ("key", "version", "seq", "at", "data")
 
 Repeated = Annotated[tuple[str, ...], Parameter(negative="")]
@@ -35,6 +35,7 @@ def put(
     if_version: int | None = None,
     if_absent: Flag = False,
     idempotency_key: str | None = None,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -54,8 +55,17 @@ def put(
     document = read_data(data)
     signer = author.key()
     with session.open() as client:
-        written = client.ledger(ledger, signer=signer).put(
-            table, key, document, if_version=if_version, if_absent=if_absent, idempotency_key=idempotency_key
+        written = (
+            client.ledger(ledger, signer=signer)
+            .with_context(context_of(context))
+            .put(
+                table,
+                key,
+                document,
+                if_version=if_version,
+                if_absent=if_absent,
+                idempotency_key=idempotency_key,
+            )
         )
     session.printer().item(written)
 
@@ -72,6 +82,7 @@ def update(
     remove: Repeated = (),
     if_version: int | None = None,
     idempotency_key: str | None = None,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -90,30 +101,23 @@ def update(
     idempotency_key
         A repeated write with the same key does not write again.
     """
-    amounts = _assignments("--add", add)
-    values = {field: value_of(text) for field, text in _assignments("--set", set).items()}
+    amounts = assignments("--add", add)
+    values = {field: value_of(text) for field, text in assignments("--set", set).items()}
     with session.open() as client:
-        updated = client.ledger(ledger, signer=author.key()).update(
-            table,
-            key,
-            add=amounts,
-            set=values,
-            remove=remove,
-            if_version=if_version,
-            idempotency_key=idempotency_key,
+        updated = (
+            client.ledger(ledger, signer=author.key())
+            .with_context(context_of(context))
+            .update(
+                table,
+                key,
+                add=amounts,
+                set=values,
+                remove=remove,
+                if_version=if_version,
+                idempotency_key=idempotency_key,
+            )
         )
     session.printer().item(msgspec.structs.replace(updated, types=None))
-
-
-def _assignments(flag: str, given: Sequence[str]) -> dict[str, str]:
-    """Raises UsageError."""
-    found: dict[str, str] = {}
-    for each in given:
-        field, sign, value = each.partition("=")
-        if not sign or field in found:
-            raise UsageError(f"{flag} takes FIELD=VALUE, once for each field, and got {each!r}")
-        found[field] = value
-    return found
 
 
 @document_app.command
@@ -124,6 +128,7 @@ def add(
     /,
     *,
     idempotency_key: str | None = None,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -137,7 +142,11 @@ def add(
     document = read_data(data)
     signer = author.key()
     with session.open() as client:
-        written = client.ledger(ledger, signer=signer).add(table, document, idempotency_key=idempotency_key)
+        written = (
+            client.ledger(ledger, signer=signer)
+            .with_context(context_of(context))
+            .add(table, document, idempotency_key=idempotency_key)
+        )
     session.printer().item(written)
 
 
@@ -185,6 +194,7 @@ def delete(
     *,
     if_version: int | None = None,
     idempotency_key: str | None = None,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -197,8 +207,10 @@ def delete(
     """
     signer = author.key()
     with session.open() as client:
-        written = client.ledger(ledger, signer=signer).delete(
-            table, key, if_version=if_version, idempotency_key=idempotency_key
+        written = (
+            client.ledger(ledger, signer=signer)
+            .with_context(context_of(context))
+            .delete(table, key, if_version=if_version, idempotency_key=idempotency_key)
         )
     session.printer().item(written)
 

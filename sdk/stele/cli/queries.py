@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
+from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import QueryWarning
@@ -29,6 +30,7 @@ def query(
     strict: Flag = False,
     verify: Flag = False,
     unverified: Unverified = False,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -59,7 +61,7 @@ def query(
     values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify) as client, showing_warnings():
-        found = client.ledger(ledger, signer=signer)
+        found = client.ledger(ledger, signer=signer).with_context(context_of(context))
         if verify:
             session.trusted_key(client, ledger)
         if verify or (session.trusts and not unverified and can_be_proved(text)):

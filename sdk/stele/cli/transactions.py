@@ -5,6 +5,7 @@ from __future__ import annotations
 from cyclopts import App
 
 from stele.cli.connection import SESSION, InputArgument, Session, Unverified
+from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.format.deprecation import moved
@@ -19,6 +20,7 @@ def transact(
     /,
     *,
     idempotency_key: str | None = None,
+    context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> None:
@@ -36,7 +38,11 @@ def transact(
     body = read_whole(file)
     signer = author.key()
     with session.open() as client:
-        committed = client.ledger(ledger, signer=signer).write_json(body, idempotency_key=idempotency_key)
+        committed = (
+            client.ledger(ledger, signer=signer)
+            .with_context(context_of(context))
+            .write_json(body, idempotency_key=idempotency_key)
+        )
     session.printer().item(committed)
 
 

@@ -22,6 +22,7 @@ from stele.client.bulk import BulkReport, Load, LoadEnded, OnAcknowledged, flush
 from stele.client.bulk_lines import Chunk, ChunkBuilder, Line
 from stele.client.bulk_target import Following, read_target
 from stele.client.client import Client
+from stele.client.credentials import TokenSource
 from stele.client.errors import Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
@@ -96,6 +97,10 @@ class BlockingLedger(Bridged):
         """Whether the client has a trust policy."""
         return bool(self._inner.verifies)
 
+    def with_context(self, context: Mapping[str, Any] | None) -> BlockingLedger:
+        """As Ledger.with_context."""
+        return BlockingLedger(self._inner.with_context(context), self._loop)
+
     info = blocking(Ledger.info)
     create_table = blocking(Ledger.create_table)
     declare_table = blocking(Ledger.declare_table, stepwise=True)
@@ -144,6 +149,12 @@ class BlockingLedger(Bridged):
 
     erase = blocking(Ledger.erase, stepwise=True)
     erasure = blocking(Ledger.erasure)
+
+    attach = blocking(Ledger.attach, stepwise=True)
+    attach_many = blocking(Ledger.attach_many, stepwise=True)
+    attachments = blocking(Ledger.attachments, stepwise=True)
+    attachment_receipt = blocking(Ledger.attachment_receipt, stepwise=True)
+    download = blocking(Ledger.download, stepwise=True)
 
     next_version = blocking(Ledger.next_version)
     proved_table = blocking(Ledger.proved_table)
@@ -261,7 +272,7 @@ class BlockingClient(Bridged):
         self,
         endpoints: str | Sequence[str],
         *,
-        token: str | None = None,
+        token: str | TokenSource | None = None,
         tls: ssl.SSLContext | None = None,
         trust: TrustPolicy | Policy | None = None,
         memory: CheckpointMemory | None = None,

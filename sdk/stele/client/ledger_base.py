@@ -6,13 +6,15 @@ import asyncio
 import logging
 import re
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from copy import copy
 from dataclasses import replace
-from typing import Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, Self, TypeVar
 
 import msgspec
 
 from stele.client.answer import Answer
+from stele.client.authors import CONTEXT_HEADER, context_header
 from stele.client.errors import (
     Conflict,
     Invalid,
@@ -151,7 +153,21 @@ class LedgerBase:
         """Whether requests name the import of a QLDB journal that this client has begun or resumed."""
 
         self._known_copy: LedgerCopy | None = None
+        self._context_header: str | None = None
         self.path = f"/v1/ledgers/{name}"
+
+    def with_context(self, context: Mapping[str, Any] | None) -> Self:
+        """The same ledger, whose transactions record this context instead, or none. Sends nothing.
+
+        A context is a small JSON object, such as the end user, a reason and a ticket. Histories and changes
+        show it, and it can be erased. Bulk loads, approvals, erasures and changes of tables refuse it. Raises
+        Invalid.
+
+            await ledger.with_context({"user": "u-17", "reason": "moved"}).put("people", "p-4", person)
+        """
+        other = copy(self)
+        other._context_header = None if context is None else context_header(context)
+        return other
 
     def _verifies(self, verify: bool | None) -> bool:
         return self.verifies if verify is None else verify
@@ -431,7 +447,11 @@ class LedgerBase:
         return answer
 
     def _of_this_ledger(self, request: Request) -> Request:
-        """The request, with the ledger id that earlier answers named, if any."""
+        """The request, with the context of writes, and the ledger id that earlier answers named."""
+        if self._context_header is not None and request.method != "GET" and not request.only_reads:
+            request = replace(
+                request, headers={**(request.headers or {}), CONTEXT_HEADER: self._context_header}
+            )
         if self._ledger_id is None:
             return request
         if self._is_importing:

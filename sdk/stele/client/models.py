@@ -94,7 +94,9 @@ class Document(msgspec.Struct, frozen=True, kw_only=True):
 class Revision(msgspec.Struct, frozen=True):
     """One revision in a document's history.
 
-    `data` is None for a delete, and after erasure by the block `erased`.
+    `data` is None for a delete, and after erasure by the block `erased`. `principal` has written it, with
+    `context`, unless the block `context_erased` has erased that. A verified history has only a proved
+    `principal` and `context`.
     """
 
     version: int
@@ -106,6 +108,9 @@ class Revision(msgspec.Struct, frozen=True):
     erased: int | None = None
     read_seq: int = -1
     signers: tuple[str, ...] = ()
+    principal: str | None = None
+    context: dict[str, Any] | None = None
+    context_erased: int | None = None
 
 
 class DocumentPage(msgspec.Struct, frozen=True):
@@ -164,7 +169,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     """The changes of a block. Pass `position` to Ledger.changes to resume after it.
 
     `kind` is "tx" for a transaction; blocks of other kinds have no revisions. `prev` is the hash of the
-    previous block.
+    previous block. `principal`, `context` and `context_erased` are as in Revision.
     """
 
     seq: int
@@ -175,6 +180,9 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     revisions: list[ChangedRevision]
     erasure: ErasedVersions | None = None
     position: str = ""
+    principal: str | None = None
+    context: dict[str, Any] | None = None
+    context_erased: int | None = None
 
 
 class Put(msgspec.Struct, frozen=True, tag_field="op", tag="put"):

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 import msgspec
 
 from stele.client.answer import Answer
+from stele.client.authors import with_proved_authors
 from stele.client.errors import (
     ClientOutdated,
     Gone,
@@ -244,12 +245,14 @@ class ProvedReads(LedgerBase):
         note = note_of(proof)
         table, facts, checkpoint = self._page(guard, proof, asked, table, last)
         _check_page(page.revisions, facts, asked, note)
+        authors = partial(with_proved_authors, page.revisions, answer, proof)
+        revisions = checked(f"the authors of {asked} are not those in the journal", note, authors)
         await self.admit_covering(guard, note, checkpoint, floor)
         read_seq = checkpoint.size - 1
         return (
             table,
             facts,
-            [msgspec.structs.replace(each, read_seq=read_seq) for each in page.revisions],
+            [msgspec.structs.replace(each, read_seq=read_seq) for each in revisions],
             note,
             page.next,
         )

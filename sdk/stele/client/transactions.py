@@ -206,6 +206,8 @@ class Transactions(Documents):
         self, table: str, idempotency_key: str | None, on_acknowledged: OnAcknowledged | None
     ) -> Load:
         """A load whose lines are offered explicitly; bulk() is the usual way."""
+        if self._context_header is not None:
+            raise Invalid("a bulk load takes no context: use write_many, or a ledger without one")
         self._table_path(table)  # Raises Invalid for a bad name before anything is sent.
         key = idempotency_key_of(idempotency_key, expires=False)
 

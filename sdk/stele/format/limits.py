@@ -46,3 +46,6 @@ TIMESTAMP_MAX_S: Final = 2**63 - 1
 
 BATCH_TRANSACTIONS_MAX = 1_000
 """Independent transactions in one request."""
+
+CONTEXT_SIZE_BYTES_MAX: Final = 2_048
+"""The context of a transaction, in its canonical form. With escapes, its header is three times as long."""

@@ -1,0 +1,51 @@
+"""The context of a transaction, from the header Stele-Context."""
+
+from __future__ import annotations
+
+from node.api.edge.route import Call, Header
+from node.problems import Problem
+from node.service.writer import Writer
+from stele.format.canonical import parse_object
+from stele.format.errors import CanonicalError
+from stele.format.limits import CONTEXT_SIZE_BYTES_MAX
+from storage.commands import Operation
+
+CONTEXT = Header(
+    "Stele-Context",
+    f"A JSON object of up to {CONTEXT_SIZE_BYTES_MAX} bytes, such as the end user and a reason. It is "
+    "committed in the same block, shown in histories, and can be erased.",
+    r"^\{.*\}$",
+    '{"user":"u-17","reason":"address changed"}',
+)
+
+
+def check_context_is_taken(call: Call) -> None:
+    """Raise Problem (invalid-header) if a write would lose the context that it comes with."""
+    if CONTEXT.name in call.request.headers and call.method != "GET" and CONTEXT not in call.route.headers:
+        detail = (
+            "this request takes no context: only writes of documents, statements, batches and the commit of "
+            "a transaction do"
+        )
+        raise Problem("invalid-header", detail, field=CONTEXT.name)
+
+
+def sent_context(call: Call) -> bytes:
+    """The canonical JSON of a request's context; empty if it has none. Raises Problem (invalid-header)."""
+    values = call.request.headers.getall(CONTEXT.name, None)
+    if values is None:
+        return b""
+    try:
+        # Several headers are one with commas (RFC 9110, section 5.3), which is no JSON.
+        canonical = parse_object(",".join(values).encode("utf-8", "surrogateescape"))[1]
+    except CanonicalError as error:
+        detail = f"{CONTEXT.name} must come once, with a JSON object ({error.code})"
+        raise Problem("invalid-header", detail, field=CONTEXT.name) from None
+    if len(canonical) > CONTEXT_SIZE_BYTES_MAX:
+        detail = f"a context has at most {CONTEXT_SIZE_BYTES_MAX} bytes, not {len(canonical)}"
+        raise Problem("invalid-header", detail, field=CONTEXT.name, limit=CONTEXT_SIZE_BYTES_MAX)
+    return canonical
+
+
+async def context_of(call: Call, writer: Writer, tx: bytes) -> tuple[Operation, ...]:
+    """The `Transact.system` for a request's context. Raises as `sent_context` and `Writer.context_puts`."""
+    return await writer.context_puts(call.names[0], tx, sent_context(call))

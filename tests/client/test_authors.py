@@ -1,0 +1,107 @@
+"""Who wrote a revision and why: principals and contexts, through the client and a node."""
+
+from contextlib import aclosing
+
+import pytest
+
+from node.service import authors
+from stele.client import Client, Invalid, Put, TrustPolicy, VerificationFailed, Write
+from stele.format.system_tables import CONTEXTS_TABLE
+from tests.node.guarded import Guarded
+
+WHY = {"user": "Zoë\x7f\r\n🙂", "ticket": 17}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Guarded(tmp_path_factory.mktemp("authors")) as served:
+        yield served
+
+
+@pytest.fixture(scope="module")
+def token(node):
+    return node.token("clerk", "admin")
+
+
+@pytest.fixture
+async def ledger(node, token):
+    async with Client(node.url, token=token, trust=TrustPolicy.on_first_use()) as client:
+        name = f"people{len(await client.ledgers())}"
+        await client.create_ledger(name)
+        await client.ledger(name).create_table("people")
+        yield client.ledger(name)
+
+
+async def authors_of(ledger, **options):
+    return [(each.principal, each.context) async for each in ledger.history("people", "p", **options)][::-1]
+
+
+async def test_every_kind_of_write_records_its_context(ledger):
+    why = ledger.with_context(WHY)
+    await ledger.put("people", "p", {"n": 0})
+    await why.put("people", "p", {"n": 1})
+    await why.update("people", "p", add={"n": 1})
+    assert len((await why.write([Put("people", "p", {"n": 3})])).revisions) == 1
+    await why.write_many([Write([Put("people", "p", {"n": n})]) for n in (4, 5)])
+    await why.transact(lambda transaction: transaction.put("people", "p", {"n": 6}))
+    assert await why.query("UPDATE people SET n = 7") == [{"documentId": "p"}]
+    assert [row async for row in why.rows("UPDATE people SET n = 8")] == [{"documentId": "p"}]
+    await why.delete("people", "p")
+    await why.with_context(None).put("people", "p", {"n": 10})
+
+    expected = [("clerk", None), *[("clerk", WHY)] * 9, ("clerk", None)]
+    assert await authors_of(ledger) == await authors_of(ledger, verify=False) == expected
+    rows = await ledger.query("SELECT VALUE h.metadata FROM history(people) AS h", verify=False)
+    assert [(each["principal"], each.get("context")) for each in rows] == expected
+    for tables in ((), ("people",)):
+        found = []
+        async with aclosing(ledger.changes(*tables, from_seq=2)) as changes:
+            async for change in changes:
+                written = [each for each in change.revisions if each.table != "$tables"]
+                found += [(change.principal, change.context) for _ in written]
+                if len(found) >= len(expected):
+                    break
+        assert found == expected
+    assert [each.name for each in await ledger.tables()] == ["people"]
+
+
+async def test_an_erased_context_leaves_the_revision_proved(ledger):
+    written = await ledger.with_context(WHY).put("people", "p", {"n": 1}, idempotency_key="once")
+    assert await ledger.with_context(WHY).put("people", "p", {"n": 1}, idempotency_key="once") == written
+    erasure = await ledger.erase(CONTEXTS_TABLE, written.tx, "all", reason="asked for")
+    (revision,) = [each async for each in ledger.history("people", "p")]
+    assert (revision.data, revision.context, revision.context_erased) == ({"n": 1}, None, erasure.seq)
+
+
+async def test_a_role_on_one_table_suffices_and_shows_no_statements(node, ledger):
+    token = node.token("nurse", "reader", "writer", ledger=ledger.name, table="people")
+    async with Client(node.url, token=token, trust=TrustPolicy.on_first_use()) as client:
+        own = client.ledger(ledger.name).with_context(WHY)
+        await own.put("people", "p", {"n": 1})
+        await ledger.query("UPDATE people SET n = 2")
+        assert await authors_of(own) == [("nurse", WHY), (None, None)]
+        assert await authors_of(own, verify=False) == [("nurse", WHY), ("clerk", None)]
+
+
+@pytest.mark.parametrize("lie", [(b'"clerk"', b'"other"'), (b"17", b"18")])
+async def test_a_forged_author_is_refused(ledger, monkeypatch, lie):
+    await ledger.with_context(WHY).put("people", "p", {"n": 1})
+    honest = authors.author_members
+    monkeypatch.setattr(authors, "author_members", lambda *given: honest(*given).replace(*lie))
+    with pytest.raises(VerificationFailed):
+        await authors_of(ledger)
+
+
+async def test_a_context_is_never_dropped_silently(node, token, ledger):
+    why, size = ledger.with_context(WHY), (await ledger.info()).size
+    for refused in (why.create_table("t"), why.query("CREATE TABLE t"), why.bulk([b'{"data":{}}'])):
+        with pytest.raises(Invalid):
+            await refused
+    for context in ("text", {"long": "x" * 2048}):
+        with pytest.raises(Invalid):
+            ledger.with_context(context)
+    for header in ("", "[]", "{", '{"a":1,"a":2}', '{"long":"' + "x" * 2048 + '"}'):
+        path = f"{ledger.path}/tables/people/documents/p"
+        assert node.send(token, "PUT", path, {}, **{"Stele-Context": header}).slug == "invalid-header"
+    assert [each async for each in ledger.scan("people")] == []
+    assert (await ledger.info()).size <= size + 1  # A seal.
