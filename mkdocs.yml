@@ -66,6 +66,7 @@ nav:
       - operate/access.md
       - operate/tls.md
       - operate/monitor.md
+      - operate/read-log.md
       - operate/restart.md
       - operate/upgrade.md
       - operate/members.md

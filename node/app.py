@@ -166,6 +166,8 @@ class Node:
             "erasing": services.erasing.run,
             "expiring": services.expiring.run,
             "expiring requests": services.expiring.run_requests,
+            "sweeping files": services.sweeping.run,
+            "sweeping uploads": services.sweeping.run_abandoned,
             "forgetting": services.forgetting.run,
             "upgrading": services.upgrading.run,
             "indexing": services.indexing.run,
@@ -174,6 +176,7 @@ class Node:
             "timestamping": services.timestamping.run,
             "resources": services.resources.run,
             "leadership": services.leadership.run,
+            "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
         }.items():
             self._background.start(name, work())
@@ -294,6 +297,7 @@ class Node:
         await services.console_api.close()
         await services.canonicalizer.close()
         await services.workers.close()
+        services.read_log.close()
         await services.replica.stop()
 
     async def _close_store(self) -> None:

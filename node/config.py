@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
+from urllib.parse import urlsplit
 
 from cyclopts import Parameter, Token
 
@@ -41,6 +42,7 @@ _ADDRESS = re.compile(_HOST + r":(?P<port>[0-9]{1,5})")
 _HTTP_URL = re.compile("https?://" + _HOST + r"(?::(?P<port>[0-9]{1,5}))?")
 _FIRST_TOKEN = re.compile(f"{KEY_ID_PATTERN}:{HASH_PATTERN}")
 _IDENTIFIER = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+_TABLE_PATTERN = re.compile(r"\$?[A-Za-z0-9_*-]+/[A-Za-z0-9_*-]+")
 
 ZONE_DEFAULT = "zone-a"
 
@@ -59,6 +61,19 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def is_provider_url(text: str) -> bool:
+    """Whether keys and codes may travel over this URL: https, or http on loopback."""
+    if not re.fullmatch(r"https?://[!-~]+", text) or "#" in text or "\\" in text:
+        return False
+    try:
+        url = urlsplit(text)
+        if not url.hostname or url.port == 0 or "@" in url.netloc:
+            return False
+    except ValueError:
+        return False
+    return url.scheme == "https" or is_loopback(url.hostname)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -164,6 +179,26 @@ class Config:
     first_token
         Key id and SHA-256 of an API token, as steled init writes them. If the cluster has never had a token,
         the leader registers this one for the principal admin, valid for a year.
+    oidc_issuer
+        URL of an OpenID provider, exactly as in the claim iss. The API then also accepts its tokens, for the
+        principals user:NAME and group:NAME. Needs access_control. Set the oidc_… settings on every node.
+    oidc_audiences
+        A token's claim aud must have one of these, or oidc_client_id.
+    oidc_name_claim
+        The claim that names the person in journals and grants, such as email. People must not be able to
+        choose its value.
+    oidc_groups_claim
+        The claim that lists the person's groups; a nested one as realm_access.roles.
+    oidc_client_id
+        The console's client id at the provider. Without it, the console asks for a token only.
+    oidc_client_secret_file
+        File of the console's client secret, if it has one. Other users must not be able to read it.
+    oidc_scopes
+        The scopes that the console requests, separated by spaces.
+    oidc_ca_file
+        PEM file of the authority that certifies the provider. Default: those that this machine trusts.
+    oidc_refresh_interval_s
+        Seconds between two fetches of the provider's keys. A withdrawn key is accepted until the next one.
     approvers_file
         File of verifier keys, one a line. Approval rules, and holds that need signatures, may then name only
         these keys, and one more than must sign. So no single administrator can lock a table. The same on
@@ -213,6 +248,12 @@ class Config:
         leader, and transfers the leadership if another node has room. Reads and deletions continue.
     scrub_rows_per_s
         Revisions, buckets and checkpoints that the background scrub checks a second. 0 turns it off.
+    read_log_tables
+        Tables whose reads are logged, each as ledger/table, where * stands for any characters. Set the same
+        on every node.
+    read_log_file
+        File to which this node appends a line of JSON for each such read. While it cannot be written, these
+        reads are refused. Required with read_log_tables.
     log_level
         The lowest level to log. Logs are JSON lines on stderr.
     """
@@ -253,6 +294,15 @@ class Config:
     access_control: Annotated[bool, Parameter(negative="")] = False
     first_token: str = ""
     approvers_file: Path | None = None
+    oidc_issuer: str = ""
+    oidc_audiences: Annotated[tuple[str, ...], Parameter(negative="")] = ()
+    oidc_name_claim: str = "sub"
+    oidc_groups_claim: str = "groups"
+    oidc_client_id: str = ""
+    oidc_client_secret_file: Path | None = None
+    oidc_scopes: str = "openid email profile"
+    oidc_ca_file: Path | None = None
+    oidc_refresh_interval_s: float = 300.0
     requests_per_s: int = 0
     insecure: Annotated[bool, Parameter(negative="")] = False
     commit_timeout_s: float = limits.COMMIT_TIMEOUT_S
@@ -270,6 +320,8 @@ class Config:
     accept_blocks_from: str = ""
     disk_reserve_mib: int = limits.DISK_RESERVE_MIB
     scrub_rows_per_s: int = SCRUB_ROWS_PER_S
+    read_log_tables: Annotated[tuple[str, ...], Parameter(negative="")] = ()
+    read_log_file: Path | None = None
     log_level: LogLevel = "info"
 
     def __post_init__(self) -> None:
@@ -311,6 +363,41 @@ class Config:
             object.__setattr__(self, "peers", (self._alone(),))
         self._check_peers()
         self._check_listening()
+        self._check_read_log()
+        self._check_sign_in()
+
+    def _check_sign_in(self) -> None:
+        if not self.oidc_issuer:
+            for field in ("oidc_audiences", "oidc_client_id", "oidc_client_secret_file", "oidc_ca_file"):
+                if getattr(self, field):
+                    raise ConfigInvalid(f"{field}: needs oidc_issuer, the URL of the provider")
+            return
+        if not is_provider_url(self.oidc_issuer) or "?" in self.oidc_issuer:
+            raise ConfigInvalid(
+                "oidc_issuer: must be an https URL without a user, query or fragment; http only on loopback"
+            )
+        if not self.access_control:
+            raise ConfigInvalid("oidc_issuer: needs access_control, which gives people their roles")
+        if not all(self.oidc_audiences) or not (self.oidc_audiences or self.oidc_client_id):
+            raise ConfigInvalid("oidc_audiences: name the audience of Stele's tokens, or set oidc_client_id")
+        if self.oidc_client_secret_file is not None and not self.oidc_client_id:
+            raise ConfigInvalid("oidc_client_secret_file: needs oidc_client_id")
+        if not self.oidc_name_claim:
+            raise ConfigInvalid("oidc_name_claim: must name a claim, such as sub or email")
+        if "openid" not in self.oidc_scopes.split():
+            raise ConfigInvalid("oidc_scopes: must include openid")
+        _check_range("oidc_refresh_interval_s", self.oidc_refresh_interval_s, 2, 86_400)
+
+    def _check_read_log(self) -> None:
+        for each in self.read_log_tables:
+            if not _TABLE_PATTERN.fullmatch(each):
+                raise ConfigInvalid(
+                    f"read_log_tables: {each!r} is not ledger/table, such as clinic/patients or clinic/*"
+                )
+        if self.read_log_tables and self.read_log_file is None:
+            raise ConfigInvalid("read_log_file: missing; read_log_tables needs a file to write to")
+        if self.read_log_file is not None and not self.read_log_tables:
+            raise ConfigInvalid("read_log_tables: missing; name the tables for read_log_file, or */* for all")
 
     def _alone(self) -> Peer:
         return Peer(

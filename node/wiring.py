@@ -18,6 +18,9 @@ from node.access.deletions import Deletions
 from node.access.erasure_switch import refuse_erasure
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
+from node.access.people import People
+from node.access.provider import Provider
+from node.access.read_log import ReadLog
 from node.access.registry import Registry
 from node.api.edge.bodies import Bodies
 from node.api.edge.canonicalizer import Canonicalizer
@@ -65,6 +68,7 @@ from node.service.declaring import Declaring
 from node.service.proofs import Proofs
 from node.service.query_workers import QueryWorkers
 from node.service.statements import Statements
+from node.service.uploads import Uploads
 from node.service.views import Views
 from node.service.writer import Writer
 from node.stamps import Stamps
@@ -94,6 +98,7 @@ from node.upkeep.recovery import recovery_proof
 from node.upkeep.resources import ResourceWatch, few_open_files
 from node.upkeep.scrubbing import Scrubbing
 from node.upkeep.snapshots import Sink, Source
+from node.upkeep.sweeping import Sweeping
 from node.upkeep.upgrading import Upgrading
 from storage import directory
 from storage.commands import Command
@@ -214,6 +219,7 @@ class Services:
         self.scrubbing = Scrubbing(store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s)
         self.erasing = Erasing(store, replica, self.committer, self.stamps)
         self.expiring = Expiring(store, replica, self.committer, self.stamps)
+        self.sweeping = Sweeping(store, replica, self.committer, self.stamps)
         self.forgetting = Forgetting(store, replica, self.committer, self.stamps)
         self.resources = ResourceWatch(self.disk_space)
         reasons = self.signing.publishing.why_unsigned, self.clocks.alarm, self.disk_space.shortage
@@ -224,10 +230,13 @@ class Services:
     def _wire_access(self, config: Config, store: Store, replica: Replica) -> None:
         # Token expiry and request times use the cluster's clock, so a node whose own clock is off can serve.
         now_us = self.clocks.steady_us
+        self.read_log = ReadLog(config)
         self.approvers = Approvers(config.approvers_file, store)
         self.registry = Registry(
             store, self.committer, self.reads, self.stamps, now_us, is_required=config.access_control
         )
+        self.provider = Provider(config)
+        self.people = People(config, self.provider, now_us)
         self.cluster_wide = ClusterWide(self.registry, replica)
         self.node_requests = NodeRequests(self.signing.log_key, now_us)
         self.aws_credentials = AwsCredentials(self.registry, self.signing.log_key, now_us)
@@ -237,6 +246,7 @@ class Services:
         self.views = Views(store, self.reads, self.past, self.sealing)
         self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
         self.workers = QueryWorkers()
+        self.uploads = Uploads(self.writer)
         self.declaring = Declaring(self.writer)
         self.statements = Statements(self.views, self.writer, self.workers, self.declaring)
 
@@ -250,7 +260,9 @@ class Services:
             self.http_tls,
             *([] if self.tracing is None else [self.tracing.inject]),
         )
-        self.gate = gate = Gate(config, self.registry, self.node_requests, replica, self.reads, forwarder)
+        self.gate = gate = Gate(
+            config, self.registry, self.node_requests, replica, self.reads, forwarder, self.people
+        )
         self.denials = Denials()
         self.canonicalizer = Canonicalizer()
         self.bodies = Bodies(self.canonicalizer, gate.check_again, store.declaration)
@@ -269,6 +281,8 @@ class Services:
             store,
             self.approvers,
             self.upgrading,
+            self.read_log,
+            self.provider,
         )
         self.streams = ChangeStreams(
             config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate
@@ -313,6 +327,7 @@ class Services:
             self.metrics,
             WebPages(self.config, self.gate),
             self.denials,
+            self.read_log,
             self.on_fatal,
             problem_page_for,
         )

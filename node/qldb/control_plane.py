@@ -26,6 +26,7 @@ from node.qldb.front import Front
 from node.qldb.properties import LedgerProperties, Mode, key_of
 from node.qldb.strand import Strand, Strands
 from node.query.qldb_blocks import ProvedRevision, ShowBlock, ShowRevision
+from node.service.block_reads import note_blocks
 from node.service.writer import Writer
 from stele.format.names import OWN_LEDGERS
 from stele.qldb.errors import InvalidIon
@@ -299,6 +300,16 @@ class Ledgers:
         require(call.principal, "audit", name)
         return await self.strands.of(name)
 
+    async def _log_read(
+        self, call: Call, name: str, strand: Strand, number: int, key: str | None = None
+    ) -> None:
+        """Log the contents of a block, or one document of it. Only blocks of QLDB's clients show any."""
+        seq = strand.seq(number)
+        if call.read_notes is not None and strand.outline(seq) is not None:
+            journal = self.writer.store.journal(name)
+            note_blocks(call.read_notes, call.principal, name, journal, range(seq, seq + 1), key=key)
+            await call.log_reads()
+
     @_operation("GetDigest", "POST", "/ledgers/{name}/digest")
     async def digest(self, call: Call, name: str) -> dict[str, Any]:
         strand = await self.strand(call, name)
@@ -313,6 +324,7 @@ class Ledgers:
         require(call.principal, "read", name)
         number = _number(strand, asked.block_address, "BlockAddress")
         block = await self.conversions.execute(self.front.sender(call), ShowBlock(strand.block(number)))
+        await self._log_read(call, name, strand, number)
         members = {"Block": {"IonText": block.decode()}}
         if asked.digest_tip_address is not None:
             members["Proof"] = _text(_path(strand, number, asked.digest_tip_address))
@@ -333,6 +345,7 @@ class Ledgers:
                 "that a client of QLDB has written; stele verify and stele receipt prove all others",
                 ParameterName="DocumentId",
             )
+        await self._log_read(call, name, strand, number, asked.document_id)
         found = msgspec.msgpack.decode(shown, type=ProvedRevision)
         members = {"Revision": {"IonText": found.revision}}
         if asked.digest_tip_address is not None:

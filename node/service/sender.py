@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
+from node.access.read_notes import ReadNotes
 from node.access.roles import Principal
 
 
@@ -14,6 +15,10 @@ class Sender(Protocol):
     @property
     def principal(self) -> Principal:
         """The sender's name and grants as of the last `check`."""
+
+    @property
+    def read_notes(self) -> ReadNotes | None:
+        """What the request has read, if the node keeps a log of reads."""
 
     async def check(self) -> None:
         """Authenticate the sender again. Raises an error if its access has ended."""

@@ -9,7 +9,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from node.access.roles import PRINCIPAL, ROLES
+from node.access.roles import PRINCIPAL, PROVIDED, ROLES
 from node.api.edge.parameters import NUMBER_MAX
 from node.api.edge.problems import CONTENT_TYPE
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, JSON, Content, Route
@@ -55,7 +55,14 @@ _NAME_SCHEMAS: dict[str, dict[str, Any]] = {
     "seq": {"type": "integer", "minimum": 0, "maximum": (1 << 53) - 1},
     "hold": {"type": "integer", "minimum": 0, "maximum": (1 << 53) - 1},
     "tx": {"type": "string", "pattern": "^[0-9a-f]{32}$"},
-    "principal": {"type": "string", "pattern": f"^{PRINCIPAL.pattern}$", "example": "loader"},
+    "upload": {"type": "string", "pattern": "^[0-9a-f]{32}$"},
+    "attachment": {"type": "string", "pattern": "^[0-9a-f]{32}$"},
+    "chunk": {"type": "integer", "minimum": 0, "maximum": 9999},
+    "principal": {
+        "type": "string",
+        "pattern": f"^(?:{PRINCIPAL.pattern}|{PROVIDED.pattern})$",
+        "example": "loader",
+    },
     "role": {"type": "string", "enum": list(ROLES)},
     "token": {"type": "string", "pattern": f"^{KEY_ID_PATTERN}$"},
     "member": {"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$", "example": "n3"},
@@ -101,7 +108,7 @@ _READING_JSON = (
 )
 
 _IMPLIED = {
-    "{ledger}": ("ledger-unknown", "ledger-replaced"),
+    "{ledger}": ("ledger-unknown", "ledger-replaced", "read-log-failed"),
     "{table}": ("table-unknown", "table-dropped"),
     "min_seq": ("not-caught-up", "block-unknown"),
     "as_of": ("as-of-in-future", "not-found"),
@@ -310,7 +317,7 @@ def _problems(route: Route) -> dict[str, Any]:
     implied = [slug for name, slugs in _IMPLIED.items() if name in inputs for slug in slugs]
     slugs = [*_ALWAYS, *implied, *route.problems]
     if route.permission != "public":
-        slugs += ["unauthenticated", "forbidden", "rate-limited", "log-key-missing"]
+        slugs += ["unauthenticated", "forbidden", "rate-limited", "log-key-missing", "provider-unreachable"]
     if "{" in route.path:
         slugs += ["invalid-name"]
     if route.body is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from time import monotonic
@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec import UNSET
 
 from node import limits
+from node.access.read_notes import ReadNotes
 from node.access.roles import ANONYMOUS, Permission
 from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, ViewQuery
 from node.service.views import Reading
@@ -52,6 +53,7 @@ class Call:
         "principal",
         "query",
         "raw_path",
+        "read_notes",
         "read_seq",
         "request",
         "request_id",
@@ -73,6 +75,9 @@ class Call:
         self.streaming = False
         self.ledger_id: bytes | None = None
         self.read_seq: int | None = None
+        self.read_notes: ReadNotes | None = None
+        """Set while this node handles the request, if it keeps a log of reads."""
+
         self.principal = ANONYMOUS
         """The sender, set by node.api.edge.gate."""
 
@@ -96,6 +101,19 @@ class Call:
         """
         self.ledger_id = ledger_id
         self.read_seq = read_seq
+
+    def note_read(self, table: str, keys: Iterable[str]) -> None:
+        """Note documents whose contents the response shows. They are logged before it is sent."""
+        if self.read_notes is not None:
+            self.read_notes.documents(self.names[0], table, keys)
+
+    async def log_reads(self) -> None:
+        """Log the noted reads now. Raises Problem (read-log-failed).
+
+        A handler calls this before a change, which a refusal of its response could not undo.
+        """
+        if self.read_notes is not None:
+            await self.read_notes.flush()
 
     def reading(self, query: LedgerQuery) -> Reading:
         """The requested state of the ledger in the path. The answer's headers will name its block."""

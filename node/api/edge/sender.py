@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 
+from node.access.read_notes import ReadNotes
 from node.access.roles import Principal
 from node.api.edge.connection import unless_client_leaves
 from node.api.edge.parameters import LedgerQuery
@@ -57,6 +58,10 @@ class HttpSender(Sender):
     @property
     def principal(self) -> Principal:
         return self.call.principal
+
+    @property
+    def read_notes(self) -> ReadNotes | None:
+        return self.call.read_notes
 
     async def check(self) -> None:
         await self.authenticate(self.call)

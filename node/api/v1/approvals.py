@@ -10,6 +10,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Raw, UnsetType
 
 from node import limits
+from node.access.registry import Registry
 from node.access.roles import Permission, require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies, document_too_large
@@ -159,7 +160,7 @@ class Approvals(msgspec.Struct, kw_only=True, frozen=True):
     ),
 )
 async def post_approval(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, registry: Registry
 ) -> WholeAnswer[Approval]:
     """Request the approvals that a table's rules require.
 
@@ -169,6 +170,7 @@ async def post_approval(
     body, _ = await bodies.parse(call, ApprovalBody, writes=True)
     tx, at = stamp(call, writer)
     command = _command(call, writer, body.wanted, tx, at)
+    await registry.record_groups(call.principal)
     expires_at = at + body.wanted.expires_in_s * 1_000_000
     try:
         try:
@@ -234,7 +236,7 @@ async def list_approvals(
             size_bytes += len(bytes(described.data))
             if size_bytes > limits.PAGE_SIZE_BYTES_MAX:
                 described = msgspec.structs.replace(described, data=UNSET)
-        found.append(described)
+        found.append(_noted(call, described))
     view = writer.store.view(ledger)
     call.shows(view.ledger_id, view.seq)
     return answer_struct(Approvals(approvals=found, read_seq=view.seq))
@@ -250,7 +252,7 @@ async def get_approval(call: Call, query: ReadQuery, views: Views, writer: Write
     await views.fresh(call.reading(query))
     request = _waiting(writer, ledger, bytes.fromhex(tx))
     require(call.principal, "read", ledger, table_of(request.wanted))
-    return answer_struct(_described(writer, ledger, request))
+    return answer_struct(_noted(call, _described(writer, ledger, request)))
 
 
 @ROUTES(
@@ -348,6 +350,13 @@ def _check_author(gate: Gate, ledger: str, wanted: Wanted) -> None:
             f"{table!r} of ledger {ledger!r}: let a principal with this permission make a new request",
             permission=permission,
         )
+
+
+def _noted(call: Call, shown: Approval) -> Approval:
+    """Note a request's document for the log of reads."""
+    if shown.data is not UNSET and shown.key is not UNSET:
+        call.note_read(shown.table, [shown.key])
+    return shown
 
 
 def _waiting(writer: Writer, ledger: str, tx: bytes) -> ApprovalRequest:

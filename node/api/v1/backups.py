@@ -110,7 +110,7 @@ class Completeness:
     body=BackupRequest,
     body_size_bytes_max=BACKUP_REQUEST_SIZE_BYTES_MAX,
     content=Content("application/octet-stream"),
-    problems=("not-caught-up", "log-key-missing", "backup-running", "disk-space-short"),
+    problems=("not-caught-up", "log-key-missing", "backup-running", "disk-space-short", "read-log-failed"),
     streams=True,
 )
 async def make_backup(
@@ -153,6 +153,8 @@ async def _send(
     )
     files = [DatabaseFile(*each, sent=each not in known) for each in copy.files]
     head = DatabaseHead(config.cluster, config.node_id, copy.database, copy.applied_index, files)
+    if call.read_notes is not None:
+        call.read_notes.everything()
     response = await begin_stream(call, config.node_id, "application/octet-stream")
     encoded = msgspec.json.encode(head)
     await response.write(len(encoded).to_bytes(4, "big") + encoded)

@@ -29,6 +29,7 @@ from node.api.edge.route import NDJSON, TEXT, Call, Content, Routes
 from node.api.v1 import schemas
 from node.config import Config
 from node.problems import Problem
+from node.service.block_reads import note_blocks
 from node.service.proofs import CATALOGUE_TABLE, Proofs, without_salts
 from node.service.views import Views
 from node.trust.signing import Signing
@@ -133,6 +134,12 @@ def _shows_contents(call: Call, leaf: bytes) -> bool:
     return table == CATALOGUE_TABLE or may("read", ledger, table)
 
 
+def _note(call: Call, journal: Journal, span: range) -> None:
+    """Note the contents of blocks for the log of reads."""
+    if call.read_notes is not None:
+        note_blocks(call.read_notes, call.principal, call.names[0], journal, span)
+
+
 def block_body(journal: Journal, block: StoredBlock, call: Call, later: range = range(0)) -> bytes:
     """A block as JSON, built from its stored bytes.
 
@@ -157,10 +164,12 @@ async def get_block(
     journal = await views.journal(call.reading(query), seq + 1)
     if not query.proof:
         async with views.reads.turn():
+            _note(call, journal, range(seq, seq + 1))
             return answer(block_body(journal, journal.block(seq), call))
 
     async def make() -> tuple[tuple[bytes, BlockProof], Sealed]:
         sealed = await views.sealing.covering(ledger, seq)
+        _note(call, journal, range(seq, seq + 1))
         body = block_body(journal, journal.block(seq), call)
         return (body, proofs.prover(ledger, sealed).block(seq)), sealed
 
@@ -187,6 +196,7 @@ async def list_blocks(call: Call, query: BlocksQuery, views: Views) -> WholeAnsw
             if parts and size_bytes > limits.PAGE_SIZE_BYTES_MAX:
                 break
             parts.append(body)
+        _note(call, journal, range(query.start, query.start + len(parts)))
     following = query.start + len(parts)
     tail = b',"next":%d}' % following if parts and following < journal.size else b"}"
     return answer(b'{"blocks":[' + b",".join(parts) + b"]" + tail)
@@ -349,6 +359,7 @@ async def export_journal(
             # unfinished import may still bring that block.
             later = range(end, NUMBER_MAX if info.importing else journal.size)
             lines = _lines(journal, range(following, end), call, later if end == head["size"] else range(0))
+            _note(call, journal, range(following, following + len(lines)))
         following += len(lines)
         await response.write(b"".join(lines))
     await response.write_eof()

@@ -14,6 +14,8 @@ from msgspec import Meta
 import node
 from consensus.replica import Replica
 from node.access.approvers import Approvers
+from node.access.provider import Provider
+from node.access.read_log import ReadLog
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import build_document
@@ -88,6 +90,8 @@ class Health:
     store: Store
     approvers: Approvers
     upgrading: Upgrading
+    read_log: ReadLog
+    provider: Provider
     draining = False
     """Whether the node is shutting down."""
 
@@ -138,6 +142,8 @@ class Health:
             "open-files-low": [few_open_files()],
             "certificate": self.expiry.alarms(),
             "approvers-file-invalid": self.approvers.alarms(),
+            "read-log-failing": [self.read_log.alarm()],
+            "provider-unreachable": self.provider.alarms(),
             "upgrade-overdue": self.upgrading.alarms(),
             "former-database": _unused_databases(self.config),
             "import-unfinished": _unfinished_imports(self.store),

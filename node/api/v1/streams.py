@@ -32,6 +32,7 @@ from node.api.v1.operations import Health
 from node.config import Config
 from node.ledger.applied import AnnouncingMachine, News
 from node.problems import Problem
+from node.service.block_reads import note_blocks
 from node.service.views import Views
 from node.telemetry import Metrics
 from node.upkeep.recovery import recovery_times
@@ -222,7 +223,10 @@ class ChangeStreams:
             read_at, piece = self.news.count, b""
             if feed.is_behind:
                 async with self.views.reads.turn():
-                    piece = feed.next()
+                    first_seq, piece = feed.next_seq, feed.next()
+                    if piece and (notes := call.read_notes) is not None:
+                        span = range(first_seq, feed.next_seq)
+                        note_blocks(notes, call.principal, call.names[0], feed.journal, span, feed.table_ids)
             is_behind = feed.is_behind
             if not piece and clock() >= due_s:
                 # Check the node's health: a partitioned node would send heartbeats without end.

@@ -1,0 +1,114 @@
+"""The contents that one request reads, as lines of the log of reads."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from msgspec.json import encode
+
+from node.access.read_log import ReadLog
+from stele.format.api_token import without_secrets
+from stele.format.times import format_time
+from stele.query.syntax.tokens import without_literals
+
+LINE_KEYS_MAX = 1_000
+"""Keys in one line. A read of more gets several lines; a statement counts as a scan."""
+
+_MASKED_AT_ONCE_LENGTH_MAX = 2_048
+"""Longer statements are masked on a thread."""
+
+
+@dataclass(slots=True)
+class _Read:
+    """What was read of one table. `members` are further members of its lines."""
+
+    keys: dict[str, None] = field(default_factory=dict)
+    members: dict[str, object] = field(default_factory=dict)
+    first_seq: int | None = None
+
+
+class ReadNotes:
+    """Collects reads of the logged tables. `flush` must return before their contents are sent.
+
+    `request` returns the members that all lines of the request have.
+    """
+
+    def __init__(self, log: ReadLog, request: Callable[[], dict[str, str]]) -> None:
+        self.log = log
+        self._request = request
+        self._pending: dict[tuple[str, str], _Read] = {}
+        self._statement: str | None = None
+        self._masked: str | None = None
+        self._examined: dict[str, set[str] | None] = {}
+        """By table, the keys that the statement has examined in all its runs; None after a scan."""
+
+    def _of(self, ledger: str, table: str) -> _Read:
+        return self._pending.setdefault((ledger, table), _Read())
+
+    def documents(self, ledger: str, table: str, keys: Iterable[str], **members: str) -> None:
+        """Note documents. `table` is a name or an id."""
+        table = table.partition("@")[0]
+        if self.log.covers(ledger, table) and (found := dict.fromkeys(keys)):
+            read = self._of(ledger, table)
+            read.keys |= found
+            read.members |= members
+
+    def revision(self, ledger: str, table: str, key: str, seq: int) -> None:
+        """Note a revision in block `seq`. Blocks must come in order."""
+        table = table.partition("@")[0]
+        if self.log.covers(ledger, table):
+            read = self._of(ledger, table)
+            read.keys[key] = None
+            read.first_seq = seq if read.first_seq is None else read.first_seq
+            read.members["blocks"] = read.first_seq, seq
+
+    def examined(self, ledger: str, table: str, statement: str, keys: list[str] | None) -> None:
+        """Note documents that a statement has looked up; None for a scan."""
+        table = table.partition("@")[0]
+        if not self.log.covers(ledger, table):
+            return
+        self._statement = statement
+        known = self._examined.setdefault(table, set())
+        if known is None:
+            return
+        new = [each for each in keys or () if each not in known]
+        known.update(new)
+        if keys is None or len(known) > LINE_KEYS_MAX:
+            self._examined[table] = None
+            self._of(ledger, table).members["scan"] = True
+        elif new:
+            self._of(ledger, table).keys |= dict.fromkeys(new)
+
+    def everything(self) -> None:
+        """Note a copy of the whole database."""
+        self._of("*", "*").members["scan"] = True
+
+    def show_nothing(self) -> None:
+        """Forget the notes of a response without contents. A statement's error may quote contents."""
+        if self._statement is None:
+            self._pending.clear()
+
+    async def flush(self) -> None:
+        """Write the notes. Raises Problem (read-log-failed)."""
+        if not self._pending:
+            return
+        pending, self._pending = self._pending, {}
+        if self._statement is not None and self._masked is None:
+            is_short = len(self._statement) <= _MASKED_AT_ONCE_LENGTH_MAX
+            self._masked = (
+                without_literals(self._statement)
+                if is_short
+                else await asyncio.to_thread(without_literals, self._statement)
+            )
+        head = {"time": format_time(time.time_ns() // 1_000), "node": self.log.node_id, **self._request()}
+        tail = {} if self._masked is None else {"statement": self._masked}
+        lines = []
+        for (ledger, table), read in pending.items():
+            keys = [*read.keys]
+            for start in range(0, len(keys) or 1, LINE_KEYS_MAX):
+                named = {"ledger": ledger, "table": table, "keys": keys[start : start + LINE_KEYS_MAX]}
+                lines.append(encode({**head, **named, **read.members, **tail}) + b"\n")
+        await self.log.append(without_secrets(b"".join(lines).decode()).encode())
