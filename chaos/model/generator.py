@@ -299,7 +299,8 @@ class Generator:
         return Step(0, "POST", path + (self._query(*self._view()) if reads else ""), body=body)
 
     def _write(self) -> Step:
-        headers = self._headers(("If-Match", self._etags()), ("If-None-Match", "*"))
+        context = "Stele-Context", f'{{"ticket":{len(self._steps)}}}'
+        headers = self._headers(("If-Match", self._etags()), ("If-None-Match", "*"), context)
         if self._one_in(6):
             return Step(
                 0, "DELETE", self._document(), tuple(each for each in headers if each[0] != "If-None-Match")

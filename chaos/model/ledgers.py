@@ -6,6 +6,7 @@ the response may name any of them.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -51,6 +52,7 @@ class Revision:
     seq: int
     data: Any
     erased: int | None = None
+    context: Any = None
 
     @property
     def etags(self) -> set[str]:
@@ -237,6 +239,7 @@ _ids = {
     "ledger_id": re.compile("[0-9a-f]{32}"),
     "table_id": re.compile("[A-Za-z0-9_][A-Za-z0-9_-]{0,127}@(0|[1-9][0-9]{0,15})"),
 }
+_CONTEXTS = "_stele_contexts@"
 _whole = re.compile("0|[1-9][0-9]{0,15}")
 _repeat_key = re.compile("[!-~]{1,255}")
 _etag = r'(W/)?"(0|[1-9][0-9]{0,15})(-[0-9a-f]{8})?"'
@@ -916,6 +919,7 @@ class Model:
                 raise Wrong("a generated key must be new")
         ledger.block(found["seq"], found["tx"], found["at"])
         version = ledger.write(table, key, data, found["seq"])
+        table.documents[key][-1].context = json.loads(headers.get("Stele-Context", "null"))
         case.expect(ledger=name, table=table_name, key=key, version=version)
         self._tagged(case, ledger, table.documents[key][-1])
         if case.answer.status != (200 if version else 201):
@@ -1254,17 +1258,21 @@ class Model:
             raise Wrong("another block than the one asked for")
         if seq in ledger.times and block["header"]["at"] != ledger.times[seq]:
             raise Wrong(f"the block's time was {ledger.times[seq]}")
+        revisions = chain(*(each for table in ledger.tables for each in table.documents.values()))
+        made = [each for each in revisions if each.seq == seq]
         written = {
-            f"{table.id} {each.key} {each.version}": None if each.erased is not None else each.data
-            for table in ledger.tables
-            for revisions in table.documents.values()
-            for each in revisions
-            if each.seq == seq
+            f"{each.table.id} {each.key} {each.version}": None if each.erased is not None else each.data
+            for each in made
         }
+        contexts = [
+            each["data"] for each in block["revisions"] if each["leaf"]["table"].startswith(_CONTEXTS)
+        ]
+        if not same(contexts, [each.context for each in made if each.context is not None]):
+            raise Wrong("the block has exactly the context of its request")
         shown = {
             "{table} {key} {version}".format(**each["leaf"]): each.get("data")
             for each in block["revisions"]
-            if not each["leaf"]["table"].startswith("$")
+            if not each["leaf"]["table"].startswith(("$", _CONTEXTS))
         }
         if not same(written, shown):
             raise Wrong(f"the block holds {written!r:.600}")
@@ -1421,7 +1429,10 @@ def _in_history(revision: Revision) -> dict[str, object]:
         "version": revision.version,
         "seq": revision.seq,
         "op": "put" if revision.data is not None else "delete",
+        "principal": "anonymous",
     }
+    if revision.context is not None:
+        shown["context"] = revision.context
     if revision.erased is not None:
         return {**shown, "erased": revision.erased}
     return shown if revision.data is None else {**shown, "data": revision.data}

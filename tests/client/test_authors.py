@@ -14,7 +14,7 @@ WHY = {"user": "Zoë\x7f\r\n🙂", "ticket": 17}
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with Guarded(tmp_path_factory.mktemp("authors")) as served:
+    with Guarded(tmp_path_factory.mktemp("authors"), {"access_control": True}) as served:
         yield served
 
 
