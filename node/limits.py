@@ -88,6 +88,15 @@ BULK_IDLE_TIMEOUT_S = 300.0
 ERASURE_VERSIONS_MAX = 1_000
 """Versions that one request may name; "all" erases as many as storage takes at once."""
 
+FILES_PER_DOCUMENT_MAX = 1_000
+"""Files and unfinished uploads of one document, unless they are erased."""
+
+UPLOAD_LIFE_S = 24 * 3_600
+"""An upload that is not committed so long after its begin is erased."""
+
+UPLOAD_RESUMED_S_MAX = UPLOAD_LIFE_S - 3_600
+"""An older upload is not resumed, because it might expire before its end."""
+
 ERASURE_REASON_LENGTH_MAX = 1_000
 
 INDEX_POLL_S = 0.25

@@ -19,6 +19,7 @@ from storage.apply.forgetting import expired_key, key_forgotten
 from storage.apply.machine import LedgerMachine
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
+from storage.attachments import StoredFiles, files_table
 from storage.clearing import Clearing
 from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
@@ -351,6 +352,17 @@ class Store:
             if request.expires_at < at_us
         ]
 
+    def files(self, ledger: str) -> StoredFiles | None:
+        """The files of a ledger; None if it never had one. Raises LedgerUnknown."""
+        state = self._state(ledger)
+        table = files_table(state)
+        return None if table is None else StoredFiles(self.engine, state, table)
+
+    def ledgers_with_files(self) -> list[StoredFiles]:
+        """The files of all ledgers that are not being imported."""
+        live = (name for name, state in self.machine.ledgers.items() if state.phase == "live")
+        return [found for name in live if (found := self.files(name)) is not None]
+
     def tables_that_expire(self) -> list[ExpiringTable]:
         """All tables whose contents expire, dropped ones too."""
         return [
@@ -509,6 +521,18 @@ class Store:
             return None
         row = rows.decode_erasure(stored)
         return ErasureInfo(block, parse_erasure(block.information), row.raft_index, row.completed_at)
+
+    def erasures(self, ledger: str, from_seq: int, limit: int) -> list[tuple[int, Erasure]]:
+        """Up to `limit` erasures from block `from_seq` on, with their blocks. Raises `LedgerUnknown`."""
+        state, journal = self._state(ledger), self.journal(ledger)
+        cursor = self.engine.cursor(keys.erasure(state.number, state.size))
+        row = cursor.seek(keys.erasure(state.number, from_seq))
+        found: list[tuple[int, Erasure]] = []
+        while row is not None and len(found) < limit:
+            seq = int.from_bytes(row[0][-8:])
+            found.append((seq, parse_erasure(journal.block(seq).information)))
+            row = cursor.next()
+        return found
 
     def _state(self, ledger: str) -> LedgerState:
         state = self.machine.ledgers.get(ledger)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.ledger.committer import CommitError
+from stele.format.system_tables import ATTACHMENTS_TABLE
 from storage.commands import Command, Erase, RequestApproval, SetRetention, SignApproval
 from storage.store import Store
 
@@ -13,6 +14,12 @@ class ErasureNotAllowed(CommitError):
 
 def refuse_erasure(store: Store, command: Command) -> None:
     """Raise ErasureNotAllowed for an erasure, for its request or approval, and for a new expiry."""
+    if (
+        isinstance(command, Erase)
+        and command.table == ATTACHMENTS_TABLE
+        and _has_files(store, command.ledger)
+    ):
+        return  # Apply erases only unfinished uploads, and the files of revisions that are erased.
     if isinstance(command, RequestApproval):
         command = command.wanted
     elif isinstance(command, SignApproval):
@@ -22,3 +29,7 @@ def refuse_erasure(store: Store, command: Command) -> None:
         isinstance(command, SetRetention) and command.erase_after_days is not None
     ):
         raise ErasureNotAllowed("the leader has the setting allow_erasure = false; nothing was written")
+
+
+def _has_files(store: Store, ledger: str) -> bool:
+    return store.ledger(ledger) is not None and store.files(ledger) is not None

@@ -9,6 +9,7 @@ from stele.rules.changes import UNREQUIRE
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
 from storage import keys, rows
+from storage.apply.attached import file_kept
 from storage.apply.transition import Transition
 from storage.commands import Expiry
 from storage.errors import InvariantBroken
@@ -45,7 +46,7 @@ def contents_kept(
             transition.check_time(transition.at)
     except RuleBroken as error:
         return Refused(error.code, str(error))
-    return None
+    return file_kept(state, transition, number, key)
 
 
 def protection_of(state: LedgerState, transition: Transition, table_id: str) -> Protection:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterable
 from urllib.parse import unquote_to_bytes
 
-from node.access.roles import PRINCIPAL, PRINCIPAL_RULE, RESERVED, ROLES
+from node.access.roles import PRINCIPAL, PRINCIPAL_RULE, PROVIDED_NAME_RULE, RESERVED, ROLES, is_provided
 from node.api.edge.parameters import NUMBER_MAX
 from node.api.edge.route import Call, Route
 from node.config import ConfigInvalid, check_identifier
@@ -27,6 +27,7 @@ KNOWN_PATHS_MAX = 4_096
 
 _BAD_ESCAPE = re.compile("%(?![0-9A-Fa-f]{2})")
 _SEQ = re.compile("0|[1-9][0-9]{0,15}")
+_CHUNK = re.compile("[0-9]{1,4}")
 _TRANSACTION = re.compile("[0-9a-f]{32}")
 _KEY_ID = re.compile(KEY_ID_PATTERN)
 
@@ -44,6 +45,20 @@ def _check_transaction(text: str) -> str:
     return text
 
 
+def _check_file_id(field: str, text: str) -> str:
+    if not _TRANSACTION.fullmatch(text):
+        raise Problem("invalid-name", f"the id of an {field} is 32 lowercase hex digits", field=field)
+    return text
+
+
+def _check_chunk(text: str) -> str:
+    if not _CHUNK.fullmatch(text):
+        raise Problem(
+            "invalid-name", "the number of a chunk is a whole number of up to 4 digits", field="chunk"
+        )
+    return text
+
+
 def _check_member(text: str) -> str:
     try:
         check_identifier("member", text)
@@ -53,8 +68,9 @@ def _check_member(text: str) -> str:
 
 
 def _check_principal(text: str) -> str:
-    if not PRINCIPAL.fullmatch(text) or text in RESERVED:
-        raise Problem("invalid-name", f"a principal is {PRINCIPAL_RULE}", field="principal")
+    if not (PRINCIPAL.fullmatch(text) or is_provided(text)) or text in RESERVED:
+        detail = f"a principal is {PRINCIPAL_RULE}; or user: or group: and {PROVIDED_NAME_RULE}"
+        raise Problem("invalid-name", detail, field="principal")
     return text
 
 
@@ -92,6 +108,9 @@ CHECKS: dict[str, Callable[[str], str]] = {
     "key": check_document_key,
     "seq": _check_seq,
     "tx": _check_transaction,
+    "upload": lambda text: _check_file_id("upload", text),
+    "attachment": lambda text: _check_file_id("attachment", text),
+    "chunk": _check_chunk,
     "member": _check_member,
     "principal": _check_principal,
     "role": _check_role,

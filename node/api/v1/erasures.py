@@ -23,6 +23,7 @@ from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Writer, committed
 from node.upkeep.erasing import Erasing
+from node.upkeep.sweeping import paced
 from stele.format.block import parse_header
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
@@ -78,7 +79,7 @@ class Progress:
     async def _of(self, node_id: str, ledger: str, seq: int) -> ErasureReplica:
         """Ask a node for its progress."""
         if node_id == self.config.node_id:
-            return self.own(ledger, seq)
+            return await self.own(ledger, seq)
         path = _ERASURE.format(ledger=ledger, seq=seq) + "/replica"
         body = await self.forwarder.get(node_id, path, ERASURE_ASK_TIMEOUT_S)
         if body is not None:
@@ -88,7 +89,7 @@ class Progress:
                 pass  # Another version; treat it as no answer.
         return ErasureReplica(id=node_id, complete=False, waiting_for="answer")
 
-    def own(self, ledger: str, seq: int) -> ErasureReplica:
+    async def own(self, ledger: str, seq: int) -> ErasureReplica:
         """This node's progress, without asking others. Raises Problem, LedgerUnknown."""
         node_id = self.config.node_id
         info = self.store.ledger(ledger)
@@ -100,9 +101,24 @@ class Progress:
         if not found.completed_at:
             waiting_for = self.erasing.waiting_for(found.raft_index)
             return ErasureReplica(id=node_id, complete=False, waiting_for=waiting_for)
+        files_at = await self._files_cleared_at(ledger, seq)
+        if files_at is None:
+            return ErasureReplica(id=node_id, complete=False, waiting_for="files")
         if unused_databases(self.config.data_dir):
             return ErasureReplica(id=node_id, complete=False, waiting_for="copies")
-        return ErasureReplica(id=node_id, complete=True, completed_at=datetime_of(found.completed_at))
+        completed_at = datetime_of(max(found.completed_at, files_at))
+        return ErasureReplica(id=node_id, complete=True, completed_at=completed_at)
+
+    async def _files_cleared_at(self, ledger: str, seq: int) -> int | None:
+        """When the attachments that end with an erasure left this node: 0 without any, None if not yet."""
+        files, latest = self.store.files(ledger), 0
+        if files is not None:
+            async for file in paced(files.ended_by(*files.erasures(seq, 1)[0])):
+                cleared_at = 0 if file is None else files.cleared_at(file)
+                if cleared_at is None:
+                    return None
+                latest = max(latest, cleared_at)
+        return latest
 
     def check_sender(self, call: Call, seq: int) -> None:
         """Raise Problem unless block `seq` is an erasure in a table that the sender may audit."""
@@ -148,7 +164,7 @@ async def erase_revisions(
     """Erase the content of revisions of a document permanently.
 
     Reads of them are answered 410 from then on. Their proofs stay valid. Each replica clears its log and
-    files in the background; GET on the erasure shows when all have finished.
+    files in the background, attachments included; GET on the erasure shows when all have finished.
     """
     (ledger,) = call.names
     wanted, canonical = await bodies.parse(call, ErasureBody)
@@ -221,7 +237,7 @@ async def get_erasure_replica(
     ledger, text = call.names
     if query.wanted_ledger:
         progress.store.check_identity(ledger, query.wanted_ledger)
-    found = progress.own(ledger, int(text))
+    found = await progress.own(ledger, int(text))
     if found.waiting_for != "block":
         progress.check_sender(call, int(text))
     return answer_struct(found)

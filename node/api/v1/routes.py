@@ -7,6 +7,7 @@ from node.api.v1 import (
     access,
     approval_rules,
     approvals,
+    attachments,
     backups,
     batches,
     bulk,
@@ -15,6 +16,7 @@ from node.api.v1 import (
     erasures,
     imports,
     indexes,
+    inventory,
     journal,
     keys,
     ledgers,
@@ -34,6 +36,7 @@ from node.api.v1 import (
 
 ROUTES: tuple[Route, ...] = (
     *documents.ROUTES,
+    *attachments.ROUTES,
     *transactions.ROUTES,
     *batches.ROUTES,
     *sessions.ROUTES,
@@ -43,6 +46,7 @@ ROUTES: tuple[Route, ...] = (
     *approval_rules.ROUTES,
     *approvals.ROUTES,
     *erasures.ROUTES,
+    *inventory.ROUTES,
     *bulk.ROUTES,
     *journal.ROUTES,
     *streams.ROUTES,

@@ -29,6 +29,7 @@ COMMANDS = {
     "table": ("ledgers:table_app", "Create, declare, list and drop tables."),
     "index": ("indexes:index_app", "Create, list and drop indexes of tables, and get advice on them."),
     "document": ("documents:document_app", "Write and read documents."),
+    "attachment": ("attachments:attachment_app", "Attach files to documents, list and download them."),
     "transaction": ("transactions:transaction_app", "Show transactions."),
     "erasure": ("erasures:erasure_app", "Erase the content of revisions permanently, and show the progress."),
     "block": ("journal:block_app", "Show the blocks of a journal."),

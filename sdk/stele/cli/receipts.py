@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -18,6 +19,7 @@ from stele.files import destination, write_whole
 from stele.load.sources import read_whole
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners
+from stele.verify.attachment import files_in
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.corrections import named_corrections
 from stele.verify.entry import Fact
@@ -25,6 +27,7 @@ from stele.verify.errors import (
     InvalidSignature,
     InvalidTimestamp,
     Malformed,
+    Mismatch,
     UnknownForm,
     Unsigned,
     VerificationError,
@@ -157,12 +160,13 @@ def verify_receipt_file(
     required: int | None = None,
     *,
     accept_text: bool = False,
+    attachment: Path | None = None,
 ) -> dict[str, Any]:
     """Verify a receipt in a file under a policy, and return what it proves.
 
     `before`: the receipt must have existed by then, and unless `accept_text`, the signatures that the policy
     demands. `signers` (verifier keys): each revision must have the signatures of `required` of them, by
-    default all. Raises InputError and VerificationError.
+    default all. `attachment`: a file that it must prove. Raises InputError and VerificationError.
     """
     text = read_whole(path, RECEIPT_SIZE_BYTES_MAX)
     try:
@@ -192,7 +196,39 @@ def verify_receipt_file(
     if before is not None and report.signed_at is None:
         _refuse_text_timestamp(report, policy, is_accepted=accept_text)
     _point_out_later_time(report)
-    return _item(report, policy)
+    return _item(report, policy) | _file_members(report, attachment)
+
+
+def _file_members(report: ReceiptReport, path: Path | None) -> dict[str, Any]:
+    """What a receipt proves of a file. Raises Mismatch if the one at `path` is another, and InputError."""
+    files = [] if report.block is None else files_in(report.block)
+    if path is not None:
+        if not files:
+            raise InputError("the receipt is of no file: get one with `stele attachment receipt`")
+        try:
+            with path.open("rb") as file:
+                found = hashlib.file_digest(file, "sha256").hexdigest()
+        except OSError as error:
+            raise InputError(f"cannot read {path}: {error.strerror or error}") from error
+        expected, files = files[0].manifest.sha256, [each for each in files if each.manifest.sha256 == found]
+        if not files:
+            raise Mismatch(f"SHA-256 of {path}", expected=expected, found=found)
+    if len(files) != 1 and path is None:
+        return {}
+    manifest = files[0].manifest
+    return {
+        "table": manifest.table.partition("@")[0],
+        "table_id": manifest.table,
+        "key": manifest.key,
+        "version": files[0].version,
+        "name": manifest.name,
+        "media_type": manifest.media_type,
+        "size_bytes": manifest.size_bytes,
+        "sha256": manifest.sha256,
+        "attachment": "not checked: name the file with --attachment"
+        if path is None
+        else f"{path} is this file",
+    }
 
 
 def _refuse_text_timestamp(report: ReceiptReport, policy: TrustPolicy, *, is_accepted: bool) -> None:

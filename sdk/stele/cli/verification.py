@@ -32,6 +32,7 @@ def verify(
     file: InputArgument | None = None,
     key: Annotated[KeyText, Parameter(name="--key")] = None,
     ledger: str | None = None,
+    attachment: Path | None = None,
     timestamp_ca_file: Path | None = None,
     before: str | None = None,
     accept_text_timestamp: Flag = False,
@@ -58,6 +59,8 @@ def verify(
     ledger
         The ledger that the receipt or export must be of. A policy or key also covers the other ledgers of
         its cluster.
+    attachment
+        The file that the receipt must prove (see stele attachment receipt).
     timestamp_ca_file
         PEM file of the authority whose timestamps are accepted (see stele receipt timestamp).
     before
@@ -85,6 +88,8 @@ def verify(
         raise UsageError("--ledger is for receipts and exports")
     if signer and not is_receipt:
         raise UsageError("--signer is for receipts; of a journal, all signatures and rules are checked")
+    if attachment is not None and not is_receipt:
+        raise UsageError("--attachment is for the receipt of a file")
     if signers_required is not None and not signer:
         raise UsageError("--signers-required needs --signer: say whose signatures count")
     if timestamp_ca_file is not None and not is_receipt:
@@ -96,7 +101,14 @@ def verify(
         authorities = read_authorities(timestamp_ca_file)
         latest = None if before is None else datetime.fromisoformat(time_text(before))
         found = verify_receipt_file(
-            what, policy, authorities, latest, signer, signers_required, accept_text=accept_text_timestamp
+            what,
+            policy,
+            authorities,
+            latest,
+            signer,
+            signers_required,
+            accept_text=accept_text_timestamp,
+            attachment=attachment,
         )
         _check_ledger(found["ledger"], ledger, policy)
         session.printer().item(found)

@@ -44,6 +44,7 @@ from stele.client.errors import (
     WriteOnceViolation,
 )
 from stele.client.ledger import Ledger
+from stele.client.local_files import File
 from stele.client.memory import CheckpointFile, CheckpointMemory, InProcessMemory
 from stele.client.models import (
     Approval,
@@ -71,6 +72,7 @@ from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
 from stele.verify.approvals import RequiredSigners
 from stele.wire.access import GrantInfo, TokenInfo, Whoami
+from stele.wire.attachments import Attached, Attachment
 from stele.wire.cluster import ClusterStatus, ClusterWarning, MemberInfo, MemberStatus, ZoneStatus
 from stele.wire.journal import Consistency, Inclusion
 from stele.wire.ledgers import CorrectedTime, IndexInfo, LedgerInfo, TableInfo, TableUsage, TimeCorrection
@@ -112,6 +114,9 @@ __all__ = [
     "Document",
     "Revision",
     "Written",
+    "File",
+    "Attachment",
+    "Attached",
     "Committed",
     "TransactionDocument",
     "TransactionStatus",

@@ -1,0 +1,382 @@
+"""Uploads of files: their chunks, and their commit with a revision of the owning document."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from node import limits
+from node.problems import Problem
+from node.service.attachments import Owner, live_part
+from node.service.writer import Writer, committed, refusal
+from node.upkeep.sweeping import paced
+from stele.format.attachment import (
+    CHUNK_SIZE_BYTES,
+    FileKeys,
+    UploadRecord,
+    chunk_content,
+    chunk_payload,
+    decode_manifest,
+    decode_record,
+)
+from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.format.times import datetime_of
+from stele.wire.attachments import Attached, Attachment, Upload
+from storage.attachments import StoredFile, StoredFiles
+from storage.commands import Condition, Erase, Operation, Transact
+from storage.errors import TableDropped
+from storage.journal.blocks import decode_leaf, table_number
+from storage.outcomes import Committed, Refused
+
+DIGESTS_KEPT_MAX = 1_024
+"""Uploads whose digests so far are kept in memory. That of another one is computed again."""
+
+HASHED_PER_CHUNK_MAX = 4
+"""Stored chunks that are hashed after a new one, so that little is left for the commit."""
+
+HASHING_S_MAX = 5.0
+"""How long one commit hashes. Its repetition continues."""
+
+COMMIT_ATTEMPTS_MAX = 16
+"""Attempts to repeat the content of a document that others write to."""
+
+Stamp = tuple[bytes, int]
+"""The id and time of a transaction."""
+
+
+@dataclass
+class _Digest:
+    """The SHA-256 of an upload's first chunks."""
+
+    state: hashlib._Hash = field(default_factory=hashlib.sha256)
+    chunks: int = 0
+
+
+class Open(NamedTuple):
+    """An upload of the sender. It may be committed, but is not erased."""
+
+    files: StoredFiles
+    stored: StoredFile
+    record: UploadRecord
+
+    @property
+    def keys(self) -> FileKeys:
+        return self.stored.keys
+
+    @property
+    def is_there(self) -> Condition:
+        """The condition that the upload has not ended."""
+        return Condition(ATTACHMENTS_TABLE, self.keys.record, None, None, "present")
+
+
+class Commit(NamedTuple):
+    """What a commit writes besides the manifests. Without `payload`, the owner keeps its content.
+
+    `context` returns the further system operations of a transaction id.
+    """
+
+    payload: bytes | None
+    conditions: tuple[Condition, ...]
+    idempotency_key: str | None
+    request_digest: bytes
+    context: Callable[[bytes], Awaitable[tuple[Operation, ...]]]
+
+
+class Uploads:
+    """The leader's part of uploads. Its methods raise Problem, and what `Writer.submit` raises."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._digests: dict[tuple[bytes, FileKeys], _Digest] = {}
+
+    async def begin(self, owner: Owner, wanted: UploadRecord, stamp: Stamp) -> tuple[Upload, bool]:
+        """Begin an upload, or find the unfinished one of the same principal and file.
+
+        Returns it, and whether it is new.
+        """
+        self._check_table(owner)
+        files, count, was_attached = owner.files, 0, False
+        async for each in paced(
+            () if files is None else files.files_of(table_number(owner.table_id), owner.key)
+        ):
+            record = files.part(each.keys.record) if files is not None and each.has_record else None
+            if files is None or record is None or record.erased_by is not None:
+                continue
+            count += 1
+            if decode_record(record.payload) == wanted:
+                was_attached = was_attached or each.committed_seq is not None
+                if each.committed_seq is None and self._is_resumable(owner, each, record.at):
+                    return _described(each.keys, wanted, files.chunks(each.keys), record.at), False
+        if count >= limits.FILES_PER_DOCUMENT_MAX:
+            detail = (
+                f"document {owner.key!r} has {count} files and unfinished uploads: attach this to another "
+                "document, or erase old versions"
+            )
+            raise Problem("attachment-limit", detail, limit=limits.FILES_PER_DOCUMENT_MAX)
+        if not was_attached:  # Otherwise the commit may be a repetition, which its idempotency key shows.
+            self._check_write_once(owner)
+        view = owner.view
+        await self._writer.make_system_table(view.ledger, ATTACHMENTS_TABLE, view.ledger_id)
+        keys = owner.keys_of(self._writer.stamps.salt()[:16].hex())
+        command = self._command(owner, wanted.principal, stamp, [(keys.record, wanted.payload())])
+        return _described(keys, wanted, [], (await self._writer.commit(command)).at), True
+
+    def open(self, owner: Owner, upload_id: str, principal: str) -> Open:
+        """An upload that `principal` has begun. Raises Problem (upload-unknown)."""
+        files = owner.files
+        stored = None if files is None else files.file(owner.keys_of(upload_id))
+        if files is not None and stored is not None and stored.has_record:
+            record = decode_record(live_part(files, stored.keys.record).payload)
+            is_ended = stored.committed_seq is None and _is_erased_since(owner, stored)
+            if record.principal == principal and not is_ended:
+                return Open(files, stored, record)
+        raise _unknown(upload_id)
+
+    async def put_chunk(self, owner: Owner, upload: Open, number: int, content: bytes, stamp: Stamp) -> None:
+        """Store a chunk. A repetition has no effect."""
+        record, key = upload.record, upload.keys.chunk(number)
+        if number >= record.chunks:
+            detail = f"a file of {record.size_bytes} bytes has {record.chunks} chunks, numbered from 0"
+            raise Problem("invalid-name", detail, field="chunk")
+        if len(content) != record.chunk_size_bytes(number):
+            detail = f"chunk {number} must have {record.chunk_size_bytes(number)} bytes, not {len(content)}"
+            raise Problem("upload-mismatch", detail)
+        payload = chunk_payload(content)
+        if upload.files.part(key) is None:
+            command = self._command(owner, record.principal, stamp, [(key, payload)], (upload.is_there,))
+            # As a bulk load, so that other writes go first.
+            outcome = await (await self._writer.committer.submit_patiently(command))
+            if not isinstance(outcome, Refused):
+                self._hash(upload, HASHED_PER_CHUNK_MAX)
+                return
+            if outcome.reason != "write-once":
+                raise _unknown(upload.keys.id) if outcome.reason == "version-mismatch" else refusal(outcome)
+        if live_part(upload.files, key).payload != payload:
+            raise Problem("upload-mismatch", f"chunk {number} is stored with other content: abort the upload")
+
+    async def abort(self, upload: Open, stamp: Stamp, reason: str = "the upload was aborted") -> None:
+        """End an upload. Its chunks are erased in the background (node/upkeep/sweeping.py)."""
+        files, by = upload.files, upload.record.principal
+        self._digests.pop((files.ledger_id, upload.keys), None)
+        command = Erase(
+            files.ledger,
+            ATTACHMENTS_TABLE,
+            upload.keys.record,
+            None,
+            reason,
+            *stamp,
+            by,
+            ledger_id=files.ledger_id,
+        )
+        is_open = upload.stored.committed_seq is None
+        outcome = await self._writer.committer.submit(command) if is_open else None
+        if outcome is None or (isinstance(outcome, Refused) and outcome.reason == "retained"):
+            raise _committed_before(upload)
+        if isinstance(outcome, Refused) and outcome.reason != "already-erased":
+            raise refusal(outcome)
+
+    async def commit(
+        self, owner: Owner, uploads: Sequence[Open], wanted: Commit, stamp: Stamp
+    ) -> tuple[Attached, bool]:
+        """Commit manifests with a revision of their owner. Also returns whether this was a repetition."""
+        writer, ledger = self._writer, owner.view.ledger
+        outcome = self._first_outcome(owner, wanted)
+        if outcome is None:
+            self._check_table(owner)
+            if len({each.record.name for each in uploads}) < len(uploads):
+                raise Problem("invalid-field", "the files of one commit must differ in name", field="uploads")
+            until_s = asyncio.get_running_loop().time() + HASHING_S_MAX
+            for each in uploads:
+                if each.stored.committed_seq is not None:
+                    raise _committed_before(each)
+                await self._check_content(each, until_s, stamp)
+            outcome = await self._write(owner, uploads, wanted, stamp)
+            for each in uploads:
+                self._digests.pop((each.files.ledger_id, each.keys), None)
+        writer.store.check_identity(ledger, owner.view.ledger_id)
+        version, files, at = outcome.versions[0], uploads[0].files, datetime_of(outcome.at)
+        found = []
+        for leaf in map(decode_leaf, writer.store.journal(ledger).block(outcome.seq).leaves[1:]):
+            if (keys := FileKeys.of(leaf.key)) is not None:
+                manifest = decode_manifest(live_part(files, leaf.key).payload)
+                found.append(Attachment.of(keys.id, manifest, version, outcome.seq, at))
+        table = owner.table_id.partition("@")[0]
+        return Attached(table, owner.key, version, outcome.seq, outcome.tx.hex(), at, found), outcome.repeated
+
+    def _first_outcome(self, owner: Owner, wanted: Commit) -> Committed | None:
+        key = wanted.idempotency_key
+        found = None if key is None else owner.store.repeated(owner.view.ledger, key, wanted.request_digest)
+        if isinstance(found, Refused):
+            raise refusal(found)
+        if found is not None and found.seq < table_number(owner.table_id):
+            raise Problem(
+                "idempotency-key-reused", "the idempotency key was used for a table that was dropped"
+            )
+        return found
+
+    async def _write(self, owner: Owner, uploads: Sequence[Open], wanted: Commit, stamp: Stamp) -> Committed:
+        writer, (tx, at_us) = self._writer, stamp
+        ledger, table = owner.view.ledger, owner.table_id.partition("@")[0]
+        manifests = [(each.keys.manifest, each.record.manifest.payload()) for each in uploads]
+        conditions = (*wanted.conditions, *(each.is_there for each in uploads))
+        for attempt in range(COMMIT_ATTEMPTS_MAX):
+            if attempt:
+                tx = writer.next_attempt(ledger, tx)
+            context = await wanted.context(tx)
+            command = self._command(owner, uploads[0].record.principal, (tx, at_us), manifests, conditions)
+            payload = wanted.payload
+            if payload is None:
+                payload, read_seq = _present_content(owner)
+                unchanged = Condition(table, owner.key, None, None, "unchanged")
+                command = replace(command, conditions=(*conditions, unchanged), read_seq=read_seq)
+            command = replace(
+                command,
+                operations=(Operation("put", table, owner.key, payload, writer.stamps.salt()),),
+                system=command.system + context,
+                idempotency_key=wanted.idempotency_key,
+                request_digest=wanted.request_digest,
+            )
+            outcome = await writer.commit_in_turn(command)
+            if not isinstance(outcome, Refused):
+                return committed(outcome)
+            if outcome.condition == len(conditions):
+                continue
+            if outcome.condition is not None and outcome.condition >= len(wanted.conditions):
+                raise _unknown(uploads[outcome.condition - len(wanted.conditions)].keys.id)
+            for each in uploads:
+                if each.files.part(each.keys.manifest) is not None:
+                    raise _committed_before(each)
+            writer.accepted(command, outcome)
+        detail = f"others keep writing to document {owner.key!r}: repeat the commit, or give it `data`"
+        raise Problem("condition-failed", detail)
+
+    async def _check_content(self, upload: Open, until_s: float, stamp: Stamp) -> None:
+        """Raise Problem unless the stored chunks are the announced file."""
+        record = upload.record
+        if missing := record.chunks - len(upload.files.chunks(upload.keys)):
+            detail = f"upload {upload.keys.id} lacks {missing} chunks; begin it again to get their numbers"
+            raise Problem("upload-incomplete", detail)
+        while (digest := self._hash(upload, 1)).chunks < record.chunks:
+            if asyncio.get_running_loop().time() > until_s:
+                raise Problem("check-incomplete", "the file's digest is being computed; repeat the commit")
+            async with self._writer.reads.turn():
+                pass
+        if digest.state.hexdigest() != record.sha256:
+            await self.abort(upload, stamp, "the chunks do not have the announced digest")
+            detail = (
+                f"the chunks of upload {upload.keys.id} have another SHA-256 than announced; it is aborted"
+            )
+            raise Problem("upload-mismatch", detail, field="sha256")
+
+    def _hash(self, upload: Open, chunks_max: int) -> _Digest:
+        """Add the next stored chunks to an upload's digest. Chunks never change."""
+        place = upload.files.ledger_id, upload.keys
+        digest = self._digests[place] = self._digests.pop(place, _Digest())
+        if len(self._digests) > DIGESTS_KEPT_MAX:
+            del self._digests[next(iter(self._digests))]
+        for _ in range(chunks_max):
+            part = upload.files.part(upload.keys.chunk(digest.chunks))
+            if part is None:
+                break
+            if part.erased_by is not None:
+                raise _unknown(upload.keys.id)
+            digest.state.update(chunk_content(part.payload))
+            digest.chunks += 1
+        return digest
+
+    def _command(
+        self,
+        owner: Owner,
+        by: str,
+        stamp: Stamp,
+        documents: Sequence[tuple[str, bytes]],
+        conditions: tuple[Condition, ...] = (),
+    ) -> Transact:
+        salt, view = self._writer.stamps.salt, owner.view
+        system = tuple([Operation("put", ATTACHMENTS_TABLE, *each, salt()) for each in documents])
+        return Transact(
+            view.ledger,
+            *stamp,
+            by,
+            (),
+            conditions,
+            ledger_id=view.ledger_id,
+            table_ids=(owner.table_id,),
+            system=system,
+        )
+
+    def _is_resumable(self, owner: Owner, upload: StoredFile, begun_us: int) -> bool:
+        """Whether an upload has not ended, and has enough time left."""
+        age_s = (self._writer.stamps.now_us() - begun_us) / 1_000_000
+        return age_s < limits.UPLOAD_RESUMED_S_MAX and not _is_erased_since(owner, upload)
+
+    def _check_table(self, owner: Owner) -> None:
+        """Refuse at once what apply would refuse after the whole upload."""
+        name = owner.table_id.partition("@")[0]
+        table = owner.view.table(name)
+        if table is None or table.state != "active":
+            raise TableDropped(name)
+        if table.is_system:
+            raise Problem("rule-refused", f"table {name!r} is a system table, which only the cluster writes")
+        approvals = owner.store.table_rules(owner.view.ledger, name).approvals
+        if approvals is not None and any(rule.operation == "put" for rule in approvals.rules):
+            detail = (
+                f"table {name!r} requires approvals of each put, and signatures do not cover files: attach "
+                "the file to a document of another table, and have its SHA-256 approved here"
+            )
+            raise Problem("approval-required", detail)
+
+    def _check_write_once(self, owner: Owner) -> None:
+        table = owner.view.table(owner.table_id.partition("@")[0])
+        if table is None or table.write_once_seq is None:
+            return
+        if owner.view.get(table.name, owner.key) is not None:
+            detail = (
+                f"table {table.name!r} is write-once, and document {owner.key!r} was written before: commit "
+                "all files together with the data of a new document"
+            )
+            raise Problem("write-once", detail)
+
+
+def _present_content(owner: Owner) -> tuple[bytes, int]:
+    """The owner's newest content, and the block as of which it was read. Raises Problem."""
+    owner.store.check_identity(owner.view.ledger, owner.view.ledger_id)
+    view = owner.store.view(owner.view.ledger)
+    newest = view.history(owner.table_id, owner.key, None, 1)
+    if newest and newest[0].payload:
+        return newest[0].payload, view.seq
+    slug, what = "not-found", "does not exist"
+    if newest:
+        slug, what = ("gone", "was deleted") if newest[0].op == "delete" else ("erased", "was erased")
+    raise Problem(slug, f"document {owner.key!r} {what}: give `data` to write it together with its files")
+
+
+def _is_erased_since(owner: Owner, upload: StoredFile) -> bool:
+    """Whether the owner's newest revision was erased after an upload began, which ends that."""
+    newest = owner.view.history(owner.table_id, owner.key, None, 1)
+    return bool(newest) and (newest[0].erased_by or 0) > upload.begun_seq
+
+
+def _described(keys: FileKeys, record: UploadRecord, stored: list[str], begun_us: int) -> Upload:
+    known = set(stored)
+    missing = [number for number in range(record.chunks) if keys.chunk(number) not in known]
+    return Upload(
+        keys.id, CHUNK_SIZE_BYTES, missing, datetime_of(begun_us + limits.UPLOAD_LIFE_S * 1_000_000)
+    )
+
+
+def _unknown(upload_id: str) -> Problem:
+    detail = (
+        f"the principal has no upload {upload_id} for this document; it may have been aborted, have expired, "
+        "or have ended with the document's erasure"
+    )
+    return Problem("upload-unknown", detail)
+
+
+def _committed_before(upload: Open) -> Problem:
+    return Problem("upload-committed", f"another request has committed upload {upload.keys.id}")

@@ -1,0 +1,162 @@
+"""Erases the files of erased revisions, and uploads that were aborted or abandoned.
+
+The work follows from the stored erasures and uploads, so a new leader continues it. Apply refuses to erase a
+file that is committed meanwhile (storage/apply/attached.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass
+from typing import TypeVar
+
+import structlog
+
+from consensus.errors import NotLeader
+from consensus.replica import Replica
+from node import limits
+from node.ledger.committer import CommitError, Committer, Overloaded
+from node.ledger.own_ledgers import WRITTEN_BY
+from node.stamps import Stamps
+from stele.format.attachment import FileKeys
+from stele.format.system_tables import ATTACHMENTS_TABLE
+from storage.attachments import StoredFiles
+from storage.commands import Erase
+from storage.errors import LedgerUnknown
+from storage.outcomes import Refused
+from storage.store import Store
+
+SWEEP_POLL_S = 0.25
+"""How often a node looks for new erasures."""
+
+SWEEP_RETRY_S = 2.0
+ABANDONED_INTERVAL_S = 600.0
+"""How often the leader looks for abandoned uploads."""
+
+ERASURES_AT_ONCE = 256
+PARTS_AT_ONCE = 4
+"""Parts whose erasures are proposed together. Apply reads each, while other writes wait."""
+
+_WORK_S = 0.005
+_PAUSE_S = 0.01
+
+ENDED = "the file's document is erased, or its upload has ended"
+ABANDONED = "the upload was not committed in time"
+
+_log = structlog.get_logger("node.sweeping")
+
+T = TypeVar("T")
+
+
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """The items, with pauses for other tasks when they take long."""
+    until_s = time.perf_counter() + _WORK_S
+    for item in items:
+        yield item
+        if time.perf_counter() > until_s:
+            await asyncio.sleep(_PAUSE_S)
+            until_s = time.perf_counter() + _WORK_S
+
+
+@dataclass
+class _Swept:
+    """No erasure in a ledger's first `size` blocks has left files."""
+
+    size: int = 0
+    has_caught_up: bool = False
+
+
+class Sweeping:
+    """Background tasks. Only the leader erases."""
+
+    def __init__(self, store: Store, replica: Replica, committer: Committer, stamps: Stamps) -> None:
+        self._store = store
+        self._replica = replica
+        self._committer = committer
+        self._stamps = stamps
+        self._swept: dict[bytes, _Swept] = {}
+        """By ledger id. Followers keep up, too, so that a new leader has little to read."""
+
+    async def run(self) -> None:
+        while True:
+            ledgers = self._store.ledgers_with_files()
+            self._swept = {each.ledger_id: self._swept.get(each.ledger_id) or _Swept() for each in ledgers}
+            pause_s = SWEEP_POLL_S
+            for files in ledgers:
+                try:
+                    if await self._sweep(files):
+                        pause_s = min(pause_s, _PAUSE_S)
+                except (NotLeader, CommitError, LedgerUnknown) as error:
+                    _log.info("files not erased yet; retrying", ledger=files.ledger, reason=str(error))
+                    pause_s = SWEEP_RETRY_S
+            await asyncio.sleep(pause_s)
+
+    async def run_abandoned(self) -> None:
+        while True:
+            await asyncio.sleep(ABANDONED_INTERVAL_S)
+            if self._replica.is_leader:
+                await self.end_abandoned(self._stamps.now_us())
+
+    async def end_abandoned(self, now_us: int) -> None:
+        """Erase the records of uploads that have expired. `run` then erases their chunks."""
+        for files in self._store.ledgers_with_files():
+            try:
+                end_seq = self._store.seq_at(files.ledger, now_us - limits.UPLOAD_LIFE_S * 1_000_000) or 0
+                async for each in paced(files.all_files()):
+                    if each.has_record and each.committed_seq is None and each.begun_seq <= end_seq:
+                        await self._erase(files, [each.keys.record], ABANDONED)
+            except (NotLeader, CommitError, LedgerUnknown) as error:
+                _log.info("uploads not ended yet; retrying later", ledger=files.ledger, reason=str(error))
+
+    async def _sweep(self, files: StoredFiles) -> bool:
+        """Work off some erasures. Returns whether more may be waiting."""
+        swept = self._swept[files.ledger_id]
+        if swept.has_caught_up and files.erased_seq < swept.size:
+            return False
+        erasures = files.erasures(swept.size, ERASURES_AT_ONCE)
+        async for seq, erasure in paced(erasures):
+            async for file in paced(files.ended_by(seq, erasure)):
+                if file is not None and not await self._erase_file(files, file):
+                    return False
+            swept.size = seq + 1
+        swept.has_caught_up = len(erasures) < ERASURES_AT_ONCE
+        return not swept.has_caught_up
+
+    async def _erase_file(self, files: StoredFiles, file: FileKeys) -> bool:
+        """Returns whether nothing of the file was left to erase."""
+        left = files.parts_left(file)
+        if not left or not self._replica.is_leader:
+            return not left
+        for start in range(0, len(left), PARTS_AT_ONCE):
+            if not await self._erase(files, left[start : start + PARTS_AT_ONCE], ENDED):
+                return False
+        # A chunk may have been committed just before the erasure of the record.
+        return not files.parts_left(file)
+
+    async def _erase(self, files: StoredFiles, parts: list[str], reason: str) -> bool:
+        """Erase documents of a file. Returns False if a commit has come first. Raises CommitError."""
+        at = self._stamps.now_us()
+
+        async def erase(key: str) -> object:
+            tx = self._stamps.transaction_id(at)
+            command = Erase(
+                files.ledger,
+                ATTACHMENTS_TABLE,
+                key,
+                None,
+                reason,
+                tx,
+                at,
+                WRITTEN_BY,
+                ledger_id=files.ledger_id,
+            )
+            return await self._committer.submit(command)
+
+        for outcome in await asyncio.gather(*map(erase, parts)):
+            if isinstance(outcome, Refused) and outcome.reason != "already-erased":
+                if outcome.reason == "retained":
+                    return False
+                raise Overloaded(outcome.detail)
+        return True

@@ -1,0 +1,175 @@
+"""stele attachment …"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import App, Parameter
+
+from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, InputArgument, Session
+from stele.cli.context import Context, context_of
+from stele.cli.documents import read_data
+from stele.cli.exits import UsageError
+from stele.cli.progress import Bar, progress_bar
+from stele.client import File as AttachedFile
+from stele.client.uploads import OnProgress
+from stele.files import destination
+from stele.load.sources import STANDARD_INPUT
+
+COLUMNS = ("name", "size_bytes", "media_type", "version", "at", "id")
+
+attachment_app = App(name="attachment", help="Attach files to documents, list and download them.")
+
+
+@attachment_app.command(name="put")
+def put_attachment(
+    ledger: str,
+    table: str,
+    key: str,
+    /,
+    *paths: InputArgument,
+    name: str | None = None,
+    media_type: str | None = None,
+    data: InputArgument | None = None,
+    if_version: int | None = None,
+    if_absent: Flag = False,
+    idempotency_key: str | None = None,
+    context: Context = (),
+    session: Session = SESSION,
+) -> None:
+    """Attach files of up to 1 GiB each to a document, with one new revision.
+
+    After an interruption, the same command sends only what is missing.
+
+    Parameters
+    ----------
+    paths
+        The files; - is standard input.
+    name
+        The name of a single file; by default that in its path.
+    media_type
+        By default it follows from the name.
+    data
+        The content of the new revision: JSON, or @FILE. By default the document's present content.
+    if_version
+        Write only if the document is at this version.
+    if_absent
+        Write only if the document does not exist.
+    idempotency_key
+        A repeated command with the same key does not write again.
+    """
+    if not paths:
+        raise UsageError("give the files to attach")
+    if name is not None and len(paths) > 1:
+        raise UsageError("--name is for a single file")
+    if STANDARD_INPUT in paths and (name is None or data == STANDARD_INPUT):
+        raise UsageError("a file on standard input needs --name, and --data cannot come from there too")
+    files = [
+        AttachedFile(sys.stdin.buffer if each == STANDARD_INPUT else each, name, media_type) for each in paths
+    ]
+    document, recorded = None if data is None else read_data(data), context_of(context)
+    with session.open() as client, _progress("uploading") as progress:
+        attached = client.ledger(ledger).attach_many(
+            table,
+            key,
+            files,
+            data=document,
+            context=recorded,
+            if_version=if_version,
+            if_absent=if_absent,
+            idempotency_key=idempotency_key,
+            progress=progress,
+        )
+    session.printer().items(attached.attachments, COLUMNS)
+
+
+@attachment_app.command(name="get")
+def get_attachment(
+    ledger: str,
+    table: str,
+    key: str,
+    name: str,
+    /,
+    *,
+    output: Annotated[
+        InputArgument | None,
+        Parameter(name=["--output", "-o"], help="File to write; - is standard output. By default NAME."),
+    ] = None,
+    receipt: Path | None = None,
+    connection: Connection = CONNECTION,
+) -> None:
+    """Download a file. Nothing is written unless it has the size and SHA-256 of its manifest.
+
+    With a policy or key, the manifest is proved.
+
+    Parameters
+    ----------
+    name
+        The file's name, for the newest one of that name, or its id.
+    receipt
+        Also write a receipt to this file, as `stele attachment receipt` does.
+    """
+    if output is None and (Path(name).name != name or Path(name).exists()):
+        raise UsageError(f"{name} exists here or is no file's name: say with --output where to write")
+    target = sys.stdout.buffer if output == "-" else output or name
+    with connection.open(first_use=receipt is not None) as client, _progress("downloading") as progress:
+        if receipt is not None:
+            connection.trusted_key(client, ledger)
+        reached = client.ledger(ledger)
+        found = reached.download(table, key, name, target, progress=progress)
+        if receipt is not None:
+            text = reached.attachment_receipt(table, key, found)
+            with destination(str(receipt)) as out:
+                out.write(text)
+
+
+@attachment_app.command(name="list")
+def list_attachments(
+    ledger: str, table: str, key: str, /, *, superseded: Flag = False, session: Session = SESSION
+) -> None:
+    """List the files of a document. With a policy or key, each is proved, but not that none is missing.
+
+    Parameters
+    ----------
+    superseded
+        Also list files whose name a later one has.
+    """
+    with session.open() as client:
+        found = client.ledger(ledger).attachments(table, key, superseded=superseded)
+    session.printer().items(found, COLUMNS)
+
+
+@attachment_app.command(name="receipt")
+def attachment_receipt(
+    ledger: str, table: str, key: str, name: str, /, *, file: File = None, connection: Connection = CONNECTION
+) -> None:
+    """Get and check the receipt of a file, for `stele verify RECEIPT --attachment FILE`.
+
+    Parameters
+    ----------
+    name
+        The file's name, for the newest one of that name, or its id.
+    """
+    with connection.open(first_use=True) as client:
+        connection.trusted_key(client, ledger)
+        text = client.ledger(ledger).attachment_receipt(table, key, name)
+    with destination(file) as out:
+        out.write(text)
+
+
+@contextmanager
+def _progress(title: str) -> Iterator[OnProgress]:
+    """A callback that shows a bar from its first call on, when the size is known."""
+    bar: Bar | None = None
+    with ExitStack() as stack:
+
+        def update(done_bytes: int, total_bytes: int) -> None:
+            nonlocal bar
+            bar = bar or stack.enter_context(progress_bar(title, "KiB", total=total_bytes))
+            bar.update(done_bytes >> 10, completed=done_bytes)
+
+        yield update

@@ -1,0 +1,143 @@
+"""The documents of a file in the system table `_stele_attachments`.
+
+    u.OWNER.ID          the upload: the members of the manifest, and `principal`
+    c.OWNER.ID.NUMBER   a chunk: {"data": base64}; NUMBER has four digits
+    m.OWNER.ID          the manifest, in a block whose first revision is the owner's
+
+OWNER is the number of the owning table, a dot, and the SHA-256 of the owning document's key. ID is random.
+Keys outlast an erasure, so they tell nothing of the file but its number of chunks.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from binascii import a2b_base64, b2a_base64
+from typing import Final, NamedTuple
+
+import msgspec
+
+from stele.format.canonical import canonicalize
+from stele.format.errors import InvalidName
+
+FILE_SIZE_BYTES_MAX: Final = 1 << 30
+CHUNK_SIZE_BYTES: Final = 512 << 10
+"""Each chunk but the last has this size."""
+
+FILE_NAME_SIZE_BYTES_MAX: Final = 255
+MEDIA_TYPE_LENGTH_MAX: Final = 255
+FILES_PER_COMMIT_MAX: Final = 100
+
+MEDIA_TYPE_DEFAULT: Final = "application/octet-stream"
+ID_PATTERN: Final = "[0-9a-f]{32}"
+RECORDS_PREFIX: Final = "u."
+
+_NAME_RULE = (
+    f"1 to {FILE_NAME_SIZE_BYTES_MAX} bytes of UTF-8 without control characters, '/' or '\\', "
+    "and not '.' or '..'"
+)
+_name_forbids = re.compile("[\x00-\x1f/\\\\\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]").search
+_WORD = "[A-Za-z0-9][A-Za-z0-9!#$&^_.+-]*"
+_is_media_type = re.compile(f"{_WORD}/{_WORD}(; ?{_WORD}={_WORD})*").fullmatch
+_part_of = re.compile(rf"[ucm]\.([0-9]+\.[0-9a-f]{{64}})\.({ID_PATTERN})(\.[0-9]{{4}})?").fullmatch
+_CHUNK_START, _CHUNK_END = b'{"data":"', b'"}'
+
+
+class Manifest(msgspec.Struct, frozen=True):
+    """A file and its owner: the document `key` in the table with the id `table`."""
+
+    name: str
+    media_type: str
+    size_bytes: int
+    sha256: str
+    table: str
+    key: str
+
+    @property
+    def chunks(self) -> int:
+        return -(-self.size_bytes // CHUNK_SIZE_BYTES)
+
+    def chunk_size_bytes(self, number: int) -> int:
+        return min(CHUNK_SIZE_BYTES, self.size_bytes - number * CHUNK_SIZE_BYTES)
+
+    def payload(self) -> bytes:
+        return canonicalize(msgspec.structs.asdict(self))
+
+
+class UploadRecord(Manifest, frozen=True):
+    """The file that `principal` has begun to upload."""
+
+    principal: str
+
+    @property
+    def manifest(self) -> Manifest:
+        return Manifest(*msgspec.structs.astuple(self)[:-1])
+
+
+decode_manifest = msgspec.json.Decoder(Manifest).decode
+decode_record = msgspec.json.Decoder(UploadRecord).decode
+
+
+class FileKeys(NamedTuple):
+    """The keys of one file's documents. `owner` is from `owner_part`."""
+
+    owner: str
+    id: str
+
+    @classmethod
+    def of(cls, key: str) -> FileKeys | None:
+        """The file that a document belongs to; None if its key has another form."""
+        found = _part_of(key)
+        return None if found is None else cls(found[1], found[2])
+
+    @property
+    def record(self) -> str:
+        return f"{RECORDS_PREFIX}{self.owner}.{self.id}"
+
+    @property
+    def manifest(self) -> str:
+        return f"m.{self.owner}.{self.id}"
+
+    @property
+    def chunks_prefix(self) -> str:
+        return f"c.{self.owner}.{self.id}."
+
+    def chunk(self, number: int) -> str:
+        return f"{self.chunks_prefix}{number:04}"
+
+    @property
+    def table_number(self) -> int:
+        """The number of the owner's table."""
+        return int(self.owner.partition(".")[0])
+
+
+def owner_part(table_number: int, key: str) -> str:
+    """The part of keys that names the owner. Its length is bounded, so every document can have files."""
+    return f"{table_number}.{hashlib.sha256(key.encode()).hexdigest()}"
+
+
+def chunk_payload(content: bytes) -> bytes:
+    """The canonical document of a chunk."""
+    return _CHUNK_START + b2a_base64(content, newline=False) + _CHUNK_END
+
+
+def chunk_content(payload: bytes) -> bytes:
+    """The inverse of `chunk_payload`."""
+    return a2b_base64(memoryview(payload)[len(_CHUNK_START) : -len(_CHUNK_END)])
+
+
+def check_file_name(name: str) -> str:
+    """Return `name` if it is a valid name of a file; raise InvalidName otherwise."""
+    if bad := _name_forbids(name):
+        raise InvalidName("name", _NAME_RULE, f"holds U+{ord(bad.group()):04X} at character {bad.start()}")
+    if name in ("", ".", "..") or len(name.encode()) > FILE_NAME_SIZE_BYTES_MAX:
+        raise InvalidName("name", _NAME_RULE, f"is {name[:40]!r} ({len(name.encode())} bytes)")
+    return name
+
+
+def check_media_type(media_type: str) -> str:
+    """Return `media_type` if it is valid (RFC 6838, section 4.2); raise InvalidName otherwise."""
+    if len(media_type) > MEDIA_TYPE_LENGTH_MAX or not _is_media_type(media_type):
+        rule = f"a type such as application/pdf, of up to {MEDIA_TYPE_LENGTH_MAX} characters"
+        raise InvalidName("media_type", rule, f"is {media_type[:40]!a}")
+    return media_type

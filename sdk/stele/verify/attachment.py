@@ -1,0 +1,38 @@
+"""The files that a verified block proves (stele.format.attachment)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from stele.format.attachment import FileKeys, Manifest, owner_part
+from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.verify import shape
+from stele.verify.errors import Mismatch
+from stele.verify.proof_shape import ShownBlock
+
+
+class ProvedFile(NamedTuple):
+    """A file that was committed with this version of the document that its manifest names."""
+
+    id: str
+    manifest: Manifest
+    version: int
+
+
+def files_in(block: ShownBlock) -> list[ProvedFile]:
+    """The files whose manifests a block shows. The block must be verified. Raises VerificationError."""
+    found = []
+    for revision in block.revisions:
+        leaf, owner = revision.leaf, block.revisions[0].leaf
+        keys = FileKeys.of(leaf.key) if leaf.table.partition("@")[0] == ATTACHMENTS_TABLE else None
+        if keys is None or keys.manifest != leaf.key or not isinstance(revision.data, dict):
+            continue
+        manifest = shape.convert(revision.data, Manifest, "manifest")
+        is_named = keys.owner == owner_part(keys.table_number, owner.key)
+        is_named = is_named and owner.table.endswith(f"@{keys.table_number}")
+        if (manifest.table, manifest.key, "put") != (owner.table, owner.key, owner.op) or not is_named:
+            raise Mismatch(
+                "the file's owner", expected=(owner.table, owner.key), found=(manifest.table, manifest.key)
+            )
+        found.append(ProvedFile(keys.id, manifest, owner.version))
+    return found

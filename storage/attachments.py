@@ -1,0 +1,169 @@
+"""Reads the files of a ledger's documents (stele.format.attachment), as of now."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from stele.format.attachment import RECORDS_PREFIX, FileKeys, owner_part
+from stele.format.system_tables import ATTACHMENTS_TABLE
+from storage import keys, rows
+from storage.disk import Disk
+from storage.errors import InvariantBroken
+from storage.ledger_state import LedgerState, TableState
+
+UPLOADS_AT_ONCE = 64
+_LIVE = rows.OP_NUMBERS["put"]
+
+
+class StoredFile(NamedTuple):
+    """An upload, which may be committed, with the blocks of its record and its manifest."""
+
+    keys: FileKeys
+    begun_seq: int
+    has_record: bool
+    """False once the record is erased, which ends an unfinished upload."""
+    committed_seq: int | None
+
+
+def owner_row_key(ledger_number: int, table_number: int, key: str, seq: int) -> bytes:
+    """The row of the revision that owns the files committed in block `seq`."""
+    stem = keys.revisions_of_table(ledger_number, table_number) + key.encode() + b"\0"
+    return stem + keys.revision_suffix(seq, 0)
+
+
+def files_table(state: LedgerState) -> TableState | None:
+    """The system table of files, if the ledger has it."""
+    table = state.tables.get(ATTACHMENTS_TABLE)
+    return table if table is not None and table.entry.system else None
+
+
+class StoredFiles:
+    """The files of one ledger. Its methods raise `LedgerUnknown` once the ledger is deleted."""
+
+    def __init__(self, disk: Disk, state: LedgerState, table: TableState) -> None:
+        self._disk = disk
+        self._state = state
+        self._table = table
+        self.ledger = state.name
+        self.ledger_id = state.row.id
+
+    @property
+    def erased_seq(self) -> int:
+        """The ledger's newest erasure since the node has started; -1 without one."""
+        return self._state.erased_seq
+
+    def file(self, file: FileKeys) -> StoredFile | None:
+        record = self._current(file.record)
+        return None if record is None else self._stored(file, record)
+
+    def files_of(self, table_number: int, key: str) -> Iterator[StoredFile]:
+        """All uploads for a document, erased ones too. The caller may wait between two of them."""
+        return self._files(f"{RECORDS_PREFIX}{owner_part(table_number, key)}.")
+
+    def all_files(self) -> Iterator[StoredFile]:
+        """As `files_of`, for all documents."""
+        return self._files(RECORDS_PREFIX)
+
+    def part(self, key: str) -> rows.RevisionRow | None:
+        """The only revision of a record, chunk or manifest, which may be erased."""
+        current = self._current(key)
+        if current is None:
+            return None
+        stem = self._table.revisions_prefix + key.encode() + b"\0"
+        return self._revision(stem + keys.revision_suffix(current.seq, current.leaf_index))
+
+    def owner(self, file: FileKeys, key: str, committed_seq: int) -> rows.RevisionRow:
+        """The revision of document `key` that owns a committed file."""
+        return self._revision(owner_row_key(self._state.number, file.table_number, key, committed_seq))
+
+    def chunks(self, file: FileKeys) -> list[str]:
+        """The keys of the chunks that are stored and not erased."""
+        return [key for key, current in self._scan(file.chunks_prefix) if current.op == _LIVE]
+
+    def parts_left(self, file: FileKeys) -> list[str]:
+        """The keys of a file's documents that are not erased, in the order in which they can be."""
+
+        def left(key: str) -> list[str]:
+            current = self._current(key)
+            return [key] if current is not None and current.op == _LIVE else []
+
+        return left(file.record) + self.chunks(file) + left(file.manifest)
+
+    def erasures(self, from_seq: int, limit: int) -> list[tuple[int, rows.ErasureRow]]:
+        """The ledger's erasures from a block on, each with its block."""
+        self._state.check_not_deleted()
+        number = self._state.number
+        found = self._disk.scan(keys.erasure(number, from_seq), keys.end_of(keys.of_ledger(b"E", number)))
+        return [(rows.U64.unpack(key[-8:])[0], rows.decode_erasure(row)) for key, row in islice(found, limit)]
+
+    def ended_by(self, seq: int, erasure: rows.ErasureRow) -> Iterator[FileKeys | None]:
+        """The files that must be gone after the erasure in block `seq`; None for each that stays.
+
+        These are the files of the document's revisions that are erased by then, and its unfinished uploads
+        if the newest revision is. The erasure of an upload's record ends that upload.
+        """
+        if erasure.table == self._table.number:
+            named = FileKeys.of(erasure.key)
+            yield named if named is not None and named.record == erasure.key else None
+            return
+        for each in self.files_of(erasure.table, erasure.key):
+            if each.begun_seq > seq:
+                yield None
+            elif each.committed_seq is None:
+                yield each.keys if self._was_erased(erasure.table, erasure.key, seq) else None
+            else:
+                erased_by = self.owner(each.keys, erasure.key, each.committed_seq).erased_by
+                yield each.keys if erased_by is not None and erased_by <= seq else None
+
+    def cleared_at(self, file: FileKeys) -> int | None:
+        """When the last part of a file left this node's files, in microseconds; None if none has yet."""
+        if self.parts_left(file):
+            return None
+        for pending in self._state.erasures.values():
+            if pending.table == self._table.number and FileKeys.of(pending.key) == file:
+                return None
+        last_chunk = [key for key, _ in self._scan(file.chunks_prefix)][-1:]
+        parts = map(self.part, (file.record, *last_chunk, file.manifest))
+        seq = max(each.erased_by or 0 for each in parts if each is not None)
+        return self.erasures(seq, 1)[0][1].completed_at
+
+    def _was_erased(self, table_number: int, key: str, seq: int) -> bool:
+        """Whether a document's newest revision was erased as of block `seq`."""
+        stem = keys.revisions_of_table(self._state.number, table_number) + key.encode() + b"\0"
+        found = self._disk.cursor(keys.end_of(stem)).seek(stem + keys.revision_suffix(seq, 0))
+        erased_by = None if found is None else rows.decode_revision(found[1]).erased_by
+        return erased_by is not None and erased_by <= seq
+
+    def _files(self, prefix: str) -> Iterator[StoredFile]:
+        after = ""
+        while page := list(islice(self._scan(prefix, after), UPLOADS_AT_ONCE)):
+            for after, record in page:
+                if (file := FileKeys.of(after)) is not None:
+                    yield self._stored(file, record)
+
+    def _stored(self, file: FileKeys, record: rows.Current) -> StoredFile:
+        manifest = self._current(file.manifest)
+        return StoredFile(file, record.seq, record.op == _LIVE, None if manifest is None else manifest.seq)
+
+    def _scan(self, prefix: str, after: str = "") -> Iterator[tuple[str, rows.Current]]:
+        self._state.check_not_deleted()
+        base = self._table.current_prefix
+        start = base + (after.encode() + b"\0" if after else prefix.encode())
+        for key, row in self._disk.scan(start, keys.end_of(base + prefix.encode())):
+            yield key[len(base) :].decode(), rows.decode_current(row)
+
+    def _current(self, key: str) -> rows.Current | None:
+        self._state.check_not_deleted()
+        row = self._disk.get(self._table.current_prefix + key.encode())
+        return None if row is None else rows.decode_current(row)
+
+    def _revision(self, row_key: bytes) -> rows.RevisionRow:
+        self._state.check_not_deleted()
+        row = self._disk.get(row_key)
+        if row is None:
+            raise InvariantBroken(
+                f"ledger {self._state.number}: a revision of a file or its owner is missing"
+            )
+        return rows.decode_revision(row)
