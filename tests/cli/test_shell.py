@@ -202,3 +202,20 @@ def test_texts_in_a_script_keep_their_line_ends(stele: Stele, cars: str, tmp_pat
     file = tmp_path / "script.sql"
     file.write_bytes(b"-- first\r\\timing\r\nBEGIN WORK;\r\nSELECT VALUE 'a\r\nb\rc';\r\nCOMMIT;\r\n")
     assert stele("shell", cars, "--file", file, "-o", "json").json == ["a\r\nb\rc"]
+
+
+def test_the_words_of_other_shells(stele: Stele, cars: str, tmp_path: Path) -> None:
+    script = tmp_path / "script.sql"
+
+    def run(text: str) -> str:
+        script.write_text(text)
+        finished = stele("shell", cars, "--file", script, "--output", "csv")
+        assert finished.code == 0, finished.err
+        return finished.out
+
+    assert run("help\n") == run("HELP;") == run("\\?") == run("\\help") != ""
+    assert run("\\dt") == run("\\dt;") == run("\\d") == run("\\tables") != ""
+    assert run("exit\nnonsense;") == run("\\q\nnonsense;") == ""
+    assert run("BEGIN; DELETE FROM t; ABORT;\nSELECT COUNT(*) AS\nhelp\nFROM t").endswith("help\n2\n")
+    assert is_complete("help")
+    assert not is_complete("SELECT\nhelp")

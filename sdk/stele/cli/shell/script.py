@@ -1,15 +1,18 @@
 """Split lines into steps.
 
-Statements end with a semicolon, commands begin with a backslash.
+Statements end with a semicolon, commands begin with a backslash. Three commands also work without one.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stele.cli.exits import InputError
 from stele.query.syntax.tokens import TEXT_SIZE_MAX, spans
+
+_bare_command = re.compile(r"\s*(help|quit|exit)\s*;?\s*", re.IGNORECASE).fullmatch
 
 
 class Step(NamedTuple):
@@ -38,6 +41,9 @@ def steps_of(lines: Iterable[str]) -> Iterator[Step]:
             if line.lstrip().startswith("\\"):
                 yield Step(line.strip(), number)
                 continue
+            if bare := _bare_command(line):
+                yield Step(f"\\{bare[1].lower()}", number)
+                continue
         waiting += line
         if ";" in line:
             while (end := _end_of_statement(waiting)) is not None:
@@ -54,7 +60,7 @@ def steps_of(lines: Iterable[str]) -> Iterator[Step]:
 def is_complete(text: str) -> bool:
     """Whether the input is complete and can be run."""
     begin = text.strip()
-    if not begin or begin.startswith("\\"):
+    if not begin or begin.startswith("\\") or _bare_command(begin):
         return True
     *_, last = ["", *(text[start:end] for kind, start, end in spans(text) if kind != "space")]
     return last in ("", ";")

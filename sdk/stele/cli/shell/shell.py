@@ -28,6 +28,9 @@ SAMPLE_DOCUMENTS = 100
 """Documents that `\\d` reads to find their fields."""
 
 _CHANGE_TABLES = ("CREATE", "DROP", "UNDROP")
+_ALIASES = {"?": "help", "h": "help", "dt": "tables", "q": "quit", "exit": "quit"}
+"""The names of commands in psql and other shells."""
+
 _STATEMENT = "[STATEMENT]"
 """The whole rest of the line is one argument of a command with these words."""
 
@@ -91,7 +94,7 @@ class Shell:
                 "table | json | csv | raw-csv", "choose how answers are shown", self._set_format
             ),
             "quit": Command("", "leave, as Ctrl-D does", self._leave),
-            "tables": Command("", "list the tables", self._list_tables),
+            "tables": Command("", "list the tables, as \\dt does", self._list_tables),
             "timing": Command("", "show how long each query takes, or stop that", self._toggle_timing),
             "verify": Command("[TABLE] KEY", "verify a document, and show it", self._verify),
         }
@@ -105,7 +108,7 @@ class Shell:
         if word in ("BEGIN", "START"):
             _check_alone(step.text, word)
             self._begin()
-        elif word in ("COMMIT", "ROLLBACK"):
+        elif word in ("COMMIT", "ROLLBACK", "ABORT"):
             _check_alone(step.text, word)
             self._end(commits=word == "COMMIT")
         else:
@@ -116,6 +119,8 @@ class Shell:
 
     def _command(self, text: str) -> None:
         name, _, rest = text[1:].partition(" ")
+        name = name.removesuffix(";")
+        name = "tables" if name == "d" and not rest else _ALIASES.get(name, name)
         command = self.commands.get(name)
         if command is None:
             raise UsageError(f"there is no command \\{name}; \\help lists them")
@@ -229,7 +234,7 @@ class Shell:
 
     def _help(self) -> None:
         sys.stdout.write("A statement ends with a semicolon: SELECT * FROM …;\n")
-        sys.stdout.write("BEGIN; opens a transaction, and COMMIT; or ROLLBACK; ends it.\n\n")
+        sys.stdout.write("BEGIN; opens a transaction, and COMMIT; ROLLBACK; or ABORT; ends it.\n\n")
         for name, command in self.commands.items():
             sys.stdout.write(f"  \\{name} {command.words}".ljust(32) + command.does + "\n")
 
@@ -286,7 +291,7 @@ class Shell:
 
 
 def _check_alone(statement: str, word: str) -> None:
-    """Raise UsageError if BEGIN, COMMIT or ROLLBACK has options, or lacks its semicolon."""
+    """Raise UsageError if BEGIN, COMMIT, ROLLBACK or ABORT has options, or lacks its semicolon."""
     _, *rest = [statement[start:end] for kind, start, end in spans(statement) if kind != "space"]
     if rest and rest[0].upper() in ("TRANSACTION", "WORK"):
         rest = rest[1:]
