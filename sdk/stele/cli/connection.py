@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -14,14 +15,14 @@ from cyclopts import Parameter, Token
 
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.output import Format, Printer
+from stele.cli.token_file import TokenFile
 from stele.client import BlockingClient, CheckpointFile, Client, TrustPolicy
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.memory import state_path
 from stele.client.route import is_downgrade
-from stele.files import NotPrivate, read_private
 from stele.load.sources import read_exact
 from stele.pem import openssl_file
-from stele.text import NotText, restored
+from stele.text import NotText
 from stele.verify.errors import VerificationError
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.note import ED25519, VerifierKey
@@ -32,8 +33,6 @@ File = Annotated[
     str | None,
     Parameter(name=["--output", "-o"], help="File to write, atomically. By default standard output."),
 ]
-
-_TOKEN_FILE_SIZE_BYTES_MAX = 1024
 
 ENDPOINTS_DEFAULT = "http://127.0.0.1:7400"
 
@@ -73,7 +72,7 @@ class Connection:
     """A trust policy (C2SP tlog-policy): the log's key, and the required cosigners."""
 
     token_file: Annotated[Path | None, Parameter(env_var="STELE_TOKEN_FILE")] = None
-    """A file with an API token, readable only by its owner. STELE_TOKEN may hold the token itself."""
+    """A file with an API or sign-in token, readable only by its owner. STELE_TOKEN may hold the token."""
 
     ca_file: Annotated[Path | None, Parameter(env_var="STELE_CA_FILE")] = None
     """PEM file of the authority that certifies the nodes. By default, this machine's authorities."""
@@ -112,19 +111,16 @@ class Connection:
         """The arguments of a client that do not depend on the command."""
         return {"token": self.token(), "tls": self.tls(), "timeout_s": self.timeout_s, "typed": False}
 
-    def token(self) -> str | None:
-        """The API token.
+    def token(self) -> str | TokenFile | None:
+        """The token, or its file, which is read again for each request.
 
-        Not an option, because other users can see those. Raises InputError.
+        Not an option, because other users can see those. Raises InputError and Invalid.
         """
-        if self.token_file is None:
-            return os.environ.get("STELE_TOKEN") or None
-        try:
-            return restored(read_private(self.token_file, _TOKEN_FILE_SIZE_BYTES_MAX))
-        except NotPrivate as error:
-            raise InputError(str(error)) from error
-        except NotText as error:
-            raise InputError(f"{self.token_file}: {error}") from error
+        return self._token_file or os.environ.get("STELE_TOKEN") or None
+
+    @cached_property
+    def _token_file(self) -> TokenFile | None:
+        return None if self.token_file is None else TokenFile(self.token_file)
 
     def tls(self) -> ssl.SSLContext | None:
         """The TLS settings; None for the defaults. Raises InputError."""

@@ -18,6 +18,7 @@ from rich.table import Table
 from rich.text import Text
 
 from stele.cli.connection import CONNECTION, Connection
+from stele.cli.keyboard import on_key
 from stele.cli.member_addresses import with_reachable_addresses
 from stele.client import Client, ClusterStatus, Forbidden, SteleError
 from stele.wire.cluster import MemberStatus
@@ -83,7 +84,7 @@ def top(
     rounds: Annotated[int | None, Parameter(validator=Number(gte=1))] = None,
     connection: Connection = CONNECTION,
 ) -> None:
-    """Show nodes by zone, their throughput and their alarms, until Ctrl-C.
+    """Show nodes by zone, their throughput and their alarms, until q or Ctrl-C.
 
     With access control, it needs the role auditor on the cluster.
 
@@ -94,7 +95,15 @@ def top(
     rounds
         End after this many updates; by default never.
     """
-    asyncio.run(_show(connection, interval_s, rounds))
+    asyncio.run(_show_until_quit(connection, interval_s, rounds))
+
+
+async def _show_until_quit(connection: Connection, interval_s: float, rounds: int | None) -> None:
+    showing = asyncio.create_task(_show(connection, interval_s, rounds))
+    with on_key(b"qQ", showing.cancel):
+        await asyncio.wait([showing])
+    if not showing.cancelled():
+        showing.result()
 
 
 async def _show(connection: Connection, interval_s: float, rounds: int | None) -> None:

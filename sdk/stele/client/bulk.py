@@ -243,6 +243,7 @@ class BulkLoad:
             headers={"Content-Type": "application/x-ndjson", "Stele-First-Line": str(before)},
             idempotency_key=self._key,
         )
+        response = None
         try:
             async with asyncio.timeout(STALL_TIMEOUT_S) as self._deadline:
                 async with self._transport.open(request, body=self._lines()) as response:
@@ -253,7 +254,8 @@ class BulkLoad:
         except (retry.RetryLater, SteleError, *retry.CONNECTION_ERRORS) as error:
             if self._source_error is not None:
                 raise self._source_error from None
-            if self._next == before or not retry.passes(error):
+            has_outlived_token = response is not None and self._transport.may_renew(error)
+            if not has_outlived_token and (self._next == before or not retry.passes(error)):
                 raise
             _logger.info("resuming the load at line %d over a new connection: %r", self._next, error)
             return False

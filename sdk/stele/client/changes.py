@@ -106,7 +106,10 @@ class Changes(LedgerBase):
                         event[name] = value
                         continue
                     if event.get("event") == "problem":
-                        raise error_of(parse_problem(0, event["data"].encode(), ""))
+                        ended = error_of(parse_problem(0, event["data"].encode(), ""))
+                        if self._transport.may_renew(ended):
+                            raise ConnectionResetError("the token of the stream has ended") from ended
+                        raise ended
                     yield event
                     event = {}
                 raise ConnectionResetError("the stream ended")

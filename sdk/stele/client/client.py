@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import Literal
 
 from stele.client.access_control import AccessControl
+from stele.client.credentials import TokenSource, checked_token
 from stele.client.database_copy import DatabaseCopy, open_copy
 from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, LedgerReplaced, NotFound
@@ -20,7 +21,6 @@ from stele.client.memory import CheckpointMemory, InProcessMemory
 from stele.client.succession import follow_keys
 from stele.client.transport import Request, Transport, path_segment
 from stele.client.trust import TrustPolicy, is_key_of
-from stele.format.api_token import key_id_of
 from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
 from stele.wire.cluster import ClusterKeys, ClusterStatus, DatabaseFile, MemberInfo, Readiness, Transferred
@@ -36,9 +36,11 @@ class Client(AccessControl):
     reads are verified. `memory`: stores the newest checkpoints seen, by default in the process. `timeout_s`:
     the deadline of a call including retries; streams have their own. `only_these`: send requests only to the
     given endpoints, not to nodes learned from the cluster; an endpoint may still forward them to the leader.
-    `token`: an API token, for a cluster with access control. `tls`: for a private certificate authority or a
-    client certificate: `ssl.create_default_context(cafile="ca.pem")`. `typed`: return declared
-    decimals and times as Decimal, date and datetime, and not as their stored texts.
+    `token`: an API or sign-in token, for a cluster with access control; or a function, plain or async, that
+    returns the current one. It is called before each request, so it should keep a token until shortly before
+    its expiry. `tls`: for a private certificate authority or a client certificate:
+    `ssl.create_default_context(cafile="ca.pem")`. `typed`: return declared decimals and times as Decimal,
+    date and datetime, and not as their stored texts.
 
         async with Client(["http://127.0.0.1:7400"], trust=TrustPolicy(key)) as client:
             document = await client.ledger("cars").get("default", "VIN-1")
@@ -48,7 +50,7 @@ class Client(AccessControl):
         self,
         endpoints: str | Sequence[str],
         *,
-        token: str | None = None,
+        token: str | TokenSource | None = None,
         tls: ssl.SSLContext | None = None,
         trust: TrustPolicy | Policy | None = None,
         memory: CheckpointMemory | None = None,
@@ -58,10 +60,11 @@ class Client(AccessControl):
         typed: bool = True,
     ) -> None:
         addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-        if token is not None:
-            headers = {**(headers or {}), "Authorization": f"Bearer {_checked_token(token)}"}
+        source = token if callable(token) else None
+        if token is not None and source is None:
+            headers = {**(headers or {}), "Authorization": f"Bearer {checked_token(token)}"}
         self._transport = Transport(
-            addresses, timeout_s=timeout_s, headers=headers, tls=tls, learns=not only_these
+            addresses, timeout_s=timeout_s, headers=headers, tls=tls, learns=not only_these, token=source
         )
         self._trust = None if trust is None else TrustPolicy.of(trust)
         self._memory = memory if memory is not None else InProcessMemory()
@@ -224,14 +227,6 @@ class Client(AccessControl):
         body = {} if target is None else {"target": target}
         request = Request("POST", "/v1/cluster/transfer", body=encode_json(body), repeat=False)
         return (await self._transport.call(request)).decode(Transferred).leader
-
-
-def _checked_token(token: str) -> str:
-    """Raises Invalid, without quoting the text, which may contain a secret."""
-    token = token.strip()
-    if key_id_of(token) is None:
-        raise Invalid("the token is no API token: expected stele_, 16 hex digits, _ and 64 hex digits")
-    return token
 
 
 def _member_path(member_id: str) -> str:

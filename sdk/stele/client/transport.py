@@ -22,11 +22,13 @@ from yarl import URL
 from stele.client import retry
 from stele.client.answer import Answer, read_body
 from stele.client.connections import Connections, sent_once
+from stele.client.credentials import TokenSource, current_token
 from stele.client.errors import (
     Invalid,
     OutcomeUnknown,
     ServerFailed,
     SteleError,
+    Unauthenticated,
     Unavailable,
     error_of,
     parse_problem,
@@ -50,6 +52,8 @@ _ELSEWHERE = (
     "not-caught-up",
     "stream-limit",
     "log-key-missing",
+    "provider-unreachable",
+    "read-log-failed",
 )
 """Problems of one node that another node may not have."""
 
@@ -193,8 +197,13 @@ class Transport:
         headers: Mapping[str, str] | None,
         tls: ssl.SSLContext | None = None,
         learns: bool = True,
+        token: TokenSource | None = None,
     ) -> None:
-        """`learns`: also use nodes that the cluster names, and prefer the leader."""
+        """`learns`: also use nodes that the cluster names, and prefer the leader.
+
+        `token` is called before each request.
+        """
+        self._token = token
         self.route = Route(endpoints, learns=learns)
         self.timeout_s = timeout_s
         self._connections = Connections(headers, tls)
@@ -312,6 +321,9 @@ class Transport:
 
     async def _response(self, request: Request, body: AsyncIterator[bytes] | None) -> aiohttp.ClientResponse:
         """As `open`; the caller must close the response."""
+        if self._token is not None:
+            token = await current_token(self._token)
+            self._watched().session.headers["Authorization"] = f"Bearer {token}"  # Also for its probes.
         refusal: Exception | None = None
         tls_failure: aiohttp.ClientSSLError | None = None
         for url in self.route.order(time.monotonic(), leader_last=request.leader_last):
@@ -374,6 +386,10 @@ class Transport:
         """Context manager: `patience` expires if the sender of `response` hangs."""
         url = self._sender(response)
         return nullcontext() if url is None else self._watched().over(url, patience)
+
+    def may_renew(self, error: BaseException) -> bool:
+        """Whether a stream that `error` has ended can resume, because the next request gets a new token."""
+        return self._token is not None and isinstance(error, Unauthenticated)
 
     def broke_off(self, response: aiohttp.ClientResponse) -> None:
         """Record that the sender of `response` stopped.
