@@ -115,7 +115,7 @@ class _File:
 
     def _open(self) -> None:
         # Without O_NONBLOCK, opening a named pipe would wait for a reader.
-        self._descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o640)
+        self._descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o600)
         os.set_blocking(self._descriptor, True)
         self._opened = os.fstat(self._descriptor)
         self._is_within_line = False

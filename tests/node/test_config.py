@@ -177,6 +177,20 @@ def steled(*arguments: str) -> int:
     return exited.value.code
 
 
+def test_the_tables_of_the_log_of_reads_come_from_every_source(tmp_path, monkeypatch, served) -> None:
+    file = tmp_path / "steled.toml"
+    file.write_text(
+        'node_id = "n0"\ndata_dir = "d"\nlog_key_file = "k"\ninsecure = true\n'
+        'read_log_file = "r"\nread_log_tables = ["a/b", "c/*"]\n'
+    )
+    serve = "serve", "--config", str(file)
+    assert steled(*serve) == 0
+    monkeypatch.setenv("STELED_READ_LOG_TABLES", "d/e */f")
+    assert steled(*serve) == 0
+    assert steled(*serve, "--read-log-tables", "g/h", "--read-log-tables", "*/*") == 0
+    assert [each.read_log_tables for each in served] == [("a/b", "c/*"), ("d/e", "*/f"), ("g/h", "*/*")]
+
+
 def test_flag_beats_environment_beats_file_beats_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, served: list[Config]
 ) -> None:
