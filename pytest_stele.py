@@ -16,8 +16,9 @@ import sys
 import tempfile
 import time
 import uuid
-from collections.abc import AsyncIterator, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from importlib.util import find_spec
 from pathlib import Path
@@ -34,17 +35,51 @@ else:
     _async_fixture = pytest.fixture
 
 _HOST = "127.0.0.1"
+_LOG_FILE = "steled.log"
 _START_TIMEOUT_S = 60.0
 _START_POLL_S = 0.02
 _LOG_SHOWN_CHARACTERS = 4_000
 _PR_SET_PDEATHSIG = 1
 
 
+@dataclass(frozen=True)
+class Cluster:
+    """Running nodes on the loopback. Each list has an item for each node."""
+
+    endpoints: list[str]
+    folders: list[Path]
+    """Each is a node's working directory, with all its files."""
+    token: str | None = field(repr=False)
+    """An administrator's API token; None without access control."""
+
+    @property
+    def data_dirs(self) -> list[Path]:
+        return [each / "data" for each in self.folders]
+
+    @property
+    def log_files(self) -> list[Path]:
+        return [each / _LOG_FILE for each in self.folders]
+
+
 @pytest.fixture(scope="session")
-def stele_endpoint() -> Iterator[str]:
+def stele_start() -> Iterator[Callable[..., Cluster]]:
+    """A function `(nodes=1, **settings)` that starts a Cluster with these settings of `steled serve`.
+
+    The nodes run until the end of the session, when their data is removed.
+    """
+    with ExitStack() as stack:
+
+        def start(nodes: int = 1, **settings: object) -> Cluster:
+            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="stele-"))
+            return stack.enter_context(_running_cluster(Path(folder), nodes, settings))
+
+        yield start
+
+
+@pytest.fixture(scope="session")
+def stele_endpoint(stele_start: Callable[..., Cluster]) -> str:
     """The URL of a Stele node on the loopback. Its data is removed after the session."""
-    with tempfile.TemporaryDirectory(prefix="stele-") as folder, _running_node(Path(folder)) as endpoint:
-        yield endpoint
+    return stele_start().endpoints[0]
 
 
 @pytest.fixture
@@ -96,15 +131,52 @@ async def stele_ledger(
 
 
 @contextmanager
-def _running_node(folder: Path) -> Iterator[str]:
-    http_port, raft_port = _free_ports()
-    config_file, log_file = folder / "steled.toml", folder / "steled.log"
+def _running_cluster(folder: Path, nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:
+    from stele.format.api_token import key_id_of, new_token, token_hash
+
+    if nodes < 1:
+        raise ValueError(f"nodes: must be at least 1, got {nodes}")
+    ports = _free_ports(2 * nodes)
+    http_ports, raft_ports = ports[:nodes], ports[nodes:]
+    names = ["test"] if nodes == 1 else [f"test{number}" for number in range(nodes)]
+    token = new_token() if settings.get("access_control") else None
+    cluster = Cluster([f"http://{_HOST}:{each}" for each in http_ports], [folder / n for n in names], token)
     _write_log_key(folder / "log-key.pem")
-    config_file.write_text(
-        'node_id = "test"\ndata_dir = "data"\nlog_key_file = "log-key.pem"\ninsecure = true\n'
-        f'http_host = "{_HOST}"\nhttp_port = {http_port}\nraft_host = "{_HOST}"\nraft_port = {raft_port}\n'
-        "disk_reserve_mib = 64\n"
-    )
+    shared = {
+        "data_dir": "data",
+        "log_key_file": folder / "log-key.pem",
+        "insecure": True,
+        "disk_reserve_mib": 64,
+        "first_token": "" if token is None else f"{key_id_of(token)}:{token_hash(token)}",
+        "peers": [
+            f"{name},zone-{name},{_HOST}:{port},{url}"
+            for name, port, url in zip(names, raft_ports, cluster.endpoints, strict=True)
+        ],
+        **settings,
+    }
+    with ExitStack() as stack:
+        processes = []
+        for name, http_port, raft_port in zip(names, http_ports, raft_ports, strict=True):
+            own = {"node_id": name, "http_port": http_port, "raft_port": raft_port}
+            processes.append(stack.enter_context(_running_node(folder / name, shared | own)))
+        if failure := _wait_until_ready(processes, http_ports, token):
+            number, why = failure
+            logged = cluster.log_files[number].read_text(errors="replace")[-_LOG_SHOWN_CHARACTERS:]
+            pytest.fail(f"the Stele node did not start: {why}. Its log ends:\n{logged}", pytrace=False)
+        yield cluster
+
+
+@contextmanager
+def _running_node(folder: Path, settings: Mapping[str, object]) -> Iterator[subprocess.Popen[bytes]]:
+    folder.mkdir()
+    config_file, log_file = folder / "steled.toml", folder / _LOG_FILE
+    # JSON's strings, numbers, booleans and arrays are also TOML's.
+    lines = [
+        f"{name} = {json.dumps(value, ensure_ascii=False, default=os.path.abspath)}\n"
+        for name, value in settings.items()
+        if value is not None
+    ]
+    config_file.write_text("".join(lines), encoding="utf-8")
     libc = ctypes.CDLL(None)
     with log_file.open("wb") as log:
         process = subprocess.Popen(  # noqa: S603
@@ -119,10 +191,7 @@ def _running_node(folder: Path) -> Iterator[str]:
             preexec_fn=lambda: libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0),
         )
     try:
-        if failure := _wait_until_ready(process, http_port):
-            logged = log_file.read_text(errors="replace")[-_LOG_SHOWN_CHARACTERS:]
-            pytest.fail(f"the Stele node did not start: {failure}. Its log ends:\n{logged}", pytrace=False)
-        yield f"http://{_HOST}:{http_port}"
+        yield process
     finally:
         # The data is thrown away, so nothing needs an orderly stop. The group includes the node's workers.
         if process.returncode is None:
@@ -136,9 +205,9 @@ def _environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
 
 
-def _free_ports() -> tuple[int, int]:
-    with socket.create_server((_HOST, 0)) as first, socket.create_server((_HOST, 0)) as second:
-        return first.getsockname()[1], second.getsockname()[1]
+def _free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        return [stack.enter_context(socket.create_server((_HOST, 0))).getsockname()[1] for _ in range(count)]
 
 
 def _write_log_key(path: Path) -> None:
@@ -150,24 +219,33 @@ def _write_log_key(path: Path) -> None:
     path.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
 
 
-def _wait_until_ready(process: subprocess.Popen[bytes], port: int) -> str | None:
-    """Return None once the node serves, or else why it does not."""
+def _wait_until_ready(
+    processes: list[subprocess.Popen[bytes]], ports: list[int], token: str | None
+) -> tuple[int, str] | None:
+    """Return None once all nodes serve, or else the number of one that does not, and why."""
     deadline_s = time.monotonic() + _START_TIMEOUT_S
-    while time.monotonic() < deadline_s:
-        if process.poll() is not None:
-            return f"steled exited with code {process.returncode}"
-        if _is_ready(port):
-            return None
-        time.sleep(_START_POLL_S)
-    return f"steled was not ready after {_START_TIMEOUT_S:.0f} s"
+    for number, port in enumerate(ports):
+        while not _is_ready(port, len(ports), token):
+            for ended, process in enumerate(processes):
+                if process.poll() is not None:
+                    return ended, f"steled exited with code {process.returncode}"
+            if time.monotonic() >= deadline_s:
+                return number, f"steled was not ready after {_START_TIMEOUT_S:.0f} s"
+            time.sleep(_START_POLL_S)
+    return None
 
 
-def _is_ready(port: int) -> bool:
-    """Whether the node serves and has recorded its key, which policies name."""
+def _is_ready(port: int, nodes: int, token: str | None) -> bool:
+    """Whether the node serves, knows the token, and has the keys of all nodes, which policies name."""
+    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
     try:
         with closing(HTTPConnection(_HOST, port, timeout=5)) as connection:
-            connection.request("GET", "/v1/cluster/keys")
-            response = connection.getresponse()
-            return response.status == 200 and bool(json.load(response)["replicas"])
+            for path in ("/readyz", "/v1/access/whoami", "/v1/cluster/keys"):
+                connection.request("GET", path, headers=headers)
+                response = connection.getresponse()
+                body = response.read()
+                if response.status != 200:
+                    return False
     except (OSError, HTTPException):
         return False
+    return len(json.loads(body)["replicas"]) == nodes

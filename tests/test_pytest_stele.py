@@ -69,7 +69,6 @@ def test_another_project_gets_empty_ledgers_and_nothing_is_left(tmp_path):
 
 
 def test_a_node_that_does_not_start_shows_its_log(tmp_path: Path):
-    (tmp_path / "data").write_text("not a directory")
-    failure = pytest.raises(pytest.fail.Exception, match=r"(?s)exited with code \d.*data_dir")
-    with failure, pytest_stele._running_node(tmp_path):
+    failure = pytest.raises(pytest.fail.Exception, match=r"(?s)exited with code \d.*oidc_issuer")
+    with failure, pytest_stele._running_cluster(tmp_path, 1, {"oidc_issuer": "nonsense"}):
         pass

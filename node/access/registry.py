@@ -12,12 +12,14 @@ import json
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from hashlib import sha256
 from typing import Literal
+from urllib.parse import quote
 
 import msgspec
 import structlog
 
-from node.access.roles import Grant, Principal
+from node.access.roles import Grant, Principal, is_provided
 from node.ledger.committer import CommitError, Committer, CommitUnknown
 from node.ledger.own_ledgers import ACCESS_LEDGER, WRITTEN_BY, make_table
 from node.ledger.reads import Reads
@@ -32,6 +34,9 @@ from storage.store import Store
 TOKENS_TABLE = "tokens"
 GRANTS_TABLE = "grants"
 SETTINGS_TABLE = "settings"
+PEOPLE_TABLE = "people"
+
+_KEY_PART_LENGTH_MAX = 200
 
 _log = structlog.get_logger("node.access")
 
@@ -52,7 +57,22 @@ class GrantDocument(Grant, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def key(self) -> str:
-        return ":".join(filter(None, (self.principal, self.role, self.ledger, self.table)))
+        return ":".join(filter(None, (_key_part(self.principal), self.role, self.ledger, self.table)))
+
+
+class Membership(msgspec.Struct, frozen=True):
+    """The groups with grants that a person was in at their last request for approval."""
+
+    principal: str
+    groups: tuple[str, ...]
+
+
+def _key_part(principal: str) -> str:
+    """A principal in a key: short, without the separator ':', and different for each one."""
+    escaped = quote(principal, safe="@")
+    if len(escaped) <= _KEY_PART_LENGTH_MAX:
+        return escaped
+    return f"{escaped[: _KEY_PART_LENGTH_MAX // 2]}#{sha256(principal.encode()).hexdigest()}"
 
 
 class Registry:
@@ -80,6 +100,7 @@ class Registry:
         self._is_recorded = False
         self._tokens: dict[str, Token] = {}
         self._grants: dict[str, GrantDocument] = {}
+        self._memberships: dict[str, Membership] = {}
         self._holders: dict[str, tuple[Principal, int]] = {}
         """Cache of tokens used since the last change, by SHA-256: principal and expiry time."""
         self._principals: dict[str, Principal] = {}
@@ -123,13 +144,13 @@ class Registry:
     def authenticated(self, token: str) -> Principal | None:
         """The principal of a token; None if it is invalid, expired or revoked."""
         self._catch_up()
-        sha256 = token_hash(token)
-        holder = self._holders.get(sha256)
+        digest = token_hash(token)
+        holder = self._holders.get(digest)
         if holder is None:
             known = self._tokens.get(key_id_of(token) or "")
-            if known is None or known.revoked or not hmac.compare_digest(known.sha256, sha256):
+            if known is None or known.revoked or not hmac.compare_digest(known.sha256, digest):
                 return None
-            holder = self._holders[sha256] = self.principal(known.principal), parse_time(known.expires_at)
+            holder = self._holders[digest] = self.principal(known.principal), parse_time(known.expires_at)
         principal, expires_at_us = holder
         return principal if self._clock_us() < expires_at_us else None
 
@@ -148,6 +169,18 @@ class Registry:
         """A principal with its grants, if any."""
         self._catch_up()
         return self._principals.get(name) or Principal(name, ())
+
+    def person(self, name: str, groups: tuple[str, ...]) -> Principal:
+        """A person with their own grants and those of their groups."""
+        self._catch_up()
+        holders = filter(None, map(self._principals.get, (name, *groups)))
+        return Principal(name, tuple(dict.fromkeys(each for one in holders for each in one.grants)), groups)
+
+    def absent(self, name: str) -> Principal:
+        """A principal that is not the sender; a person with the groups of `record_groups`."""
+        self._catch_up()
+        recorded = self._memberships.get(_key_part(name))
+        return self.person(name, () if recorded is None else recorded.groups)
 
     def _catch_up(self) -> None:
         size = self.size
@@ -175,6 +208,9 @@ class Registry:
                 self._grants.pop(key, None)
                 if payload:
                     self._grants[key] = msgspec.json.decode(payload, type=GrantDocument)
+            elif table == PEOPLE_TABLE:
+                self._memberships.pop(key, None)
+                self._memberships[key] = msgspec.json.decode(payload, type=Membership)
             elif table == SETTINGS_TABLE:
                 self._is_recorded = True  # There is only this setting, and it is never deleted.
         except msgspec.MsgspecError as error:
@@ -247,6 +283,16 @@ class Registry:
                 await self._write("delete", GRANTS_TABLE, grant.key, None, by)
         await self._settle()
         return exists
+
+    async def record_groups(self, person: Principal) -> None:
+        """Record a person's groups, so that any leader can check their permissions without their token."""
+        if not is_provided(person.name):
+            return
+        async with self._change():
+            groups = tuple(each for each in person.groups if self.principal(each).grants)
+            if groups != self.absent(person.name).groups:
+                document = Membership(person.name, groups)
+                await self._write("put", PEOPLE_TABLE, _key_part(person.name), document, person.name)
 
     async def _settle(self) -> None:
         """Wait for the writes that were admitted before a revocation; those of bulk loads wait longest.

@@ -42,6 +42,7 @@ ROLES: Mapping[Role, frozenset[Permission]] = {
     "auditor": frozenset(("verify", "audit", "monitor")),
     "eraser": frozenset(("verify", "audit", "erase")),
     "operator": frozenset(("verify", "monitor", "operate")),
+    "backup": frozenset(("copy",)),
     "admin": frozenset(get_args(Permission)),
 }
 
@@ -71,13 +72,14 @@ class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Principal:
-    """An authenticated sender with its grants at that time."""
+    """An authenticated sender with its grants at that time, which include those of a person's groups."""
 
-    __slots__ = ("grants", "name")
+    __slots__ = ("grants", "groups", "name")
 
-    def __init__(self, name: str, grants: tuple[Grant, ...]) -> None:
+    def __init__(self, name: str, grants: tuple[Grant, ...], groups: tuple[str, ...] = ()) -> None:
         self.name = name
         self.grants = grants
+        self.groups = groups
 
     def may(
         self,
@@ -128,6 +130,18 @@ PRINCIPAL_RULE = (
 )
 RESERVED = frozenset((ANONYMOUS.name, NODE.name, ROOT.name))
 """Names with a special meaning in journals."""
+
+PERSON_PREFIX = "user:"
+GROUP_PREFIX = "group:"
+PROVIDED = re.compile(rf"(?:{PERSON_PREFIX}|{GROUP_PREFIX})[^\x00-\x1f\x7f-\x9f]{{1,512}}")
+"""A person or group of the sign-in provider. No API token or certificate has a name with ':'."""
+
+PROVIDED_NAME_RULE = "1 to 512 characters, and no control character"
+
+
+def is_provided(name: str) -> bool:
+    """Whether a principal is a person or a group of the sign-in provider."""
+    return PROVIDED.fullmatch(name) is not None
 
 
 def role_with(permission: Permission) -> Role:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -21,6 +21,7 @@ from consensus.wire.credentials import read_certificate
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY
+from node.api.edge.gate import bearer_token
 from node.api.edge.route import Call
 from node.config import Config
 from node.problems import TYPE_PREFIX, Problem
@@ -101,6 +102,16 @@ class OwnApi:
         """GET a resource as bytes. Raises Refused, Problem."""
         return await self.ask(call, "GET", address(*path, **query))
 
+    async def stream(self, call: Call, *path: str) -> AsyncGenerator[bytes, None]:
+        """GET a resource of any size, in parts. Raises Refused, Problem."""
+        timeout = aiohttp.ClientTimeout(connect=CONSOLE_ANSWER_TIMEOUT_S, sock_read=CONSOLE_ANSWER_TIMEOUT_S)
+        url = self._config.own_http_url
+        async with self._opened(call, url, "GET", address(*path), timeout=timeout) as answer:
+            if answer.status >= 400:
+                raise Refused(answer.status, await answer.read())
+            async for part in answer.content.iter_any():
+                yield part
+
     async def check_token(self, call: Call, token: str) -> None:
         """Check a token. Raises Refused (unauthenticated) if it is invalid, and Problem."""
         await self.ask(call, "GET", address("access", "whoami"), token=token)
@@ -136,7 +147,21 @@ class OwnApi:
         body: bytes | None = None,
         token: str | None = None,
     ) -> tuple[int, bytes]:
-        token = token or call.request.cookies.get(COOKIE)
+        async with self._opened(call, url, method, target, body, token) as answer:
+            return answer.status, await answer.read()
+
+    @asynccontextmanager
+    async def _opened(
+        self,
+        call: Call,
+        url: str,
+        method: str,
+        target: str,
+        body: bytes | None = None,
+        token: str | None = None,
+        timeout: aiohttp.ClientTimeout | None = None,
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        token = token or call.request.cookies.get(COOKIE) or bearer_token(call)
         headers = {"X-Request-Id": call.request_id, **self._credentials(call, method, target, token)}
         own = url == self._config.own_http_url
         # The gate does not count pages, because it does not know their principal.
@@ -151,8 +176,9 @@ class OwnApi:
                 headers=headers,
                 ssl=self._trusted(own),
                 allow_redirects=False,
+                timeout=timeout or self._session.timeout,
             ) as answer:
-                return answer.status, await answer.read()
+                yield answer
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Problem("overloaded", f"{url} does not answer the console: {error!r}") from error
         finally:

@@ -108,6 +108,10 @@ class Upgrading:
         least = least_version(command)
         if isinstance(command, CreateTable) and self._store.has_all_tables(command.ledger):
             least = max(least, TABLE_LIMIT_VERSION)
+        self.require(least)
+
+    def require(self, least: int) -> None:
+        """Raise UpgradeIncomplete unless all members speak this version."""
         if least <= PROTOCOL_VERSION_MIN:
             return  # Members that do not speak it cannot connect.
         if least <= self._store.required_version:

@@ -7,6 +7,7 @@ it refuses credentials. A new leader first applies the entries of its predecesso
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from time import time
 from typing import cast
 
@@ -17,6 +18,7 @@ from consensus.errors import NotLeader, ReadFailed
 from consensus.replica import Replica
 from node.access.http_tls import certified_principal
 from node.access.node_requests import HARDWARE_MAC, SCHEME, NodeRequests
+from node.access.people import People, TokenRefused
 from node.access.rate_limit import RateLimit
 from node.access.registry import Registry
 from node.access.roles import (
@@ -38,6 +40,7 @@ from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.upkeep.open_files import connections_max
+from stele.format.api_token import is_sign_in_token
 
 DENIALS_WAITING_MAX = 64
 """Requests with credentials unknown to this node that may wait for the leader's check at the same time."""
@@ -47,6 +50,7 @@ _log = structlog.get_logger("node.access")
 _WITH_LOG_KEY = {principal.name: principal for principal in (NODE, ROOT)}
 """Principals that are authenticated with the log key, and have no grants in the registry."""
 
+_CHALLENGE = {"WWW-Authenticate": 'Bearer realm="stele"'}
 _STILL_STARTING = "the cluster has not recorded its first API token yet"
 
 
@@ -56,6 +60,8 @@ class _Sender(msgspec.Struct):
     principal: str
     access_control: bool
     grants: list[Grant]
+    further_grants: tuple[Grant, ...] = ()
+    groups: tuple[str, ...] = ()
 
 
 class Gate:
@@ -69,7 +75,9 @@ class Gate:
         replica: Replica,
         reads: Reads,
         forwarder: Forwarder,
+        people: People,
     ) -> None:
+        self._people = people
         self._cluster = config.cluster
         self._has_first_token = bool(config.first_token)
         self._registry = registry
@@ -101,7 +109,8 @@ class Gate:
     async def admit(self, call: Call) -> None:
         """Authenticate, authorize and count a request.
 
-        Raises Problem (unauthenticated, forbidden, rate-limited, not-a-member, overloaded, no-leader).
+        Raises Problem (unauthenticated, forbidden, rate-limited, not-a-member, overloaded, no-leader,
+        provider-unreachable).
         """
         if call.route.permission not in ("public", "monitor"):
             self._forwarder.check_membership()
@@ -112,15 +121,32 @@ class Gate:
         if self._admits_all:
             return
         if call.route.permission == "public":  # Health probes are never refused.
+            with suppress(Problem):  # The route then treats the sender as one without credentials.
+                await self._signed_in(call)
             await self.check(call)
             return
-        known = self._principal(call)
+        known = self._principal(call) or await self._signed_in(call)
         if known is not None:  # Count denied requests, too.
             call.principal = known
             self.count(call)
         await self.check(call)
         if known is None:
             self.count(call)
+
+    async def _signed_in(self, call: Call) -> Principal | None:
+        """The person of a sign-in token, whose key may have to be fetched; None for other credentials.
+
+        Raises Problem (unauthenticated, provider-unreachable, overloaded). The leader would judge the token
+        no better, and may be waiting for the provider.
+        """
+        token = bearer_token(call)
+        if token is None or not self._people.is_enabled or not is_sign_in_token(token):
+            return None
+        try:
+            person = await self._people.verify(token)
+        except TokenRefused as refusal:
+            raise Problem("unauthenticated", f"the sign-in token {refusal}", headers=_CHALLENGE) from refusal
+        return self._registry.person(person.name, person.groups)
 
     async def check_again(self, call: Call) -> None:
         """Check the sender of an admitted request that has waited, for its body or for a leader.
@@ -209,7 +235,7 @@ class Gate:
         """Authenticate and authorize a request, as of now.
 
         Streams repeat this while they run, so that a revocation ends them. Raises Problem (unauthenticated,
-        forbidden, overloaded, no-leader).
+        forbidden, overloaded, no-leader, provider-unreachable).
         """
         if not call.route.is_without_contents:
             await self.until_current()
@@ -221,6 +247,7 @@ class Gate:
                 raise
         else:
             return
+        await self._signed_in(call)
         if self._asking >= DENIALS_WAITING_MAX:
             raise Problem("overloaded", "too many requests come with credentials that this node cannot check")
         self._asking += 1
@@ -265,7 +292,7 @@ class Gate:
             found = _sender(body)
             if not found.access_control and not self.is_open:
                 return self._principal(call)  # The leader does not know of access control yet.
-            return Principal(found.principal, tuple(found.grants))
+            return Principal(found.principal, (*found.grants, *found.further_grants), found.groups)
         raise Problem("no-leader", "the leader cannot check these credentials yet")
 
     def _principal(self, call: Call) -> Principal | None:
@@ -275,7 +302,8 @@ class Gate:
             return self._certified(call)
         scheme, _, credentials = header.partition(" ")
         if scheme.lower() == "bearer":
-            return self._registry.authenticated(credentials.strip())
+            token = credentials.strip()
+            return self._registry.authenticated(token) or self._known_person(token)
         if scheme == SCHEME:
             if self._registry.is_void(call.header(FORWARDED_KEY) or ""):
                 return None  # The node that checked the signature did not know this yet.
@@ -288,6 +316,16 @@ class Gate:
             return None if name is None else _WITH_LOG_KEY.get(name) or self._named(name)
         return None
 
+    def _known_person(self, token: str) -> Principal | None:
+        """The person of a sign-in token that a cached key has signed."""
+        if not self._people.is_enabled or not is_sign_in_token(token):
+            return None
+        try:
+            person = self._people.verify_known(token)
+        except TokenRefused:
+            return None
+        return self._registry.person(person.name, person.groups)
+
     def _certified(self, call: Call) -> Principal | None:
         """The principal that the client certificate names."""
         certificate = cast(Connection, call.request.protocol).certificate
@@ -296,7 +334,7 @@ class Gate:
 
     def allows(self, name: str, permission: Permission, ledger: str, table: str) -> bool:
         """Whether a principal, who need not be the sender, has the permission on a table now."""
-        principal = _WITH_LOG_KEY.get(name) or self._registry.principal(name)
+        principal = _WITH_LOG_KEY.get(name) or self._registry.absent(name)
         return self.is_open or principal.may(permission, ledger, table)
 
     def _named(self, name: str) -> Principal | None:
@@ -316,7 +354,13 @@ class Gate:
             if self._has_first_token:
                 return Problem("starting", _STILL_STARTING)
             detail = "there is no API token yet; make the first one on a node's host, with steled token"
-        return Problem("unauthenticated", detail, headers={"WWW-Authenticate": 'Bearer realm="stele"'})
+        return Problem("unauthenticated", detail, headers=_CHALLENGE)
+
+
+def bearer_token(call: Call) -> str | None:
+    """The token in a request's header Authorization."""
+    scheme, _, credentials = (call.header("Authorization") or "").partition(" ")
+    return credentials.strip() if scheme.lower() == "bearer" else None
 
 
 def _sender(body: bytes) -> _Sender:

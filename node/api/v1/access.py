@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from node.access.aws_credentials import AwsCredentials
 from node.access.registry import GrantDocument, Registry, Token
-from node.access.roles import PRINCIPAL, RESERVED, Grant
+from node.access.roles import PRINCIPAL, RESERVED, Grant, is_provided
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
@@ -20,12 +20,16 @@ from node.api.edge.route import FORWARDED, Call, Routes
 from node.api.v1.schemas import Moment, Name, Strict
 from node.ledger.reads import Reads
 from node.problems import Problem
+from node.upkeep.upgrading import Upgrading
 from stele.format.api_token import HASH_PATTERN, key_id_of, token_hash
 from stele.format.errors import InvalidTime
 from stele.format.times import datetime_of, format_time, parse_time
-from stele.wire.access import AwsKey, GrantInfo, GrantList, TokenInfo, TokenList, Whoami
+from stele.wire.access import FIRST_ROLES, AwsKey, GrantInfo, GrantList, TokenInfo, TokenList, Whoami
 
 ROUTES = Routes("access", "/v1/access")
+
+SIGN_IN_VERSION = 12
+"""Older nodes know neither people and groups nor the role `backup`, and could not revoke their grants."""
 
 PrincipalName = Annotated[str, Meta(pattern=f"^{PRINCIPAL.pattern}$")]
 
@@ -59,11 +63,14 @@ async def get_whoami(call: Call, gate: Gate, reads: Reads) -> WholeAnswer[Whoami
         if not gate.is_open:
             gate.check_known(call)  # Access control may be newer than the admission of this request.
     principal = call.principal
+    grants, further = _by_age([_grant(principal.name, each) for each in principal.grants])
     return answer_struct(
         Whoami(
             principal=principal.name,
             access_control=not gate.is_open,
-            grants=[_grant(principal.name, each) for each in principal.grants],
+            grants=grants,
+            further_grants=further,
+            groups=list(principal.groups) or None,
         )
     )
 
@@ -87,7 +94,7 @@ async def get_aws_key(call: Call, gate: Gate, credentials: AwsCredentials) -> Wh
         detail = (
             "without access control, any access key is accepted"
             if gate.is_open
-            else "only an API token has an access key, not a client certificate"
+            else "only an API token has an access key, not a client certificate or a sign-in token"
         )
         raise Problem("unsupported", detail)
     secret = credentials.secret(token_hash(token.strip()))
@@ -152,7 +159,7 @@ async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     """List the grants."""
     await reads.strong()
     found = [_grant(each.principal, each) for _, each in sorted(registry.grants().items())]
-    return answer_struct(GrantList(grants=found))
+    return answer_struct(GrantList(*_by_age(found)))
 
 
 @ROUTES(
@@ -160,15 +167,23 @@ async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     "/grants/{principal}/{role}",
     {200: "The principal had the role already.", 201: "The principal has the role."},
     permission="grant",
-    problems=("access-refused",),
+    problems=("access-refused", "upgrade-incomplete"),
 )
-async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeAnswer[GrantInfo]:
+async def put_grant(
+    call: Call, query: ScopeQuery, registry: Registry, upgrading: Upgrading
+) -> WholeAnswer[GrantInfo]:
     """Grant a role on the cluster, on a ledger or on a table.
 
     The ledger or table need not exist yet. A grant belongs to the name, and stays until it is revoked, even
-    if another ledger or table gets the name.
+    if another ledger or table gets the name. People and groups of the sign-in provider are the principals
+    `user:NAME` and `group:NAME`.
     """
     grant = _asked(call, query)
+    if grant.role == "backup" and grant.ledger is not None:
+        detail = "a backup copies all ledgers: grant the role backup on the cluster, without a ledger"
+        raise Problem("invalid-parameter", detail, field="ledger")
+    if grant.role not in FIRST_ROLES or is_provided(grant.principal):
+        upgrading.require(SIGN_IN_VERSION)
     is_new = await registry.add_grant(grant, call.principal.name)
     return answer_struct(_grant(grant.principal, grant), status=201 if is_new else 200)
 
@@ -196,6 +211,12 @@ def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
     return msgspec.convert(
         {"principal": principal, "role": role, **msgspec.to_builtins(query)}, type=GrantDocument
     )
+
+
+def _by_age(grants: list[GrantInfo]) -> tuple[list[GrantInfo], list[GrantInfo] | None]:
+    """The members `grants` and `further_grants`."""
+    further = [each for each in grants if each.role not in FIRST_ROLES]
+    return [each for each in grants if each.role in FIRST_ROLES], further or None
 
 
 def _token(key_id: str, token: Token) -> TokenInfo:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from msgspec.structs import replace
+
 from stele.client.encoding import encode_json
 from stele.client.transport import Request, Transport, path_segment
 from stele.format.api_token import key_id_of, new_token, token_hash
@@ -22,7 +24,8 @@ class AccessControl:
 
     async def whoami(self) -> Whoami:
         """The principal whose token this client sends, and its grants."""
-        return (await self._transport.call(Request("GET", f"{_PATH}/whoami"))).decode(Whoami)
+        found = (await self._transport.call(Request("GET", f"{_PATH}/whoami"))).decode(Whoami)
+        return replace(found, grants=_all_grants(found), further_grants=None)
 
     async def aws_key(self) -> AwsKey:
         """This client's API token as an access key for Amazon's SDKs."""
@@ -57,12 +60,15 @@ class AccessControl:
 
     async def grants(self) -> list[GrantInfo]:
         """The roles of all principals."""
-        return (await self._transport.call(Request("GET", f"{_PATH}/grants"))).decode(GrantList).grants
+        return _all_grants((await self._transport.call(Request("GET", f"{_PATH}/grants"))).decode(GrantList))
 
     async def add_grant(
         self, principal: str, role: Role, *, ledger: str | None = None, table: str | None = None
     ) -> GrantInfo:
-        """Give a principal a role on the cluster, on a ledger, or on one table of it."""
+        """Give a principal a role on the cluster, on a ledger, or on one table of it.
+
+        People and groups of the sign-in provider are the principals `user:NAME` and `group:NAME`.
+        """
         request = _grant_request("PUT", principal, role, ledger, table)
         return (await self._transport.call(request)).decode(GrantInfo)
 
@@ -71,6 +77,12 @@ class AccessControl:
     ) -> None:
         """Revoke a role, on exactly the scope it was granted on. Raises NotFound."""
         await self._transport.call(_grant_request("DELETE", principal, role, ledger, table))
+
+
+def _all_grants(found: GrantList | Whoami) -> list[GrantInfo]:
+    if not found.further_grants:
+        return found.grants
+    return sorted([*found.grants, *found.further_grants], key=lambda each: each.principal)
 
 
 def _grant_request(method: str, principal: str, role: str, ledger: str | None, table: str | None) -> Request:

@@ -17,6 +17,14 @@ KEY_ID_PATTERN = f"[0-9a-f]{{{2 * _KEY_ID_SIZE_BYTES}}}"
 HASH_PATTERN = "[0-9a-f]{64}"
 
 _TOKEN = re.compile(f"stele_({KEY_ID_PATTERN})_[0-9a-f]{{{2 * _SECRET_SIZE_BYTES}}}")
+_SIGNED_TOKEN = re.compile(r"[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]*")
+# It also matches without dots, so that a long word is read once.
+_ENCODED_JSON = re.compile(r"ey[AJ][A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]{16,})?")
+
+
+def is_sign_in_token(token: str) -> bool:
+    """Whether text has the form of a JSON Web Token, as an OpenID provider issues them."""
+    return not token.startswith("stele_") and _SIGNED_TOKEN.fullmatch(token) is not None
 
 
 def new_token() -> str:
@@ -31,7 +39,8 @@ def key_id_of(token: str) -> str | None:
 
 
 def without_secrets(text: str) -> str:
-    """The text with only the key ids of the tokens in it."""
+    """The text with only the key ids of the API tokens in it, and without sign-in tokens."""
+    text = _ENCODED_JSON.sub(lambda found: "eyJ..." if found[1] else found[0], text)
     return _TOKEN.sub(r"stele_\1_...", text)
 
 

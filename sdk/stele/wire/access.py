@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
+
+from msgspec import Meta
 
 from stele.wire.members import Omitted, Response, Time
 
-Role = Literal["reader", "writer", "auditor", "eraser", "operator", "admin"]
+Role = Literal["reader", "writer", "auditor", "eraser", "operator", "admin", "backup"]
+FIRST_ROLES = frozenset(("reader", "writer", "auditor", "eraser", "operator", "admin"))
+"""The roles in a member `grants`. Older clients and nodes cannot decode one with any other."""
 
 
 class TokenInfo(Response, frozen=True):
@@ -31,8 +35,15 @@ class GrantInfo(Response, frozen=True, omit_defaults=True):
     table: Omitted[str | None] = None
 
 
+FurtherGrants = Annotated[
+    Omitted[list[GrantInfo] | None],
+    Meta(description="The grants of the role `backup`, which older clients cannot decode in `grants`."),
+]
+
+
 class GrantList(Response, frozen=True):
     grants: list[GrantInfo]
+    further_grants: FurtherGrants = None
 
 
 class AwsKey(Response, frozen=True):
@@ -51,3 +62,8 @@ class Whoami(Response, frozen=True):
     principal: str
     access_control: bool
     grants: list[GrantInfo]
+    further_grants: FurtherGrants = None
+    groups: Annotated[
+        Omitted[list[str] | None],
+        Meta(description="The principals of a signed-in person's groups, whose grants are included."),
+    ] = None
