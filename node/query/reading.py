@@ -16,7 +16,7 @@ from node import limits
 from node.query.codec import Codec
 from node.query.index_entries import declared_in, entries_in
 from stele.format.errors import InvalidName
-from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX, INTEGER_MAX
 from stele.format.names import check_document_key
 from stele.query.execute.run import Table as Documents
 from stele.query.plan.index_reading import IndexedTable
@@ -64,6 +64,11 @@ class Wanted(msgspec.Struct, frozen=True):
     is_survey: bool = False
     watched: tuple[tuple[bytes, bytes], ...] = ()
     is_hold: bool = False
+
+
+def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
+    """`after` of a history that continues behind a revision; by default behind all those of the key."""
+    return f"{seq} {leaf_index} {key}"
 
 
 class Page(msgspec.Struct, frozen=True):
@@ -149,8 +154,7 @@ class Tables(dict[str | Past, Documents]):
         schema = self._schemas.get(wanted.table) or Table(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         reader = _Reader(wanted, self._read_pages, self._values, schema.declaration, indexes)
-        within = None if isinstance(wanted.past, History) else reader.within
-        found = IndexedTable(reader.all, reader.one, within, size, is_counted=is_counted)
+        found = IndexedTable(reader.all, reader.one, reader.within, size, is_counted=is_counted)
         found.indexes = indexes
         return found
 
@@ -258,8 +262,9 @@ class _Reader:
         if keys is None:
             return
         after = ""
-        if keys.low != keys.prefix:
-            after = keys.low
+        is_history = isinstance(self._wanted.past, History)  # Its pages ignore the prefix.
+        if keys.low != ("" if is_history else keys.prefix):
+            after = history_after(keys.low) if is_history else keys.low
             yield from self.one(keys.low)
         for key, document in self._pages([replace(self._wanted, after=after, prefix=keys.prefix)]):
             if keys.high is not None and key > keys.high:

@@ -13,7 +13,7 @@ from node import limits
 from node.access.roles import require
 from node.ledger.transaction import Transaction
 from node.problems import Problem
-from node.query.reading import Page, Wanted
+from node.query.reading import Page, Wanted, history_after
 from node.service.authors import Authors
 from node.service.query_workers import ReadPage
 from node.service.sender import Sender
@@ -264,7 +264,7 @@ class StatementReads:
                 key=wanted.key,
             )
         documents, after = self._committed(view, table, page.revisions), page.after
-        return Page(documents, None if after is None else f"{after.seq} {after.leaf_index} {after.key}")
+        return Page(documents, None if after is None else history_after(*after))
 
     async def _as_of(self, moment: Moment) -> View:
         """The view as of a moment.

@@ -15,7 +15,7 @@ class Exit(enum.IntEnum):
     """Exit codes of all commands.
 
     REFUSED: the state of the ledger forbids it, for example a failed condition. DENIED: credentials or a
-    permission are missing.
+    permission are missing. KEPT: an erasure of many documents has left some.
     """
 
     OK = 0
@@ -26,6 +26,7 @@ class Exit(enum.IntEnum):
     UNAVAILABLE = 5
     VERIFICATION_FAILED = 6
     DENIED = 7
+    KEPT = 8
     INTERRUPTED = 130
 
 

@@ -20,7 +20,7 @@ HELP_FLAGS = ("--help", "-h")
 HELP = """The command line of Stele, a ledger database whose documents can be proved.
 
 Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 refused by the state of the ledger, 5 unavailable,
-6 VERIFICATION FAILED, 7 not permitted, 130 interrupted.
+6 VERIFICATION FAILED, 7 not permitted, 8 erased in part, 130 interrupted.
 """
 
 

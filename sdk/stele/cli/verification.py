@@ -11,6 +11,7 @@ from typing import Annotated, Any
 from cyclopts import Parameter
 
 from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
+from stele.cli.erasure_lists import is_list_file, read_list, show_report
 from stele.cli.exits import UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.receipts import read_authorities, verify_receipt_file
@@ -19,6 +20,7 @@ from stele.client.trust import parse_key
 from stele.format.deprecation import moved
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
+from stele.verify.erasure_list import verify_erasure_list
 from stele.verify.errors import Mismatch, Unsigned
 from stele.verify.export import ExportReport
 from stele.verify.origin import Origin
@@ -50,7 +52,7 @@ def verify(
     Parameters
     ----------
     what
-        The ledger to verify, or the file of a receipt.
+        The ledger to verify, or the file of a receipt or of an erasure list.
     file
         An export to verify instead; .gz is decompressed; - is standard input.
     key
@@ -98,6 +100,13 @@ def verify(
         policy = policy_of(session, key)
         if policy is None:
             raise UsageError("a receipt is checked against --policy FILE or --key")
+        if is_list_file(what):
+            if signer or timestamp_ca_file is not None:
+                raise UsageError("--signer and --timestamp-ca-file are for receipts, not for erasure lists")
+            listed = verify_erasure_list(read_list(Path(what)), policy)
+            _check_ledger(listed.ledger, ledger, policy)
+            show_report(listed, session)
+            return
         authorities = read_authorities(timestamp_ca_file)
         latest = None if before is None else datetime.fromisoformat(time_text(before))
         found = verify_receipt_file(

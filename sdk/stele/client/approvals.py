@@ -33,7 +33,7 @@ _is_salt = re.compile(f"[0-9a-f]{{{2 * SALT_SIZE_BYTES}}}").fullmatch
 _is_of_request = re.compile("r[0-9a-f]{64}").fullmatch
 """Replicas accept other nonces without a request: those of a copy of the ledger, and of a transaction."""
 
-_VALIDITY_MAX = timedelta(days=91)
+VALIDITY_MAX = timedelta(days=91)
 """A request expires within 90 days; one more allows for clocks that differ."""
 
 
@@ -236,7 +236,7 @@ def _check_validity(approval: Approval) -> None:
             "signatures for this request would stay valid after it has ended: make a new one once all nodes "
             "of the cluster are upgraded. If they are, this node may be compromised"
         )
-    if time_text(approval.expires) > time_text(datetime.now(UTC) + _VALIDITY_MAX):
+    if time_text(approval.expires) > time_text(datetime.now(UTC) + VALIDITY_MAX):
         raise VerificationFailed(
             f"signatures for this request would be valid until {approval.expires}, longer than any request: "
             "compare the clocks of this machine and the cluster, and make a new one"

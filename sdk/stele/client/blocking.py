@@ -149,6 +149,12 @@ class BlockingLedger(Bridged):
 
     erase = blocking(Ledger.erase, stepwise=True)
     erasure = blocking(Ledger.erasure)
+    plan_erasure = blocking(Ledger.plan_erasure, stepwise=True)
+    plan_repeat = blocking(Ledger.plan_repeat, stepwise=True)
+    approve_plan = blocking(Ledger.approve_plan, stepwise=True)
+    erase_subject = blocking(Ledger.erase_subject, stepwise=True)
+    wait_until_cleared = blocking(Ledger.wait_until_cleared, stepwise=True)
+    erasure_list = blocking(Ledger.erasure_list, stepwise=True)
 
     attach = blocking(Ledger.attach, stepwise=True)
     attach_many = blocking(Ledger.attach_many, stepwise=True)

@@ -24,6 +24,7 @@ from stele.client.ledger_base import idempotency_key_of
 from stele.client.receipts import Receipts
 from stele.client.transport import Request
 from stele.format.erasure import version_ranges
+from stele.format.signed_write import Signed
 from stele.observer import Warn, log_warning
 from stele.verify.proof import Proven
 from stele.wire.retention import Erasure
@@ -94,9 +95,16 @@ class Erasures(Receipts, Documents):
         return made
 
     async def _send_erasure(
-        self, table: str, key: str, wanted: _Versions, reason: str, repeat_key: str
+        self,
+        table: str,
+        key: str,
+        wanted: _Versions,
+        reason: str,
+        repeat_key: str,
+        signed: Signed | None = None,
     ) -> Erasure:
-        body = encode_json({"table": table, "key": key, "versions": wanted, "reason": reason})
+        members = {"table": table, "key": key, "versions": wanted, "reason": reason}
+        body = encode_json(members if signed is None else members | {"signed": signed})
         request = Request("POST", self.path + "/erasures", body=body, idempotency_key=repeat_key)
         made = (await self._call(request)).decode(Erasure)
         if not _is_requested(made, table, key, wanted, reason):

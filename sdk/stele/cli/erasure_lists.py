@@ -1,0 +1,57 @@
+"""Read, verify and show erasure lists."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from stele.cli.connection import Output
+from stele.cli.exits import complain
+from stele.load.sources import read_exact
+from stele.verify.erasure_list import LIST_SIZE_BYTES_MAX, Erased, Kept, ListReport, Ranges
+
+RESULT_COLUMNS = ("table", "key", "versions", "outcome", "seq", "why")
+
+_WITHOUT_RULE = {"shared": "its block wrote contents that stay", "later": "it was not in the preview"}
+
+
+def read_list(path: Path) -> bytes:
+    """The bytes of a list, plan or approval. Raises InputError."""
+    return read_exact(str(path), LIST_SIZE_BYTES_MAX).encode()
+
+
+def is_list_file(path: str) -> bool:
+    """Whether a regular file begins as a list does. Raises OSError."""
+    if not Path(path).is_file():
+        return False
+    with open(path, "rb") as file:
+        return b'"erasure_list"' in file.read(64)
+
+
+def versions_text(ranges: Ranges) -> str:
+    """Versions as --versions takes them."""
+    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)
+
+
+def show_report(report: ListReport, output: Output) -> None:
+    """Print a verified list."""
+    show_result(report.erased, report.kept, report.rules, output)
+    complain(
+        f"verified: {len(report.erased)} erasures in {report.ledger}, and {len(report.kept)} documents kept"
+    )
+
+
+def show_result(
+    erased: Sequence[Erased], kept: Sequence[Kept], rules: Sequence[str | None], output: Output
+) -> None:
+    """Print what went and what stayed. `rules` describe those of `kept`, where known."""
+    rows = [_row(each, "erased", each.seq, each.reason) for each in erased]
+    for each, rule in zip(kept, rules, strict=True):
+        rows.append(_row(each, f"kept: {each.by}", each.hold, rule or _WITHOUT_RULE.get(each.by)))
+    output.printer().items(rows, RESULT_COLUMNS)
+
+
+def _row(entry: Erased | Kept, outcome: str, seq: int | None, why: str | None) -> dict[str, Any]:
+    values = entry.table, entry.key, versions_text(entry.versions), outcome, seq, why
+    return dict(zip(RESULT_COLUMNS, values, strict=True))

@@ -1,0 +1,357 @@
+"""stele erasure subject, approve, repeat and export: many erasures at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Any, TypeVar
+
+from cyclopts import Parameter
+
+from stele.cli.confirmation import is_agreed
+from stele.cli.connection import SESSION, Flag, Output, Session, read_policy
+from stele.cli.erasure_lists import read_list, show_result, versions_text
+from stele.cli.erasures import WAIT_S_DEFAULT, WaitS
+from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.progress import TERMINAL
+from stele.cli.queries import value_of
+from stele.cli.signing_keys import AUTHOR, Author
+from stele.cli.verification import policy_of
+from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
+from stele.client.subjects import to_approve
+from stele.files import is_special, write_private, write_whole
+
+T = TypeVar("T")
+
+ROUNDS_MAX = 3
+"""Previews in one command, while the subject's documents are being written."""
+
+PLAN_COLUMNS = ("table", "key", "versions", "attachments", "outcome", "why")
+
+Texts = Annotated[tuple[str, ...], Parameter(negative="")]
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, kw_only=True)
+class Steps:
+    """The preview, approval and completion of a plan."""
+
+    preview: Flag = False
+    """Only show what would be erased and kept."""
+
+    plan_file: Path | None = None
+    """Write the preview to this file, for stele erasure approve."""
+
+    approval: Annotated[tuple[Path, ...], Parameter(negative="")] = ()
+    """A file from stele erasure approve. May be repeated."""
+
+    yes: Flag = False
+    """Erase without asking."""
+
+    wait: bool = True
+    """Wait until every node has cleared its files."""
+
+    wait_s: WaitS = WAIT_S_DEFAULT
+    """Timeout for --wait, in seconds."""
+
+
+STEPS = Steps()
+
+
+def erase_subject(
+    ledger: str,
+    /,
+    *,
+    reason: str,
+    prefix: str | None = None,
+    where: str | None = None,
+    parameter: Texts = (),
+    table: Texts = (),
+    list_file: Path | None = None,
+    shared_contexts: Flag = False,
+    everything: Flag = False,
+    steps: Steps = STEPS,
+    session: Session = SESSION,
+) -> int:
+    """Erase all documents of a subject, permanently, and write a proved list of them.
+
+    Includes deleted documents, dropped tables, attachments and contexts. Shows a preview and asks once.
+    Repeat an interrupted command to finish it. Exit code 8: some contents are kept; 3: nothing matches;
+    5: not every node finished in time.
+
+    Parameters
+    ----------
+    reason
+        Why. It is stored in the journal permanently, readable by everybody.
+    prefix
+        Select the documents whose keys begin with this.
+    where
+        Select the documents of which any revision meets this PartiQL condition, such as 'patient = ?'.
+    parameter
+        The value of a question mark, in order. Valid JSON is taken as such, anything else as text.
+    table
+        A table to search, by name or id. May be repeated; by default all.
+    list_file
+        The list to write, or to extend. FILE.pending has the selected keys until all are erased.
+    shared_contexts
+        Also erase the contexts of transactions that wrote other contents, which stay.
+    everything
+        Accept an empty prefix, or a condition that is true of documents without its fields.
+    """
+    if prefix is None and where is None:
+        raise UsageError("give --prefix or --where")
+    if list_file is None and not steps.preview:
+        raise UsageError("give --list-file for the proved list, which a restore will need; or --preview")
+    pending = None if list_file is None else list_file.with_name(f"{list_file.name}.pending")
+    with session.open() as client:
+        reached = client.ledger(ledger)
+
+        def plan(resume: ErasurePlan | None) -> ErasurePlan:
+            try:
+                return reached.plan_erasure(
+                    reason=reason,
+                    prefix=prefix,
+                    where=where,
+                    parameters=[*map(value_of, parameter)],
+                    tables=table,
+                    shared_contexts=shared_contexts,
+                    everything=everything,
+                    resume=resume,
+                )
+            except Conflict as error:
+                if error.problem is None and resume is not None:
+                    error.args = (f"{error}: finish the erasure in {pending}, or give another --list-file",)
+                raise
+
+        first = plan(_read(pending, ErasurePlan.decode) if pending is not None and pending.exists() else None)
+        if not first.documents and (list_file is None or not list_file.exists()):
+            _warn(first)
+            complain("no document matches: nothing was erased")
+            return Exit.NOT_FOUND
+        return _carry_out(reached, first, plan, _Files(list_file, pending), steps, session)
+
+
+def repeat_erasures(
+    ledger: str,
+    /,
+    *lists: Path,
+    list_policy: Path | None = None,
+    list_file: Path | None = None,
+    steps: Steps = STEPS,
+    session: Session = SESSION,
+) -> int:
+    """After a restore, erase again what erasure lists prove to have been erased.
+
+    Versions that the ledger lacks, or whose numbers it has reused for other contents, are left out. Exit code
+    6: a list is forged, and nothing was erased; 8: some contents are kept.
+
+    Parameters
+    ----------
+    lists
+        Files from stele erasure subject or stele erasure export.
+    list_policy
+        The trust policy of the cluster that made the lists; by default --policy or --verifier-key.
+    list_file
+        A new list to write, of the erasures in this ledger.
+    """
+    policy = read_policy(list_policy) if list_policy else policy_of(session, session.verifier_key)
+    if not lists or policy is None:
+        raise UsageError("give at least one list, and --list-policy, --policy or --verifier-key to verify it")
+    texts = [read_list(each) for each in lists]
+    with session.open() as client:
+        reached = client.ledger(ledger)
+
+        def plan(_: ErasurePlan | None) -> ErasurePlan:
+            return reached.plan_repeat(texts, trust=policy)
+
+        return _carry_out(reached, plan(None), plan, _Files(list_file, None), steps, session)
+
+
+@dataclass(frozen=True)
+class _Files:
+    """The list, and the plan that a repeated command resumes."""
+
+    result: Path | None
+    pending: Path | None
+
+
+def _carry_out(
+    ledger: BlockingLedger,
+    plan: ErasurePlan,
+    plan_again: Callable[[ErasurePlan], ErasurePlan],
+    files: _Files,
+    steps: Steps,
+    output: Output,
+) -> int:
+    if steps.plan_file is not None:
+        _write(steps.plan_file, plan.encode())
+    if steps.preview:
+        _warn(plan)
+        output.printer().items(_rows([*plan.documents, *plan.contexts]), PLAN_COLUMNS)
+        complain(f"{_summary(plan)}; nothing was changed")
+        return Exit.OK
+    if files.result is not None and (is_special(files.result) or not files.result.parent.is_dir()):
+        raise UsageError(f"--list-file {files.result} must be a file in a folder that exists")
+    approvals = [_read(each, PlanApproval.decode) for each in steps.approval]
+    earlier = read_list(files.result) if files.result is not None and files.result.exists() else None
+    if not _is_confirmed(plan, steps):
+        complain("nothing was erased")
+        return Exit.ERROR
+    for rounds_left in reversed(range(ROUNDS_MAX)):
+        if files.pending is not None:
+            _write(files.pending, plan.encode())
+        result = ledger.erase_subject(
+            plan, approvals=approvals, extend=earlier, wait_s=None, observer=TERMINAL
+        )
+        earlier = result.proof
+        if files.result is not None:
+            _write(files.result, result.proof, private=False)
+        if not (result.missed and rounds_left and _is_confirmed(plan := plan_again(plan), steps)):
+            break
+    if files.pending is not None and not result.kept:
+        files.pending.unlink()
+    if steps.wait:
+        ledger.wait_until_cleared(result, wait_s=steps.wait_s)
+    show_result(result.erased, result.kept, result.rules, output)
+    complain(f"{len(result.erased)} erasures are proved" + (f" in {files.result}" if files.result else ""))
+    if result.kept:
+        complain(f"contents of {len(result.kept)} documents are kept: repeat this command once they may go")
+    return Exit.KEPT if result.kept else Exit.OK
+
+
+def _is_confirmed(plan: ErasurePlan, steps: Steps) -> bool:
+    _warn(plan)
+    if steps.yes or not plan.erasable:
+        return True
+    return is_agreed(
+        _lines([*plan.documents, *plan.contexts]),
+        f"{_summary(plan)}. Erase them permanently?",
+        otherwise="read the output of --preview, and give --yes",
+    )
+
+
+def approve_plan(
+    plan_file: Path,
+    /,
+    *,
+    approval_file: Path,
+    yes: Flag = False,
+    author: Author = AUTHOR,
+    session: Session = SESSION,
+) -> int:
+    """Sign all erasures of a plan that need your approval: shows them, and asks once.
+
+    The signatures cannot be withdrawn, and expire with the plan. Passkeys cannot sign plans.
+
+    Parameters
+    ----------
+    plan_file
+        The --plan-file of stele erasure subject or repeat.
+    approval_file
+        The file to write, for their --approval.
+    yes
+        Sign without showing and asking.
+    """
+    key, plan = author.needed_key(), _read(plan_file, ErasurePlan.decode)
+    documents = to_approve(plan, key)
+    lines = [
+        f"{each.table}  {each.key}  versions {_parts_text(each)}  for: {each.reason}" for each in documents
+    ]
+    question = (
+        f"Approve erasing {len(documents)} documents of {plan.ledger} until {plan.expires}, as {key.name}?"
+    )
+    if not yes and not is_agreed(lines, question, otherwise="read the plan, and give --yes"):
+        complain("nothing was signed")
+        return Exit.ERROR
+    with session.open() as client:
+        approval = client.ledger(plan.ledger).approve_plan(plan, key)
+    _write(approval_file, approval.encode())
+    session.printer().item(
+        {"documents": len(documents), "signatures": len(approval.parts), "expires": plan.expires}
+    )
+    return Exit.OK
+
+
+def export_erasures(
+    ledger: str,
+    /,
+    *,
+    list_file: Path,
+    since: str | None = None,
+    from_seq: int = 0,
+    to_seq: int | None = None,
+    session: Session = SESSION,
+) -> None:
+    """Write a proved list of a ledger's erasures, for stele erasure repeat after a restore.
+
+    Parameters
+    ----------
+    list_file
+        The list to write, or to extend.
+    since
+        Only erasures after this time, such as that of the oldest backup.
+    from_seq
+        Only erasures from this block on.
+    to_seq
+        Only erasures before this block.
+    """
+    with session.open() as client:
+        earlier = read_list(list_file) if list_file.exists() else None
+        result = client.ledger(ledger).erasure_list(
+            from_seq=from_seq, to_seq=to_seq, since=since, extend=earlier
+        )
+    _write(list_file, result.proof, private=False)
+    session.printer().item({"ledger": ledger, "erasures": len(result.erased), "file": str(list_file)})
+
+
+def _warn(plan: ErasurePlan) -> None:
+    for each in plan.warnings:
+        complain(f"warning: {each}")
+
+
+def _summary(plan: ErasurePlan) -> str:
+    documents, contexts = (sum(bool(each.parts) for each in part) for part in (plan.documents, plan.contexts))
+    kept = sum(bool(each.kept) for each in (*plan.documents, *plan.contexts))
+    waiting = sum(each.approval is not None for each in plan.erasable)
+    return f"{documents} documents and {contexts} contexts to erase ({waiting} need approval), {kept} to keep"
+
+
+def _parts_text(document: PlannedDocument) -> str:
+    """The versions as they are signed. The ranges of a file may be too long to expand."""
+    return ",".join(map(versions_text, document.parts))
+
+
+def _rows(documents: Sequence[PlannedDocument]) -> Iterator[dict[str, Any]]:
+    for each in documents:
+        rule = each.approval
+        needs = rule and f"{rule.required} of {', '.join(key.partition('+')[0] for key in rule.approvers)}"
+        for versions, outcome, why in (
+            (each.versions, "erase" if rule is None else "erase if approved", needs),
+            (each.kept, f"keep: {each.kept_by}", each.why),
+            (each.erased, "erased before", None),
+        ):
+            if versions:
+                values = each.table, each.key, versions_text(versions), each.attachments, outcome, why
+                yield dict(zip(PLAN_COLUMNS, values, strict=True))
+
+
+def _lines(documents: Sequence[PlannedDocument]) -> Iterator[str]:
+    for row in _rows(documents):
+        files = f", {row['attachments']} attachments" if row["attachments"] else ""
+        why = f" ({row['why']})" if row["why"] else ""
+        yield f"{row['table']}  {row['key']}  versions {row['versions']}{files}  {row['outcome']}{why}"
+
+
+def _read(path: Path, decode: Callable[[bytes], T]) -> T:
+    try:
+        return decode(read_list(path))
+    except Invalid as error:
+        raise InputError(f"{path}: {error}") from error
+
+
+def _write(path: Path, text: bytes, *, private: bool = True) -> None:
+    try:
+        (write_private if private else write_whole)(path, text)
+    except OSError as error:
+        raise InputError(f"cannot write {path}: {error.strerror}") from error

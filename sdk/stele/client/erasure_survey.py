@@ -1,0 +1,270 @@
+"""Survey a subject: its documents, their contexts, and the rules that keep them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from stele.client.approvals import Approvals
+from stele.client.erasure_plans import Place, PlannedDocument, Selection, versions_in
+from stele.client.errors import Forbidden, Invalid, NotFound
+from stele.client.inventory import Inventories, concurrently
+from stele.client.retention import Retentions
+from stele.client.transport import Request
+from stele.format.erasure import version_ranges
+from stele.format.hold import Hold
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.rules.erasure import Protection
+from stele.rules.errors import RuleBroken
+from stele.rules.table import Retention
+from stele.verify.erasure_list import Ranges
+from stele.wire.inventory import Inventory, StoredRevision, StoredTable
+
+PLAN_DOCUMENTS_MAX = 100_000
+
+PART_VERSIONS_MAX = 500
+PART_SIZE_BYTES_MAX = 4 << 20
+SIGNED_PART_VERSIONS_MAX = 32
+"""Bounds of one erasure. The server also counts the size of each block, and a signed part cannot be split."""
+
+_ALL_MATCH_DOCUMENTS_MIN = 3
+
+Stored = dict[Place, list[StoredRevision]]
+
+
+class Surveyed(Inventories, Retentions, Approvals):
+    """The calls of a ledger that a survey uses."""
+
+
+class _Attachments(msgspec.Struct):
+    attachments: list[Any]
+
+
+class Survey:
+    """The documents of a selection, as of the block of one inventory."""
+
+    def __init__(self, ledger: Surveyed, selection: Selection, inventory: Inventory) -> None:
+        self._ledger = ledger
+        self._selection = selection
+        self._now_us = _us(inventory.at)
+        self._protections: dict[str, Protection] = {}
+        self.read_seq = inventory.read_seq
+        self.tables = {each.id: each for each in inventory.tables}
+        self.stored: Stored = {}
+        self.warnings: list[str] = []
+
+    def system_table(self, name: str) -> str | None:
+        """The id of a system table, if the ledger has it."""
+        return next(
+            (each.id for each in self.tables.values() if each.system and _name(each.id) == name), None
+        )
+
+    async def documents(self, known: Iterable[Place], from_seq: int = 0) -> list[PlannedDocument]:
+        """Find the documents. The `known` ones belong to them, though their contents may no longer match.
+
+        A condition is evaluated only on revisions from block `from_seq` on.
+        """
+        selection = self._selection
+        wanted = set(known) if selection.only is None else set(selection.only)
+        for table in self._chosen() if selection.only is None else ():
+            if selection.where is None:
+                await self._list(table.id)
+            else:
+                wanted |= await self._match(table.id, selection.where, from_seq)
+            _check_size(max(len(wanted), len(self.stored)))
+        places = sorted(each for each in wanted - self.stored.keys() if each[0] in self.tables)
+        found = await concurrently(lambda place: self._ledger._stored(*place, self.read_seq), places)
+        for place, revisions in zip(places, found, strict=True):
+            only = None if selection.only is None else selection.only[place][0]
+            if chosen := [each for each in revisions if only is None or each.version in only]:
+                self.stored[place] = chosen
+        return [await self.judge(place) for place in sorted(self.stored)]
+
+    def _chosen(self) -> list[StoredTable]:
+        """The tables to search. Raises NotFound, Invalid and Forbidden."""
+        named, tables = self._selection.tables, list(self.tables.values())
+        for name in named:
+            if not any(name in (each.id, _name(each.id)) for each in tables):
+                raise NotFound(f"ledger {self._ledger.name!r} has no table {name!r}")
+        chosen = [
+            each for each in tables if {each.id, _name(each.id)} & {*named} or not (named or each.system)
+        ]
+        if any(each.id == self.system_table(ATTACHMENTS_TABLE) for each in chosen):
+            raise Invalid("attachments are erased with their documents: select those")
+        if self._selection.where is not None and (
+            hidden := [each.id for each in chosen if not each.may_read]
+        ):
+            raise Forbidden(
+                f"the condition cannot be evaluated without the role reader on {', '.join(hidden)}: ask for "
+                "it, or name the tables to search"
+            )
+        return chosen
+
+    async def _list(self, table: str) -> None:
+        async for page in self._ledger._stored_pages(
+            table, self.read_seq, {"prefix": self._selection.prefix}
+        ):
+            for each in page:
+                self.stored.setdefault((table, each.key), []).append(each)
+            _check_size(len(self.stored))
+
+    async def _match(self, table: str, condition: str, from_seq: int) -> set[Place]:
+        prefix, parameters = self._selection.prefix, self._selection.parameters
+        query = {"prefix": prefix, "from_seq": str(from_seq)}
+        found = await self._ledger._matches(table, condition, parameters, self.read_seq, query)
+        self.warnings += [f"the condition may miss documents of {table}: {each}" for each in found.warnings]
+        if len(found.keys) == found.searched >= _ALL_MATCH_DOCUMENTS_MIN and not prefix:
+            self.warnings.append(f"the condition matches all {found.searched} documents of {table}")
+        return {(table, key) for key in found.keys}
+
+    async def judge(self, place: Place) -> PlannedDocument:
+        """Divide the stored revisions of a document into erased, kept and erasable ones."""
+        (table, key), revisions = place, self.stored[place]
+        protection, only = await self._protection(table), self._selection.only
+        planned = PlannedDocument(table, key, self._selection.reason if only is None else only[place][1])
+        going, kept = [], []
+        refusal: RuleBroken | None = None
+        is_kept = False
+        for each in revisions:
+            if each.erased is not None:
+                continue
+            try:
+                protection.check_not_kept(key, None if each.is_delete else _us(each.at), self._now_us)
+                # A delete stays with the content that it ended, and so does its context.
+                is_kept = is_kept and each.is_delete
+            except RuleBroken as error:
+                refusal, is_kept = error, True
+            (kept if is_kept else going).append(each)
+        if refusal is not None:
+            hold = next((each.id for each in protection.holds if each.covers(key)), None)
+            planned = replace(
+                planned,
+                kept=_ranges(kept),
+                kept_by="retention" if hold is None else "hold",
+                hold=hold,
+                why=str(refusal),
+            )
+        approval = None
+        try:
+            if going:
+                protection.check_approved(key, (), max(_us(each.at) for each in revisions), self._now_us)
+        except RuleBroken:
+            approval = protection.rule
+        parts = _parts(going, PART_VERSIONS_MAX if approval is None else SIGNED_PART_VERSIONS_MAX)
+        erased = _ranges(each for each in revisions if each.erased is not None)
+        return replace(planned, parts=parts, approval=approval, erased=erased)
+
+    async def _protection(self, table: str) -> Protection:
+        """The rules as the server states them. It enforces them, and the list proves those that keep."""
+        if table not in self._protections:
+            rules = await self._ledger.retention(table, verify=False)
+            approvals = await self._ledger.approval_rules(_name(table), verify=False)
+            holds = [
+                Hold(each.id, each.by, each.reason, each.key, each.prefix)
+                for each in rules.holds
+                if each.table_id == table
+            ]
+            own = approvals.rules if approvals.table_id == table else ()
+            self._protections[table] = Protection(
+                table,
+                Retention(rules.keep_days or 0, rules.erase_after_days),
+                tuple(holds),
+                next((each for each in own if each.operation == "erase"), None),
+            )
+        return self._protections[table]
+
+    async def contexts(self, going: Collection[PlannedDocument]) -> list[PlannedDocument]:
+        """The contexts of the blocks that wrote revisions which are erased, or which `going` will erase."""
+        table = self.system_table(CONTEXTS_TABLE)
+        if table is None or self._selection.only is not None:
+            return []
+        gone = {(*each.place, version) for each in going for version in versions_in(each.versions)}
+        seqs = {
+            each.seq
+            for place, revisions in self.stored.items()
+            for each in revisions
+            if each.has_context and (each.erased is not None or (*place, each.version) in gone)
+        }
+        await self._protection(table)
+        found = await concurrently(lambda seq: self._context(table, seq, gone), sorted(seqs))
+        return [each for each in found if each is not None]
+
+    async def _context(self, table: str, seq: int, gone: set[tuple[str, str, int]]) -> PlannedDocument | None:
+        block = await self._ledger._get(f"/blocks/{seq}", dict[str, Any])
+        place = table, block["header"]["tx"]
+        if place in self.stored:
+            return None  # The selection names the table of contexts.
+        staying, erased_by = 0, None
+        for each in block["revisions"]:
+            leaf = each["leaf"]
+            if (leaf["table"], leaf["key"]) == place:
+                erased_by = each.get("erased")
+            elif leaf["op"] == "put" and "erased" not in each and not self.tables[leaf["table"]].system:
+                staying += (leaf["table"], leaf["key"], leaf["version"]) not in gone
+        at = datetime.fromisoformat(block["header"]["at"])
+        self.stored[place] = [StoredRevision(place[1], 0, seq, at, size_bytes=0, erased=erased_by)]
+        planned = await self.judge(place)
+        if not (staying and planned.parts) or self._selection.shared_contexts:
+            return planned
+        why = f"block {seq} also wrote {staying} revisions that stay"
+        return replace(planned, parts=(), approval=None, kept=planned.versions, kept_by="shared", why=why)
+
+    async def with_attachments(self, document: PlannedDocument) -> PlannedDocument:
+        """Count the files of a document, where the sender may list them."""
+        table, name = self.tables[document.table], _name(document.table)
+        if self.system_table(ATTACHMENTS_TABLE) is None:
+            return replace(document, attachments=0)
+        is_replaced = any(_name(each) == name and _number(each) > _number(table.id) for each in self.tables)
+        if is_replaced or table.system or not table.may_read or not (document.parts or document.kept):
+            return document
+        try:
+            path = self._ledger._document_path(name, document.key) + "/attachments"
+            found = (await self._ledger._call(Request("GET", path))).decode(_Attachments)
+        except NotFound:
+            return document
+        return replace(document, attachments=len(found.attachments))
+
+
+def _parts(revisions: list[StoredRevision], versions_max: int) -> tuple[Ranges, ...]:
+    """Split the revisions of a document into erasures."""
+    parts: list[list[StoredRevision]] = []
+    size_bytes = 0
+    for each in revisions:
+        size_bytes += each.size_bytes
+        if (
+            not parts
+            or each.version - parts[-1][0].version >= versions_max
+            or size_bytes > PART_SIZE_BYTES_MAX
+        ):
+            parts.append([])
+            size_bytes = each.size_bytes
+        parts[-1].append(each)
+    return tuple(map(_ranges, parts))
+
+
+def _check_size(documents: int) -> None:
+    if documents > PLAN_DOCUMENTS_MAX:
+        raise Invalid(
+            f"the selection has more than {PLAN_DOCUMENTS_MAX} documents: erase them in several steps, by "
+            "table or by longer prefixes"
+        )
+
+
+def _ranges(revisions: Iterable[StoredRevision]) -> Ranges:
+    return version_ranges(each.version for each in revisions)
+
+
+def _name(table: str) -> str:
+    return table.partition("@")[0]
+
+
+def _number(table: str) -> int:
+    return int(table.partition("@")[2])
+
+
+def _us(at: datetime) -> int:
+    return (at - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)

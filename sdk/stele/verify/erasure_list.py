@@ -1,0 +1,197 @@
+"""Erasure lists: JSON files that prove which contents were erased, and which rules kept others.
+
+A list has keys, versions and reasons, but no contents. It cannot prove that it is complete.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from typing import Final, Literal
+
+import msgspec
+from msgspec import UnsetType
+
+from stele.format.limits import HASH_SIZE_BYTES
+from stele.verify import shape
+from stele.verify.approvals import signers_of_erasure
+from stele.verify.catalogue import parse_table
+from stele.verify.checkpoint import Checkpoint, Trust
+from stele.verify.errors import Incomplete, Malformed, Mismatch
+from stele.verify.history import CATALOGUE
+from stele.verify.merkle import leaf_hash, verify_inclusion
+from stele.verify.proof import ProofVerifier
+from stele.verify.proof_shape import BlockProof, ShownErasure
+from stele.verify.receipt import ReceiptReport, ReceiptVerifier
+from stele.verify.shape import Count
+
+LIST_SIZE_BYTES_MAX: Final = 1 << 30
+
+Ranges = tuple[tuple[Count, Count], ...]
+"""Inclusive ranges of versions."""
+
+KeptBy = Literal["hold", "retention", "approval", "shared", "later"]
+"""Why contents stay. shared: a context whose block has contents that stay. later: not in the preview."""
+
+PROVED_RULES: Final = frozenset(("hold", "retention", "approval"))
+
+
+class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Versions that were selected and not erased. `table` is an id, and `hold` the block of the hold."""
+
+    table: str
+    key: str
+    versions: Ranges
+    by: KeptBy
+    hold: Count | None = None
+
+
+class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The leaf hash of a block that wrote erased contents.
+
+    A restored journal with the same block has the same revisions up to it; later versions may be others.
+    """
+
+    seq: Count
+    hash: str
+    path: shape.Path
+
+
+class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A list as stored. All paths lead to `checkpoint`; `rules` are receipts of the tables in `kept`."""
+
+    erasure_list: Literal[1]
+    ledger: str
+    ledger_id: str
+    checkpoint: str
+    erasures: list[ShownErasure]
+    written: list[WritingBlock]
+    kept: list[Kept]
+    rules: list[msgspec.Raw]
+
+
+class Erased(msgspec.Struct, frozen=True):
+    """A proved erasure, in block `seq`. `table` is an id."""
+
+    table: str
+    key: str
+    versions: Ranges
+    reason: str
+    seq: int
+    at: str
+    by: str
+
+
+@dataclass(frozen=True, slots=True)
+class ListReport:
+    """The result of verifying a list.
+
+    `rules` describes the proved rule of each entry of `kept`, or is None where no rule applies. `hashes` are
+    the leaf hashes of all proved blocks.
+    """
+
+    ledger: str
+    ledger_id: str
+    checkpoint: Checkpoint
+    erased: list[Erased]
+    kept: list[Kept]
+    rules: list[str | None]
+    hashes: dict[int, bytes]
+
+
+_decoder = msgspec.json.Decoder(ErasureList)
+
+
+def parse_erasure_list(text: bytes) -> ErasureList:
+    """Parse a list without verifying it. Raises Malformed."""
+    if len(text) > LIST_SIZE_BYTES_MAX:
+        raise Malformed("bytes of an erasure list", expected=f"<= {LIST_SIZE_BYTES_MAX}", found=len(text))
+    found = shape.decode(_decoder, text, "erasure list")
+    shape.refuse_repeated_members(text, "erasure list")
+    return found
+
+
+def verify_erasure_list(text: bytes, policy: Trust) -> ListReport:
+    """Verify a list offline. Raises VerificationError."""
+    listed = parse_erasure_list(text)
+    verifier = ProofVerifier(policy, listed.ledger_id, origin=listed.ledger)
+    checkpoint = verifier.checkpoint(listed.checkpoint)
+    if checkpoint.origin != listed.ledger:
+        raise Mismatch("ledger of the checkpoint", expected=listed.ledger, found=checkpoint.origin)
+    erased = [_erased(each, verifier, listed.checkpoint) for each in listed.erasures]
+    hashes = {each.header.seq: leaf_hash(shape.canonical(each.header)) for each in listed.erasures}
+    if len(hashes) < len(erased):
+        raise Malformed("the list has an erasure twice")
+    for block in listed.written:
+        hashes[block.seq] = shape.decode_hex(block.hash, HASH_SIZE_BYTES, f"hash of block {block.seq}")
+        path = shape.decode_hashes(block.path, f"path of block {block.seq}")
+        verify_inclusion(hashes[block.seq], block.seq, checkpoint.size, path, checkpoint.root)
+    if erased and not listed.written:
+        raise Incomplete("the list lacks the blocks that wrote the erased contents")
+    receipts = ReceiptVerifier(policy)
+    reports = [receipts.verify(bytes(each)) for each in listed.rules]
+    rules = _Rules(listed, checkpoint, reports)
+    described = [rules.describe(each) for each in listed.kept]
+    return ListReport(listed.ledger, listed.ledger_id, checkpoint, erased, listed.kept, described, hashes)
+
+
+def _erased(shown: ShownErasure, verifier: ProofVerifier, note: str) -> Erased:
+    header, erasure = shown.header, shown.info.erasure
+    verifier.block(header, BlockProof(note, shown.path))
+    if header.kind != "erasure" or isinstance(erasure, UnsetType):
+        raise Mismatch(f"kind of block {header.seq}", expected="erasure", found=header.kind)
+    digest = hashlib.sha256(shape.canonical(shown.info)).hexdigest()
+    if digest != header.info:
+        raise Mismatch(f"block {header.seq}: info", expected=header.info, found=digest)
+    signers_of_erasure(verifier.ledger_id, shown.info, header.at)
+    versions = tuple(erasure.versions)
+    return Erased(erasure.table, erasure.key, versions, erasure.reason, header.seq, header.at, shown.info.by)
+
+
+class _Rules:
+    """The rules of tables, from verified receipts.
+
+    A table whose name was reused has no state to prove. A block of the catalogue shows its retention, which
+    never decreases.
+    """
+
+    def __init__(self, listed: ErasureList, checkpoint: Checkpoint, reports: list[ReceiptReport]) -> None:
+        self._present = {}
+        self._keep_days: dict[str, int] = {}
+        for report in reports:
+            receipt, proven = report.receipt, report.proven
+            if (receipt.ledger, receipt.ledger_id) != (listed.ledger, listed.ledger_id):
+                raise Mismatch("ledger of a rule", expected=listed.ledger_id, found=receipt.ledger_id)
+            if report.checkpoint.size < checkpoint.size:
+                raise Mismatch("a rule is older than the list", found=report.checkpoint.size)
+            if proven is not None and proven.table is not None:
+                self._present[proven.table.partition("@")[0]] = proven
+                self._keep_days[proven.table] = 0 if proven.retention is None else proven.retention.keep_days
+            block = report.block
+            for each in () if block is None else block.revisions:
+                if block is not None and each.leaf.table == CATALOGUE and isinstance(each.data, dict):
+                    payload = msgspec.json.encode(each.data)
+                    table = parse_table(each.leaf.key, payload, block.header.seq, each.leaf.prev_seq)
+                    self._keep_days[table.id] = table.entry.keep_days
+
+    def describe(self, kept: Kept) -> str | None:
+        """The rule that keeps a document. Raises Incomplete unless it is proved."""
+        if (kept.hold is not None) != (kept.by == "hold"):
+            raise Malformed(f"kept document {kept.key!r}: `hold` belongs to a hold, and to nothing else")
+        if kept.by not in PROVED_RULES:
+            return None
+        if kept.by == "retention" and (days := self._keep_days.get(kept.table)):
+            return f"retention of {days} days"
+        proven = self._present.get(kept.table.partition("@")[0])
+        if proven is not None:
+            for hold in proven.holds:
+                if (
+                    hold.id == kept.hold
+                    and (hold.table_id or proven.table) == kept.table
+                    and hold.covers(kept.key)
+                ):
+                    return f"hold {hold.id} ({hold.reason})"
+            rule = None if proven.approvals is None else proven.approvals.rule("erase")
+            if kept.by == "approval" and rule is not None and proven.table == kept.table:
+                return f"{rule.required} of {len(rule.approvers)} approvals"
+        raise Incomplete(f"the {kept.by} that keeps {kept.key!r} in {kept.table} is not proved")
