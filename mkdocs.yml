@@ -38,6 +38,7 @@ nav:
       - develop/shell.md
       - develop/bulk.md
       - develop/streams.md
+      - develop/records.md
       - develop/approvals.md
       - develop/signatures.md
       - develop/retention.md
