@@ -48,7 +48,7 @@ HEADERS = {
     "X-Content-Type-Options": "nosniff",
 }
 
-_Handler = Callable[..., Awaitable[web.Response]]
+_Handler = Callable[..., Awaitable[web.StreamResponse]]
 
 
 def path_of(*segments: object, **query: object) -> str:
@@ -171,12 +171,14 @@ def page(handler: _Handler) -> _Handler:
     """Decorate a handler: show errors as pages, and missing credentials as sign-in."""
 
     @wraps(handler)
-    async def answer(call: Call, **parts: Any) -> web.Response:
+    async def answer(call: Call, **parts: Any) -> web.StreamResponse:
         try:
             # Only the pages of ledgers show contents, which may be large.
             async with parts["api"].admitted(call) if call.names else nullcontext():
                 return await handler(call, **parts)
         except (Refused, Problem) as error:
+            if call.streaming:
+                raise  # The server resets the connection, so the browser discards the download.
             if error.slug == "unauthenticated":
                 return redirect(f"{SIGN_IN}?{urlencode({'next': call.raw_path})}")
             return _problem_page(error)
@@ -203,6 +205,16 @@ def _problem_page(error: Refused | Problem) -> web.Response:
 def redirect(path: str) -> web.Response:
     """Redirect the browser to another page of the console."""
     return web.Response(status=HTTPStatus.SEE_OTHER, headers={**HEADERS, "Location": path})
+
+
+def download_headers(name: str) -> dict[str, str]:
+    """The headers of a file that browsers save under `name`, and never render."""
+    return {
+        **HEADERS,
+        "Content-Security-Policy": "default-src 'none'; sandbox",
+        "Content-Disposition": f"attachment; filename*=UTF-8''{quote(name, safe='')}",
+        "Cache-Control": "no-store",
+    }
 
 
 def check_own_form(call: Call) -> None:

@@ -8,9 +8,11 @@ from __future__ import annotations
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
+from node import limits
 from node.api.edge.parameters import Cosigners, Query, Seq, Version
 from node.api.edge.problems import CONTENT_TYPE, problem_response
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
+from node.console.history import HISTORY_LIMIT
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HEADERS, ROOT
 from node.problems import Problem
@@ -22,6 +24,13 @@ _ANSWER = Content(JSON, {"type": "object"})
 
 class ProofQuery(Query, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
+    cosigners: Cosigners = ""
+
+
+class HistoryQuery(Query, kw_only=True, frozen=True):
+    after: str | UnsetType = UNSET
+    whole: bool = False
+    """As many revisions as a receipt holds, instead of those of a page."""
     cosigners: Cosigners = ""
 
 
@@ -50,6 +59,27 @@ async def get_document_proof(call: Call, query: ProofQuery, api: OwnApi) -> web.
         api,
         *("ledgers", ledger, "tables", table, "documents", key),
         version=version,
+        proof="true",
+        cosigners=query.cosigners,
+    )
+
+
+@ROUTES(
+    "GET",
+    "/ledgers/{ledger}/tables/{table}/documents/{key}/history",
+    "The revisions.",
+    permission="public",
+    content=_ANSWER,
+)
+async def get_history_proof(call: Call, query: HistoryQuery, api: OwnApi) -> web.Response:
+    """Get the revisions of a document's page with their proof."""
+    ledger, table, key = call.names
+    return await _passed_on(
+        call,
+        api,
+        *("ledgers", ledger, "tables", table, "documents", key, "history"),
+        after=None if query.after is UNSET else query.after,
+        limit=limits.PAGE_LIMIT_MAX if query.whole else HISTORY_LIMIT,
         proof="true",
         cosigners=query.cosigners,
     )

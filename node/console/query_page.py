@@ -15,14 +15,17 @@ from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Routes
 from node.background import on_thread
 from node.console.contents import preview
+from node.console.csv_files import query_csv
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, show_of_ledger
 from node.console.sign_in import read_form
+from stele.query.syntax.tokens import may_change
 
 CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
 """Rows and columns of a query's answer that a page shows."""
 
+_NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NOT_FACTS = ("rows", "types", "warnings")
 
 ROUTES = Routes("console", ROOT)
@@ -58,13 +61,15 @@ async def show_query(call: Call, query: StatementQuery, api: OwnApi) -> web.Resp
 )
 @page
 async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
-    """Run or explain a statement, and show the rows."""
+    """Run or explain a statement, and show the rows or send them as CSV."""
     check_own_form(call)
     # Refuse unknown senders before their form is read, which may be large.
     await api.get(call, "access", "whoami")
     form = await read_form(call, bodies)
     statement, parameters = form.get("statement", ""), form.get("parameters", "").strip()
     (ledger,) = call.names
+    if "csv" in form and may_change(statement):
+        return await _show(call, api, statement, parameters, refused=_NO_QUERY)
     started_s = perf_counter()
     try:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
@@ -78,6 +83,8 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         if refused.slug == "unauthenticated":
             raise
         return await _show(call, api, statement, parameters, refused=refused)
+    if "csv" in form:
+        return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
     answer = await on_thread(partial(_table, answered))
     return await _show(call, api, statement, parameters, answer=answer, took_ms=took_ms)

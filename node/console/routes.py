@@ -5,8 +5,10 @@ from __future__ import annotations
 from node.api.edge.route import Route
 from node.console import (
     approval_pages,
+    attachments,
     block_pages,
     cluster_page,
+    csv_files,
     ledger_pages,
     proofs,
     query_page,
@@ -18,6 +20,8 @@ from node.console import (
 ROUTES: tuple[Route, ...] = (
     *cluster_page.ROUTES,
     *ledger_pages.ROUTES,
+    *attachments.ROUTES,
+    *csv_files.ROUTES,
     *block_pages.ROUTES,
     *query_page.ROUTES,
     *approval_pages.ROUTES,

@@ -2,6 +2,8 @@
 
 import { acceptor, demandOf, forgetAll, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
 import { Wrong, canonical, laidOut } from "./encoding.js";
+import { compareHistory, showsTime } from "./history.js";
+import { blockReceipt, documentReceipt, historyReceipt, offer } from "./receipts.js";
 import { Verifier } from "./verify.js";
 
 const CHECKS_AT_ONCE = 4;
@@ -82,7 +84,7 @@ function shows(element, value) {
   if (content === "whole") return text === canonical(value) || text === laidOut(value);
   if (content === "beginning") return text !== "" && canonical(value).startsWith(text);
   if (dateTime === undefined) return text === String(value);
-  return dateTime === value && text === `${value.slice(0, 10)} ${value.slice(11, 23)}`.replace(/Z$/, "");
+  return showsTime(element, value);
 }
 
 async function checkDocument(badge, { verifier, cosigners }, told) {
@@ -92,6 +94,25 @@ async function checkDocument(badge, { verifier, cosigners }, told) {
   const answer = await ask(`${proof}?${query}`);
   const found = await verifier.document({ proof: answer.proof, data: answer.data, table, key, version }, told);
   compare(badge, found, answer.data);
+  if (version === undefined || found.state !== "missing") {
+    offer(badge, () => documentReceipt(verifier.ledgerId, answer, { table, key, version }, found.state));
+  }
+}
+
+async function checkHistory(badge, { verifier, cosigners }, told) {
+  const { table, key, proof, readSeq } = badge.dataset;
+  const after = new URLSearchParams(location.search).get("after");
+  const answer = await ask(`${proof}?${new URLSearchParams({ cosigners, ...(after === null ? {} : { after }) })}`);
+  const facts = await verifier.history({ ...answer, table, key, before: after === null ? undefined : parseInt(after) }, told);
+  const blocks = [...facts.flatMap((each) => [each.seq, each.erasedBy]), ...answer.revisions.map((each) => each.context_erased)];
+  if (blocks.some((seq) => seq > Number(readSeq))) throw new Stale("The history has changed since this page was made: load it again.");
+  compareHistory(badge.closest("section"), facts, told);
+  offer(badge, async () => {
+    const whole = await ask(`${proof}?${new URLSearchParams({ cosigners, whole: true })}`);
+    const all = await verifier.history({ ...whole, table, key, before: undefined }, () => {});
+    if (all.at(-1).version > 0) throw new Error("The history is too large for one receipt: download those of single versions.");
+    return historyReceipt(verifier.ledgerId, whole, { table, key });
+  });
 }
 
 async function checkBlock(badge, { verifier, cosigners }, told) {
@@ -99,6 +120,7 @@ async function checkBlock(badge, { verifier, cosigners }, told) {
   await verifier.block(block, told);
   if (block.header.seq !== Number(badge.dataset.block)) throw new Wrong("the node proves another block");
   checkFacts(badge, block);
+  offer(badge, () => blockReceipt(verifier.ledgerId, block));
 }
 
 async function checkJournal(badge, { verifier, cosigners }, told) {
@@ -126,8 +148,8 @@ async function checkBadges() {
   }
   const work = async () => {
     for (let badge = badges.shift(); badge; badge = badges.shift()) {
-      const { block, journal } = badge.dataset;
-      const verify = journal !== undefined ? checkJournal : block !== undefined ? checkBlock : checkDocument;
+      const checks = { journal: checkJournal, block: checkBlock, history: checkHistory };
+      const verify = checks[Object.keys(checks).find((kind) => kind in badge.dataset)] ?? checkDocument;
       await check(badge, (told) => verify(badge, context, told));
     }
   };

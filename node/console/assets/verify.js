@@ -11,6 +11,7 @@ const COSIGNATURE = 4;
 const ROW_SIZE_BYTES = 80;
 const BUCKET_ROWS_MAX = 12;
 const CATALOGUE = "$tables@0";
+const CONTEXTS = "_stele_contexts";
 
 // --- bytes --------------------------------------------------------------------------------------
 
@@ -310,6 +311,39 @@ export class Verifier {
     return found;
   }
 
+  // Verifies consecutive revisions of a key, newest first: from the newest one on, or those before version `before`.
+  // `revisions` are those of the answer, which have the contents, principals and contexts.
+  async history({ proof, revisions, table, key, before }, told) {
+    checkMembers(proof, "the proof", ["checkpoint", "document", "table"], ["seal"]);
+    const evidence = { checkpoint: await this.accept(proof.checkpoint, told) };
+    await this.#checkSeal(evidence, proof.seal);
+    const { id, approvals } = await this.#table(evidence, proof.table, table);
+    if (id === null || !Array.isArray(revisions)) throw new Wrong("the node proves no history of this document");
+    checkMembers(proof.document, "the proof of the history", before === undefined ? ["state", "revision"] : ["older"], ["older"]);
+    const { older = [], ...newest } = proof.document;
+    const shown = before === undefined ? [newest.revision, ...older] : older;
+    expect("revisions with proofs", revisions.length, shown.length);
+    const facts = [];
+    let erasure;
+    for (const [index, revision] of shown.entries()) {
+      const subject = { table: id, key, data: revisions[index].data, approvals };
+      const later = facts.at(-1);
+      // An erasure is shown only with the first of its revisions.
+      erasure = revision.erasure ?? erasure;
+      const found = later === undefined && before === undefined
+        ? await this.#newest(evidence, newest, subject, () => {})
+        : await this.#revision(evidence, { ...revision, erasure }, subject, null, () => {});
+      if (revision.place === undefined) throw new Wrong("a revision has no place in the journal");
+      const following = later?.version ?? before;
+      if (following !== undefined) expect(`version before ${following}`, following - 1, found.version);
+      if (later !== undefined) expect(`block of version ${found.version}`, later.prev_seq, found.seq);
+      facts.push({ ...found, ...(await provedAuthor(revision.place.header, revisions[index])) });
+    }
+    if (!facts.length) throw new Wrong("the node proves no history of this document");
+    if (before === undefined) told(`The state map in block ${evidence.checkpoint.size - 1} names version ${facts[0].version} as the newest.`);
+    return facts;
+  }
+
   // Verifies a block: that its header is in the journal, and all that the header commits to.
   async block({ header, info, revisions, proof }, told) {
     checkMembers(proof, "the proof", ["checkpoint", "path"]);
@@ -452,6 +486,23 @@ export class Verifier {
   }
 }
 
+// The principal and the context of a revision, each only if it is proved, as in stele/verify/authors.py.
+async function provedAuthor(header, { context, author_proof: proof = {} }) {
+  if (proof.info !== undefined) {
+    expect(`information of block ${header.seq}`, header.info, hexOf(await sha256(encoder.encode(canonical(proof.info)))));
+  }
+  if (context !== undefined) {
+    const what = `the context of block ${header.seq}`;
+    checkMembers(proof.context, `the proof of ${what}`, ["table", "salt", "index", "leaf_path"]);
+    const { table, salt, index, leaf_path } = proof.context;
+    expect(`table of ${what}`, CONTEXTS, table.split("@")[0]);
+    const leaf = { commitment: await commitmentOf(salt, context), key: header.tx, op: "put", prev_seq: null, table, version: 0 };
+    const root = Uint8Array.from(header.revision_root.match(/../g), (pair) => parseInt(pair, 16));
+    await checkInclusion(await leafHash(canonical(leaf)), index, header.revision_count, hashesOf(leaf_path, what), root, what);
+  }
+  return { principal: proof.info?.by, context };
+}
+
 function tellContent(found, told) {
   if (found.state === "document") told("Salt and content hash to the commitment in the revision's leaf.");
   if (found.state === "deleted") told("The revision is a deletion.");
@@ -460,12 +511,15 @@ function tellContent(found, told) {
 
 async function checkCommitment(leaf, salt, data) {
   if ((leaf.op === "put") !== (data !== undefined)) throw new Wrong("a document without content, or a deletion with some");
-  if (!/^[0-9a-f]{64}$/.test(salt)) throw new Wrong("the salt is not 32 bytes");
-  const salted = Uint8Array.from(salt.match(/../g), (pair) => parseInt(pair, 16));
-  const content = data === undefined ? new Uint8Array() : encoder.encode(canonical(data));
-  if (hexOf(await sha256(salted, content)) !== leaf.commitment) {
+  if ((await commitmentOf(salt, data)) !== leaf.commitment) {
     throw new Wrong("the content was changed: it does not hash to the commitment in the revision's leaf");
   }
+}
+
+async function commitmentOf(salt, data) {
+  if (!/^[0-9a-f]{64}$/.test(salt)) throw new Wrong("the salt is not 32 bytes");
+  const salted = Uint8Array.from(salt.match(/../g), (pair) => parseInt(pair, 16));
+  return hexOf(await sha256(salted, data === undefined ? new Uint8Array() : encoder.encode(canonical(data))));
 }
 
 // The Merkle root of a block's revisions; for none, the hash of the empty string.

@@ -6,11 +6,9 @@ markup, and characters that hide or reorder others are escaped, because the data
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, date, datetime
-from decimal import Decimal
+from datetime import datetime
 from functools import cache
 from itertools import chain
 from time import monotonic
@@ -18,6 +16,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from stele.cells import cell_text, csv_line, exact_json, typed_text
 from stele.format.visible import escape, make_visible
 
 Format = Literal["table", "json", "csv", "raw-csv"]
@@ -27,14 +26,8 @@ _TABLE_ROWS_AT_ONCE = 200
 _TABLE_WAIT_S = 1.0
 """Rows and time to buffer before a part of a table is aligned and printed."""
 
-_PLAIN_EXPONENT_MAX = 10_000
-"""A Decimal beyond this keeps its exponent: its zeros could fill the memory."""
-
 _CSV = ("csv", "raw-csv")
 _encoder = msgspec.json.Encoder()
-_begins_formula = re.compile(r"\s*[=+\-@]").match
-_is_plain_number = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?").fullmatch
-_needs_quotes = re.compile(r'[",\r\n]|\A\Z').search
 
 
 def item_of(value: msgspec.Struct) -> dict[str, Any]:
@@ -48,7 +41,7 @@ def item_of(value: msgspec.Struct) -> dict[str, Any]:
         if member is None and optional:
             continue
         if isinstance(member, datetime):
-            member = _typed_text(member)
+            member = typed_text(member)
         members[encoded_name] = member
     return members
 
@@ -79,7 +72,7 @@ class Printer:
         elif self._format in _CSV:
             marks = self._format == "csv"
             for row in chain([columns], ([item.get(column) for column in columns] for item in items)):
-                sys.stdout.write(",".join([_csv_cell(value, marks) for value in row]) + "\n")
+                sys.stdout.write(csv_line(row, marks_formulas=marks))
         else:
             self._tables(items, columns)
 
@@ -118,10 +111,10 @@ class Printer:
     def _shown(self, value: Any) -> str:
         if value is None:
             return "-"
-        return escaped(_text(value), signed=self._signed)
+        return escaped(cell_text(value), signed=self._signed)
 
     def _json(self, value: Any) -> str:
-        text = _encoder.encode(_exact(value))
+        text = _encoder.encode(exact_json(value))
         shown = (msgspec.json.format(text, indent=2) if self._terminal else text).decode()
         return make_visible(shown, signed=self._signed)
 
@@ -188,48 +181,6 @@ def _portions(items: Iterable[Item]) -> Iterator[list[Item]]:
             portion = []
     if portion:
         yield portion
-
-
-def _csv_cell(value: Any, marks_formulas: bool) -> str:
-    """A CSV cell. As in PostgreSQL, null is an empty cell and the empty text is `""`.
-
-    Python 3.11's csv.writer cannot tell them apart.
-    """
-    if value is None:
-        return ""
-    text = str(value) if isinstance(value, float) else _text(value)
-    if marks_formulas and isinstance(value, str) and _begins_formula(text) and not _is_plain_number(text):
-        text = "'" + text
-    return '"' + text.replace('"', '""') + '"' if _needs_quotes(text) else text
-
-
-def _text(value: Any) -> str:
-    """A text, number or time without quotes; anything else as JSON."""
-    if isinstance(value, str):
-        return value
-    if isinstance(value, Decimal | date):
-        return _typed_text(value)
-    return _encoder.encode(_exact(value)).decode()
-
-
-def _typed_text(value: Decimal | date) -> str:
-    """A number with all its digits, or a date or time in the stored form."""
-    if isinstance(value, Decimal):
-        return f"{value:f}" if abs(value.adjusted()) <= _PLAIN_EXPONENT_MAX else str(value)
-    if isinstance(value, datetime):
-        return value.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
-    return value.isoformat()
-
-
-def _exact(value: Any) -> Any:
-    """Prepare a value for JSON, in which a Decimal is a number."""
-    if isinstance(value, dict):
-        return {name: _exact(member) for name, member in value.items()}
-    if isinstance(value, list | tuple):
-        return [_exact(each) for each in value]
-    if isinstance(value, Decimal) and value.is_finite():
-        return msgspec.Raw(_typed_text(value).encode())
-    return _typed_text(value) if isinstance(value, Decimal | date) else value
 
 
 def escaped(text: str, *, signed: bool = False) -> str:

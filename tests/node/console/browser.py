@@ -66,10 +66,17 @@ class Watched:
     async def open(self, path: str) -> None:
         await self.page.goto(self._url + path)
 
-    async def badges(self) -> list[tuple[str, str]]:
+    async def badges(self, within: str = "main") -> list[tuple[str, str]]:
         """State and text of each badge, once all are decided."""
         await self.page.wait_for_selector('.badge[data-state="checking"]', state="detached")
-        found = await self.page.query_selector_all(".badge")
+        found = await self.page.query_selector_all(f"{within} .badge")
         return [
             (str(await each.get_attribute("data-state")), str(await each.text_content())) for each in found
         ]
+
+    async def download(self, selector: str) -> tuple[str, bytes]:
+        """The name and the bytes of the file that a click saves."""
+        async with self.page.expect_download() as started:
+            await self.page.click(selector)
+        saved = await started.value
+        return saved.suggested_filename, (await saved.path()).read_bytes()

@@ -114,7 +114,7 @@ async def test_two_people_approve_a_write(node: ServedNode, approvers: tuple[Wat
     for page in ("", "?version=1"):
         await ada.open(f"/console/ledgers/deeds/tables/parcels/documents/%20odd%20%3Cb%3E%22%C3%BC%20{page}")
         found = await ada.badges()
-        assert [state for state, _ in found] == ["proved"], found
+        assert [state for state, _ in found] == ["proved"] * 2, found
         assert "signed by ada@example.com+" in found[0][1]
     written = node.ask("GET", "/v1/ledgers/deeds/tables/parcels/documents/%20odd%20%3Cb%3E%22%C3%BC%20").json
     assert written["data"] == document
@@ -207,7 +207,7 @@ async def test_an_approver_sees_each_character_that_is_signed(
         await each.page.wait_for_selector(said)
     ada, _ = approvers
     await ada.open(f"/console/ledgers/deeds/tables/parcels/documents/{quote(key)}")
-    assert [state for state, _ in await ada.badges()] == ["proved"]
+    assert [state for state, _ in await ada.badges()] == ["proved"] * 2
     assert await ada.page.locator("pre .character").count() == 2, "nothing is signed here"
 
 

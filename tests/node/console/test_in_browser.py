@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator, Callable, Iterator
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,7 +12,10 @@ import pytest
 import pytest_asyncio
 from cryptography.hazmat.primitives.asymmetric.mldsa import MLDSA44PrivateKey
 
+from node import limits
 from stele.format.cosignature import Cosigner
+from stele.verify.note import VerifierKey
+from stele.verify.receipt import verify_receipt
 from storage.check.tamper import Target, alter
 from tests.client.log import Log
 from tests.node.console.browser import Watched, started_browser
@@ -25,7 +30,15 @@ pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module")]
 TABLE = "/console/ledgers/shop/tables/cars"
 ODD_KEY = "odd%20%3Cb%3E%22"
 DOCUMENT = f"{TABLE}/documents/{ODD_KEY}"
+CONTENT = "[data-proved]"
+RECORDS = "/console/ledgers/shop/tables/records"
+RECORD = f"{RECORDS}/documents/ada"
+LONG = f"{RECORDS}/documents/long"
+FILE = ("<ü> report.html", b"<script>document.title='taken'</script>" * 20_000)
 PAGES = (
+    RECORDS,
+    RECORD,
+    f"{RECORDS}/documents/shapes",
     "/console",
     "/console/trust",
     "/console/ledgers/shop",
@@ -71,8 +84,52 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServedNode]:
     assert served.ask("PUT", "/v1/ledgers/shop/tables/boats").status == 201
     served.ask("PUT", "/v1/ledgers/shop/tables/boats/documents/k", {})
     assert served.ask("DELETE", "/v1/ledgers/shop/tables/boats").status == 200
+    write_records(served)
     yield served
     served.stop()
+
+
+def write_records(node: ServedNode) -> None:
+    node.ask("PUT", "/v1/ledgers/shop/tables/records", {"fields": ["fee DECIMAL(20,2)"]})
+    table = "/v1/ledgers/shop/tables/records"
+
+    def write(method: str, path: str, body: Any = None, context: str | None = None) -> None:
+        headers = {} if context is None else {"Stele-Context": json.dumps({"reason": context})}
+        answer = node.ask(method, path, body, headers)
+        assert answer.status < 300, answer.body
+
+    ada = f"{table}/documents/ada"
+    for ward in ("A", "B"):
+        write("PUT", ada, {"ward": ward})
+    erasure = {"table": "records", "key": "ada", "versions": "all", "reason": "asked for"}
+    write("POST", "/v1/ledgers/shop/erasures", erasure)
+    write("PUT", ada, {"ward": "north"}, "admitted")
+    write("DELETE", ada)
+    write("PUT", ada, {"ward": "east"})
+    write("PUT", ada, {"ward": "west", "fee": "123456789012345678.10"}, "moved")
+    name, content = FILE
+    described = {"name": name, "media_type": "text/html", "size_bytes": len(content)}
+    upload = node.ask("POST", f"{ada}/uploads", {**described, "sha256": sha256(content).hexdigest()}).json
+    for number, size in enumerate([upload["chunk_size_bytes"]] * 2):
+        write("PUT", f"{ada}/uploads/{upload['id']}/{number}", content[number * size :][:size])
+    write("POST", f"{ada}/attachments", {"uploads": [upload["id"]]})
+    for number in range(limits.CONSOLE_PAGE_REVISIONS + 3):
+        write("PUT", f"{table}/documents/long", {"n": number})
+    shapes: dict[str, Any]
+    for shapes in (
+        {"list": [1, 2, 3], "a": {"b": None}, "10": 1, "9": 1},
+        {"list": [1, [], 5, 3], "a": {"b": {}, "\0\r": 1}, "\U0001f600": 1, "\uffff": 1, "constructor": 1},
+        {"text": "\U0001f600" * 2_000, "toString": "\u202e"},
+        {str(number): number for number in range(150)},
+        {str(number): "x" * 100 for number in range(150)},
+        {"text": "ö" * 40_000},
+        {},
+    ):
+        write("PUT", f"{table}/documents/shapes", shapes)
+    write("PUT", f"{table}/documents/{'long-key' * 40}", {})
+    write("PUT", f"{table}/retention", {"keep_days": 30, "erase_after_days": 3_650})
+    for hold in ({"prefix": "a", "reason": "case 17"}, {"key": "long", "reason": "case 18"}):
+        write("POST", f"{table}/holds", hold)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -84,7 +141,7 @@ async def browser(node: ServedNode) -> AsyncIterator[Browser]:
 @pytest_asyncio.fixture(loop_scope="module")
 async def watched(browser: Browser, node: ServedNode) -> AsyncIterator[Watched]:
     """A page of a browser that has seen nothing before."""
-    context = await browser.new_context(viewport={"width": 390, "height": 800})
+    context = await browser.new_context(viewport={"width": 375, "height": 800})
     yield Watched(await context.new_page(), node.url)
     await context.close()
 
@@ -97,12 +154,149 @@ async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched)
         assert watched.complaints == [], path
         assert await watched.page.title() != "taken"
         width = await watched.page.evaluate("() => document.documentElement.scrollWidth")
-        assert width <= 390, path
+        assert width <= 375, path
+
+
+async def test_the_block_list_needs_no_sideways_scrolling(watched: Watched) -> None:
+    await watched.open("/console/ledgers/shop/blocks")
+    assert "long-key" in str(await watched.page.text_content(".blocks"))
+    assert await watched.page.eval_on_selector(".scroll", "(list) => list.scrollWidth <= list.clientWidth")
+
+
+async def test_a_history_is_proved_page_by_page(watched: Watched) -> None:
+    await watched.open(LONG)
+    for versions in ("3 to 22", "0 to 2"):
+        ((state, text),) = await watched.badges("#history")
+        assert (state, f"Versions {versions} " in text) == ("proved", True), text
+        if following := await watched.page.query_selector("[rel=next]"):
+            await watched.open(str(await following.get_attribute("href")))
+
+
+async def history_badge(watched: Watched, path: str, page: str, proof: str = "") -> tuple[Any, ...]:
+    """The badge of a history after scripts have altered its `items` on the page, and the node's `answer`."""
+    return tuple(
+        await watched.page.evaluate(
+            f"""async (path) => {{
+                const section = document.querySelector("#history").cloneNode(true);
+                const items = section.querySelectorAll(".history > li");
+                const {{ Verifier }} = await import("/console/assets/verify.js");
+                const {{ compareHistory }} = await import("/console/assets/history.js");
+                const {{ Wrong }} = await import("/console/assets/encoding.js");
+                const {{ acceptor, trustedPolicy }} = await import("/console/assets/trust.js");
+                const {{ ledgerId: id, ledgerPath }} = document.querySelector("[data-ledger]").dataset;
+                const answer = await (await fetch(`${{path}}/history`)).json();
+                const [listed, older] = [answer.revisions, answer.proof.document.older];
+                {page}; {proof};
+                const policy = await trustedPolicy();
+                const accept = acceptor({{ name: "shop", id, path: ledgerPath, policy }});
+                try {{
+                    const subject = {{ table: "records", key: path.split("/").at(-1) }};
+                    const verifier = new Verifier(id, accept);
+                    const facts = await verifier.history({{ ...answer, ...subject }}, () => {{}});
+                    compareHistory(section, facts, () => {{}});
+                    return ["proved", Array.from(section.querySelectorAll(".unproved")).length];
+                }} catch (error) {{
+                    return [error instanceof Wrong ? "wrong" : "unknown", error.message];
+                }}
+            }}""",
+            path,
+        )
+    )
+
+
+async def test_no_revision_can_be_dropped_altered_or_reordered(watched: Watched) -> None:
+    await watched.open(RECORD)
+    await watched.badges()
+    assert await history_badge(watched, RECORD, "") == ("proved", 0)
+    swap = "[{0}[{1}], {0}[{1} + 1]] = [{0}[{1} + 1], {0}[{1}]]"
+    text = "items[{}].querySelector('{}').textContent = '{}'"
+    # Versions 6 to 0: attached, moved, written again, deleted, admitted, erased, erased.
+    for page, proof, said in (
+        ("items[3].remove()", "", "lists 6 revisions"),
+        ("items[3].remove()", "listed.splice(3, 1); older.splice(2, 1)", "version before 4"),
+        ("items[6].remove()", "listed.pop(); older.pop()", "lists 6 revisions"),
+        ("items[6].remove(); items[5].remove()", "listed.pop(); older.pop()", "versions before 2"),
+        ("items[0].remove()", "listed.shift(); answer.proof.document.revision = older.shift()", "state map"),
+        ("items[3].after(items[2])", "", "version on this page"),
+        (
+            "items[3].after(items[2])",
+            f"{swap.format('listed', 2)}; {swap.format('older', 1)}",
+            "version before 5",
+        ),
+        (text.format(1, "del", '"south"'), "", "change on this page"),
+        (text.format(1, "del", '"south"'), "listed[2].data.ward = 'south'", "content was changed"),
+        ("items[1].querySelector('tbody tr').remove()", "", "change on this page"),
+        (text.format(3, "[data-part=change] p", "New content."), "", "change on this page"),
+        ("", "older[2].leaf.op = 'put'", "Merkle path"),
+        (text.format(6, "[data-part=change] a", "block 1"), "", "change on this page"),
+        ("", "delete listed[4].data; delete older[3].salt", "withheld"),
+        ("", "delete listed[4].data; delete older[3].salt; older[3].erasure = older[4].erasure", "not name"),
+        (text.format(2, "time", "2020-01-01 00:00:00.000"), "", "time on this page"),
+        (text.format(2, "[data-part=block]", "block 1"), "", "block on this page"),
+        (text.format(2, "[data-part=principal]", "eve"), "", "principal on this page"),
+        ("", "listed[2].author_proof.info.by = 'eve'", "information of block"),
+        (text.format(1, "[data-part=context]", "{}"), "", "context on this page"),
+        ("items[1].querySelector('[data-part=context]').remove()", "", "context on this page"),
+        ("", "listed[1].context.reason = 'bribed'", "context of block"),
+    ):
+        state, why = await history_badge(watched, RECORD, page, proof)
+        assert (state, said in why) == ("wrong", True), (page, proof, why)
+    assert await history_badge(watched, RECORD, "", "delete listed[2].author_proof.info") == ("proved", 1)
+
+
+async def test_an_altered_history_turns_its_badge_red_and_gives_no_receipt(watched: Watched) -> None:
+    await watched.page.route("**/documents/**", changed("east", "south", "/ada"))
+    await watched.open(RECORD)
+    assert [state for state, _ in await watched.badges()] == ["proved", "wrong"]
+    assert not await watched.page.is_visible("#history .receipt")
+
+
+async def test_a_write_after_the_page_is_no_alarm(watched: Watched, node: ServedNode) -> None:
+    path = "ledgers/shop/tables/cars/documents/busy"
+    node.ask("PUT", f"/v1/{path}", {})
+
+    async def write_first(route: Route) -> None:
+        node.ask("PUT", f"/v1/{path}", {})
+        await route.continue_()
+
+    await watched.page.route("**/history?*", write_first)
+    await watched.open(f"/console/{path}")
+    assert [state for state, _ in await watched.badges("#history")] == ["stale"]
+
+
+async def test_receipts_verify_offline(watched: Watched, node: ServedNode) -> None:
+    key = VerifierKey.parse(node.ask("GET", "/v1/ledgers/shop").json["verifier_key"])
+    for path, within, kind in (
+        (DOCUMENT, CONTENT, "current"),
+        (f"{RECORD}?version=0", CONTENT, "revision"),
+        (f"{TABLE}/documents/deleted", CONTENT, "absence"),
+        (f"{TABLE}/documents/never", CONTENT, "absence"),
+        (RECORD, "#history", "history"),
+        (LONG, "#history", "history"),
+        ("/console/ledgers/shop/blocks/2", CONTENT, "block"),
+    ):
+        await watched.open(path)
+        name, text = await watched.download(f"{within} .receipt button")
+        assert (verify_receipt(text, key).receipt.kind, name.endswith(".receipt.json")) == (kind, True), path
+    assert watched.complaints == []
+
+
+async def test_files_are_saved_and_never_shown(watched: Watched) -> None:
+    await watched.open(RECORD)
+    name, content = await watched.download(".files a >> nth=0")
+    assert (name.endswith("report.html"), content) == (True, FILE[1])
+    await watched.open(f"{RECORDS}?prefix=ada")
+    assert b",123456789012345678.10,west" in (await watched.download("text=Download CSV"))[1]
+    await watched.open("/console/ledgers/shop/query")
+    await watched.page.fill("textarea", "SELECT fee * 2 AS twice FROM records WHERE ward = 'west'")
+    _, rows = await watched.download("text=Download CSV")
+    assert rows.decode("utf-8-sig") == "twice\n246913578024691356.20\n"
+    assert watched.complaints == []
 
 
 async def test_a_badge_says_what_was_checked_and_with_which_keys(watched: Watched, node: ServedNode) -> None:
     await watched.open(DOCUMENT)
-    ((_, text),) = await watched.badges()
+    ((_, text),) = await watched.badges(CONTENT)
     key = "+".join(node.ask("GET", "/v1/ledgers/shop").json["verifier_key"].split("+")[:2])
     assert f"signed with the log key {key} (Ed25519)" in text
     assert "cosigned by n0; the policy needs 1 of n0" in text
@@ -144,7 +338,7 @@ async def test_a_node_that_answers_wrongly_turns_the_badge_red(
 ) -> None:
     await watched.page.route("**/documents/**", changed(old, new, where))
     await watched.open(DOCUMENT)
-    ((state, text),) = await watched.badges()
+    ((state, text),) = await watched.badges(CONTENT)
     # What nothing commits to, and no page shows, may change.
     assert state == ("proved" if said is None else "wrong"), text
     assert said is None or said in text
@@ -170,7 +364,7 @@ async def test_a_badge_covers_all_that_is_shown(
 ) -> None:
     await watched.page.route("**/*", changed(old, new, page.rpartition("/")[2]))
     await watched.open(page)
-    said = [text for state, text in await watched.badges() if state == "wrong"]
+    said = [text for state, text in await watched.badges(CONTENT) if state == "wrong"]
     assert len(said) == 1
     assert f"The text on this page is not the {what} that is proved" in said[0]
 
@@ -187,7 +381,7 @@ async def test_a_byte_altered_on_the_disk_turns_the_badge_red(browser: Browser, 
     try:
         watched = Watched(await browser.new_page(), served.url)
         await watched.open("/console/ledgers/shop/tables/cars")
-        ((state, text),) = await watched.badges()
+        ((state, text),) = await watched.badges(CONTENT)
         assert state == "wrong"
         assert "The content was changed" in text
     finally:
@@ -241,12 +435,12 @@ async def test_another_ledger_of_the_same_name_is_noticed(watched: Watched, node
     create()
     page = "/console/ledgers/passing/tables/cars/documents/k"
     await watched.open(page)
-    assert [state for state, _ in await watched.badges()] == ["proved"]
+    assert [state for state, _ in await watched.badges(CONTENT)] == ["proved"]
     node.ask("PUT", "/v1/ledgers/passing", {"deletion_protection": False})
     assert node.ask("DELETE", "/v1/ledgers/passing").status == 204
     create()
     await watched.open(page)
-    ((state, text),) = await watched.badges()
+    ((state, text),) = await watched.badges(CONTENT)
     assert state == "wrong"
     assert "Another ledger has the name passing" in text
 
@@ -269,7 +463,7 @@ async def test_the_reader_decides_whose_signatures_count(watched: Watched, node:
         await watched.page.click("#policy button")
         await watched.page.wait_for_selector("text=Saved.")
         await watched.open(DOCUMENT)
-        ((found, text),) = await watched.badges()
+        ((found, text),) = await watched.badges(CONTENT)
         assert (found, said in text) == (state, True), text
     await watched.open("/console/trust")
     await watched.page.wait_for_selector("#policy [role=status]:not(:empty)")
@@ -283,7 +477,7 @@ async def test_the_reader_decides_whose_signatures_count(watched: Watched, node:
     await watched.page.click("text=Trust what the cluster states now")
     await watched.page.wait_for_selector("text=has forgotten the checkpoints")
     await watched.open(DOCUMENT)
-    ((_, text),) = await watched.badges()
+    ((_, text),) = await watched.badges(CONTENT)
     assert "It is the first one of this ledger that this browser has seen." in text
 
 

@@ -124,7 +124,7 @@ async def test_a_browser_signs_in_once_and_comes_back_from_other_sites(node: Gua
         await watched.page.keyboard.type(node.token("browsing", "reader"))
         await watched.page.keyboard.press("Enter")
         await watched.page.wait_for_selector("pre")
-        assert [state for state, _ in await watched.badges()] == ["proved"]
+        assert [state for state, _ in await watched.badges()] == ["proved"] * 2
         # A link of another site comes without the cookie.
         elsewhere = node.url.replace("127.0.0.1", "localhost")
         await watched.page.goto(f"{elsewhere}/console/sign-in")
