@@ -29,6 +29,7 @@ from stele.backup.repository import (
 )
 from stele.backup.restore import NotEmpty, NotWritten, SharedFiles, restore
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
+from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.progress import progress_bar
@@ -248,12 +249,16 @@ def restore_backup(
     backup: Annotated[str | None, Parameter(help=f"{_ID_HELP}the one that contains most.")] = None,
     output: Output = OUTPUT,
 ) -> None:
-    """Write a backup to a new data directory, verified. Then run `steled recover`."""
+    """Write a backup to a new data directory, verified.
+
+    Then run `steled recover`, and `stele erasure repeat` for the erasures made since the backup.
+    """
     with _opened(place) as repository:
         found = repository.get(backup)
         _point_out_less(repository.backups(), found)
         with _bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
             restore(repository, found, directory, progress)
+    advise_repeating(f"the backup {found.id}")
     output.printer().item(_shown(found))
 
 

@@ -55,3 +55,11 @@ def show_result(
 def _row(entry: Erased | Kept, outcome: str, seq: int | None, why: str | None) -> dict[str, Any]:
     values = entry.table, entry.key, versions_text(entry.versions), outcome, seq, why
     return dict(zip(RESULT_COLUMNS, values, strict=True))
+
+
+def advise_repeating(source: str, ledger: str = "LEDGER") -> None:
+    """Say that a restore from `source` brings erased contents back, and how to erase them again."""
+    complain(
+        f"contents that were erased after {source} was made are back. Before users connect, erase them again "
+        f"from your erasure lists: stele erasure repeat {ledger} LIST... --list-policy OLD_POLICY"
+    )

@@ -8,6 +8,7 @@ from pathlib import Path
 from cyclopts import App
 
 from stele.cli.connection import SESSION, InputArgument, Session
+from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import complain
 from stele.cli.progress import TERMINAL
 from stele.cli.verification import policy_of, verify_export_file, warn_of_weak_proof
@@ -57,4 +58,5 @@ def import_journal(
     warn_of_weak_proof(target)
     if not imported.proved:
         complain("without --target-policy the result is not proved: it is what one node says")
+    advise_repeating("the export", export.report.name)
     session.printer().item(imported)

@@ -6,15 +6,14 @@ from collections.abc import Collection, Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from stele.client.approvals import Approvals
+from stele.client.attachments import Attachments
 from stele.client.erasure_plans import Place, PlannedDocument, Selection, versions_in
 from stele.client.errors import Forbidden, Invalid, NotFound
 from stele.client.inventory import Inventories, concurrently
 from stele.client.retention import Retentions
-from stele.client.transport import Request
 from stele.format.erasure import version_ranges
 from stele.format.hold import Hold
 from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
@@ -36,12 +35,8 @@ _ALL_MATCH_DOCUMENTS_MIN = 3
 Stored = dict[Place, list[StoredRevision]]
 
 
-class Surveyed(Inventories, Retentions, Approvals):
+class Surveyed(Attachments, Inventories, Retentions, Approvals):
     """The calls of a ledger that a survey uses."""
-
-
-class _Attachments(msgspec.Struct):
-    attachments: list[Any]
 
 
 class Survey:
@@ -126,7 +121,8 @@ class Survey:
         (table, key), revisions = place, self.stored[place]
         protection, only = await self._protection(table), self._selection.only
         planned = PlannedDocument(table, key, self._selection.reason if only is None else only[place][1])
-        going, kept = [], []
+        going: list[StoredRevision] = []
+        kept: list[StoredRevision] = []
         refusal: RuleBroken | None = None
         is_kept = False
         for each in revisions:
@@ -215,18 +211,20 @@ class Survey:
 
     async def with_attachments(self, document: PlannedDocument) -> PlannedDocument:
         """Count the files of a document, where the sender may list them."""
-        table, name = self.tables[document.table], _name(document.table)
-        if self.system_table(ATTACHMENTS_TABLE) is None:
+        table = self.tables[document.table]
+        if (
+            self.system_table(ATTACHMENTS_TABLE) is None
+            or table.system
+            or not (document.parts or document.kept)
+        ):
             return replace(document, attachments=0)
-        is_replaced = any(_name(each) == name and _number(each) > _number(table.id) for each in self.tables)
-        if is_replaced or table.system or not table.may_read or not (document.parts or document.kept):
+        if not table.may_read:
             return document
         try:
-            path = self._ledger._document_path(name, document.key) + "/attachments"
-            found = (await self._ledger._call(Request("GET", path))).decode(_Attachments)
+            found = await self._ledger.attachments(*document.place, superseded=True, verify=False)
         except NotFound:
             return document
-        return replace(document, attachments=len(found.attachments))
+        return replace(document, attachments=len(found))
 
 
 def _parts(revisions: list[StoredRevision], versions_max: int) -> tuple[Ranges, ...]:
@@ -260,10 +258,6 @@ def _ranges(revisions: Iterable[StoredRevision]) -> Ranges:
 
 def _name(table: str) -> str:
     return table.partition("@")[0]
-
-
-def _number(table: str) -> int:
-    return int(table.partition("@")[2])
 
 
 def _us(at: datetime) -> int:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from stele.client.attachments import Attachments
 from stele.client.changes import Changes
 from stele.client.indexes import Indexes
 from stele.client.journal import Journal
 from stele.client.subjects import Subjects
 
 
-class Ledger(Subjects, Indexes, Journal, Changes, Attachments):
+class Ledger(Subjects, Indexes, Journal, Changes):
     """One ledger: its documents, transactions, journal and changes.
 
     Made by Client.ledger(name).

@@ -30,7 +30,6 @@ from stele.client.inventory import check_condition, concurrently
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.proved import checked
 from stele.client.times import time_text
-from stele.client.trust import TrustPolicy
 from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidName, InvalidSignedWrite
 from stele.format.names import check_document_key
@@ -115,19 +114,15 @@ class Subjects(Surveyed, ErasureLists, Erasures):
                 "you mean that, add `everything`"
             )
 
-    async def plan_repeat(
-        self, lists: Sequence[bytes], *, trust: TrustPolicy | Trust | None = None
-    ) -> ErasurePlan:
+    async def plan_repeat(self, lists: Sequence[bytes], *, trust: Trust | None = None) -> ErasurePlan:
         """Preview the repetition of the erasures in `lists`, after a restore; `erase_subject` carries it out.
 
         The lists are verified under `trust`, the policy of the cluster that made them; by default this
         client's. A version is erased only if the block that wrote it is the same in both journals. Raises
         VerificationFailed, NotTrusted without any policy, and Conflict for a list of another ledger.
         """
-        if isinstance(lists, bytes):
-            raise Invalid("lists is a list of texts: put the one in brackets")
-        if isinstance(trust, TrustPolicy):
-            trust = trust.offline()
+        if not all(isinstance(each, bytes) for each in lists):
+            raise Invalid("lists is a list with the bytes of each file")
         policy = trust or (await self.guard_of_the_past()).policy
         reports = [checked("the list", "", lambda: verify_erasure_list(text, policy)) for text in lists]  # noqa: B023
         ledger_id, inventory = await self.ledger_id(), await self._inventory()

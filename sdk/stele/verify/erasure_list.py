@@ -16,7 +16,7 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.verify import shape
 from stele.verify.approvals import signers_of_erasure
 from stele.verify.catalogue import parse_table
-from stele.verify.checkpoint import Checkpoint, Trust
+from stele.verify.checkpoint import Checkpoint, Trust, policy_of
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import CATALOGUE
 from stele.verify.merkle import leaf_hash, verify_inclusion
@@ -114,7 +114,7 @@ def parse_erasure_list(text: bytes) -> ErasureList:
 def verify_erasure_list(text: bytes, policy: Trust) -> ListReport:
     """Verify a list offline. Raises VerificationError."""
     listed = parse_erasure_list(text)
-    verifier = ProofVerifier(policy, listed.ledger_id, origin=listed.ledger)
+    verifier = ProofVerifier(policy_of(policy), listed.ledger_id, origin=listed.ledger)
     checkpoint = verifier.checkpoint(listed.checkpoint)
     if checkpoint.origin != listed.ledger:
         raise Mismatch("ledger of the checkpoint", expected=listed.ledger, found=checkpoint.origin)
