@@ -39,6 +39,7 @@ nav:
       - develop/bulk.md
       - develop/streams.md
       - develop/records.md
+      - develop/attachments.md
       - develop/approvals.md
       - develop/signatures.md
       - develop/retention.md
@@ -65,6 +66,7 @@ nav:
       - operate/kubernetes.md
       - operate/configure.md
       - operate/access.md
+      - operate/sign-in.md
       - operate/tls.md
       - operate/monitor.md
       - operate/read-log.md

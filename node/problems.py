@@ -137,7 +137,7 @@ CATALOGUE: dict[str, Kind] = {
     "session-limit": Kind(503, "Too many transactions are open", True),
     "stream-limit": Kind(503, "This node serves too many change streams", True),
     "not-caught-up": Kind(503, "This node has not applied the block yet", True),
-    "check-incomplete": Kind(503, "The table's documents are still being checked", True),
+    "check-incomplete": Kind(503, "The contents are still being checked", True),
     "not-sealed": Kind(503, "No seal covers this yet, so it cannot be proved", True),
     "not-cosigned": Kind(503, "Not enough cosigners have signed yet", True),
     "backup-running": Kind(503, "Another backup of this node is running", True),
