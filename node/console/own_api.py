@@ -24,6 +24,7 @@ from node.access.roles import NOBODY
 from node.api.edge.gate import bearer_token
 from node.api.edge.route import Call
 from node.config import Config
+from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.route import is_downgrade
@@ -39,8 +40,6 @@ CONSOLE_ANSWER_TIMEOUT_S = 60.0
 
 CONSOLE_MEMBER_TIMEOUT_S = 2.0
 """How long a page waits for the status of another member."""
-
-COOKIE = "stele-token"
 
 
 class Refused(Exception):
@@ -161,7 +160,7 @@ class OwnApi:
         token: str | None = None,
         timeout: aiohttp.ClientTimeout | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        token = token or call.request.cookies.get(COOKIE) or bearer_token(call)
+        token = token or stored_token(call) or bearer_token(call)
         headers = {"X-Request-Id": call.request_id, **self._credentials(call, method, target, token)}
         own = url == self._config.own_http_url
         # The gate does not count pages, because it does not know their principal.

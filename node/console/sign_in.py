@@ -1,4 +1,4 @@
-"""Sign-in with an API token, which is stored in a cookie that scripts cannot read."""
+"""Sign-in with an API token or at the company's provider, and sign-out."""
 
 from __future__ import annotations
 
@@ -7,14 +7,22 @@ from urllib.parse import parse_qsl
 from aiohttp import web
 
 from node import limits
+from node.access.people import People
+from node.access.provider import Provider
 from node.api.edge.bodies import Bodies
-from node.api.edge.parameters import Query
+from node.api.edge.parameters import Query, RawQuery
 from node.api.edge.route import Call, Routes
-from node.console.own_api import COOKIE, OwnApi, Refused
+from node.config import Config
+from node.console import code_flow
+from node.console.cookies import TOKEN_LENGTH_MAX, store_token
+from node.console.own_api import OwnApi, Refused
 from node.console.pages import FORM, HTML, ROOT, SIGN_IN, check_own_form, page, redirect, render
 from node.problems import Problem
 
 ROUTES = Routes("console", ROOT)
+
+_FOLLOWING_LENGTH_MAX = 2_000
+"""The longest address of a page that fits into the cookie of an attempt."""
 
 
 class SignInQuery(Query, kw_only=True, frozen=True):
@@ -23,9 +31,9 @@ class SignInQuery(Query, kw_only=True, frozen=True):
 
 @ROUTES("GET", "/sign-in", "A page.", permission="public", content=HTML)
 @page
-async def show_sign_in(call: Call, query: SignInQuery) -> web.Response:
+async def show_sign_in(call: Call, query: SignInQuery, config: Config) -> web.Response:
     """Show the sign-in page."""
-    return render("sign_in.html", following=_own_page(query.next), refused=None)
+    return _sign_in_page(config, _own_page(query.next))
 
 
 @ROUTES(
@@ -38,7 +46,7 @@ async def show_sign_in(call: Call, query: SignInQuery) -> web.Response:
     body_size_bytes_max=limits.CONSOLE_FORM_SIZE_BYTES_MAX,
 )
 @page
-async def sign_in(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
+async def sign_in(call: Call, api: OwnApi, bodies: Bodies, config: Config) -> web.Response:
     """Check an API token, and store it in a cookie."""
     check_own_form(call)
     form = await read_form(call, bodies)
@@ -46,29 +54,71 @@ async def sign_in(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     try:
         if not token.isascii() or not token.isprintable() or " " in token:
             raise Problem("unauthenticated", "this is not an API token")
+        _check_length(token)
         await api.check_token(call, token)
     except (Refused, Problem) as refused:
-        return render("sign_in.html", 401, following=following, refused=refused)
+        return _sign_in_page(config, following, 401, refused)
     answer = redirect(following)
-    answer.set_cookie(
-        COOKIE,
-        token,
-        path=ROOT,
-        httponly=True,
-        samesite="Strict",
-        # By the browser's URL, because TLS may end at a proxy.
-        secure=(call.header("Origin") or "").startswith("https:"),
-    )
+    store_token(answer, token, call.header("Origin") or "")
+    return answer
+
+
+@ROUTES(
+    "POST",
+    "/sign-in/company",
+    "A page that leads to the provider.",
+    permission="public",
+    content=HTML,
+    body=FORM,
+    body_size_bytes_max=limits.CONSOLE_FORM_SIZE_BYTES_MAX,
+)
+@page
+async def begin_company_sign_in(
+    call: Call, bodies: Bodies, config: Config, provider: Provider
+) -> web.Response:
+    """Send the browser to the provider."""
+    check_own_form(call)
+    following = _own_page((await read_form(call, bodies)).get("next", ROOT))
+    is_short = len(following) <= _FOLLOWING_LENGTH_MAX
+    attempt = code_flow.Attempt(call.header("Origin") or "", following if is_short else ROOT)
+    try:
+        answer = _continue_at(await code_flow.authorization_url(config, provider, attempt))
+    except Problem as refused:
+        return _sign_in_page(config, following, refused.status, refused)
+    attempt.store(answer)
+    return answer
+
+
+@ROUTES("GET", "/sign-in/callback", "A page that leads into the console.", permission="public", content=HTML)
+@page
+async def end_company_sign_in(
+    call: Call, query: RawQuery, config: Config, provider: Provider, people: People
+) -> web.Response:
+    """Obtain the ID token of a browser that returns from the provider, and store it in cookies."""
+    try:
+        attempt, response = code_flow.returned(call, config, query.text)
+    except Problem as refused:  # Any site can link here, which must not end an attempt in another tab.
+        return _sign_in_page(config, ROOT, refused.status, refused)
+    following = _own_page(attempt.following)
+    try:
+        token = await code_flow.id_token(config, provider, people, attempt, response)
+        _check_length(token)
+    except Problem as refused:
+        answer = _sign_in_page(config, following, refused.status, refused)
+    else:
+        answer = _continue_at(following)
+        store_token(answer, token, attempt.origin)
+    code_flow.forget_attempt(answer)
     return answer
 
 
 @ROUTES("POST", "/sign-out", {303: "Signed out."}, permission="public", content=HTML, body=FORM)
 @page
 async def sign_out(call: Call) -> web.Response:
-    """Delete the browser's cookie."""
+    """Delete the browser's token."""
     check_own_form(call)
     answer = redirect(SIGN_IN)
-    answer.del_cookie(COOKIE, path=ROOT, httponly=True, samesite="Strict")
+    store_token(answer, "", call.header("Origin") or "")
     return answer
 
 
@@ -80,6 +130,33 @@ async def read_form(call: Call, bodies: Bodies) -> dict[str, str]:
     except ValueError as error:
         raise Problem("invalid-parameter", f"the form cannot be read: {error}") from error
     return dict(fields)
+
+
+def _sign_in_page(
+    config: Config, following: str, status: int = 200, refused: Refused | Problem | None = None
+) -> web.Response:
+    has_provider = bool(config.oidc_client_id)
+    return render("sign_in.html", status, following=following, refused=refused, has_provider=has_provider)
+
+
+def _continue_at(url: str) -> web.Response:
+    """A page that opens a URL.
+
+    A redirect would not do: forms may not lead to other sites, and one that began at the provider's site
+    carries no strict cookies.
+    """
+    answer = render("continue.html", url=url)
+    answer.headers["Refresh"] = f"0; url={url}"
+    return answer
+
+
+def _check_length(token: str) -> None:
+    if len(token) > TOKEN_LENGTH_MAX:
+        raise Problem(
+            "unauthenticated",
+            f"the token has {len(token)} characters, and the console can keep {TOKEN_LENGTH_MAX}: let the "
+            "provider list only the groups that Stele needs",
+        )
 
 
 def _own_page(path: str) -> str:

@@ -72,12 +72,13 @@ class Provider:
         self._responds.wait()
         request = Request(environ)
         request.get_data()
-        response = self.instead.get(request.path)
+        response = None
         if request.args.get("code_challenge_method") == "S256":
             self._challenges.add(request.args["code_challenge"])
         verifier = request.form.get("code_verifier", "") if request.path == "/oauth2/token" else None
         if verifier is not None and encoded(sha256(verifier.encode()).digest()) not in self._challenges:
             response = Response('{"error": "invalid_grant"}', 400)
+        response = self.instead.get(request.path, response)
         if response is None:
             response = self._ask(request.method, request.full_path, request.get_data(), request.headers)
             if request.path == "/jwks":

@@ -350,6 +350,8 @@ class Gate:
     def _unauthenticated(self) -> Problem:
         """The 401 answer, which does not reveal what is wrong with the credentials."""
         detail = "send a valid API token: Authorization: Bearer stele_…"
+        if self._people.is_enabled:
+            detail += ", or a JSON Web Token of the sign-in provider"
         if self._replica.is_leader and not self._registry.tokens():
             if self._has_first_token:
                 return Problem("starting", _STILL_STARTING)
