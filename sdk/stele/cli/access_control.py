@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
+from collections.abc import Collection
 from datetime import UTC, datetime, timedelta
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Annotated
 
@@ -12,8 +15,9 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, Session
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
+from stele.client import BlockingClient, NotFound, SteleError
 from stele.files import token_in, write_private
-from stele.wire.access import Role
+from stele.wire.access import GrantInfo, Role
 
 TOKEN_COLUMNS = ("id", "principal", "expires_at", "revoked")
 GRANT_COLUMNS = ("principal", "role", "ledger", "table")
@@ -56,9 +60,11 @@ def create_token(
         for each in client.tokens() if replaced else ():
             if each.id == replaced and each.principal != principal and not each.revoked:
                 raise UsageError(f"--output: {file} has a token of {each.principal}: give another file")
-        token = client.create_token(principal, datetime.now(UTC) + timedelta(days=days))
+        expires_at = datetime.now(UTC) + timedelta(days=days)
+        token = client.create_token(principal, expires_at)
+        complain(f"the token of {principal} expires at {expires_at:%Y-%m-%d %H:%M} UTC")
         if not any(grant.principal == principal for grant in client.grants()):
-            complain(f"{principal} has no role yet: stele grant add {principal} reader")
+            complain(f"{principal} has no role yet: stele grant add {principal} reader --ledger LEDGER")
     if file is None:
         sys.stdout.write(f"{token}\n")
     else:
@@ -108,9 +114,55 @@ def add_grant(
     table: OnTable = None,
     session: Session = SESSION,
 ) -> None:
-    """Grant a role to a principal."""
+    """Grant a role to a principal. Warns of names that the cluster does not know.
+
+    Parameters
+    ----------
+    principal
+        The owner of API tokens or certificates, or user:NAME or group:NAME of the sign-in provider.
+    """
     with session.open() as client:
-        session.printer().item(client.add_grant(principal, role, ledger=ledger, table=table))
+        grant = client.add_grant(principal, role, ledger=ledger, table=table)
+        session.printer().item(grant)
+        try:
+            warnings = [_unknown_principal(client, grant), _unknown_scope(client, grant)]
+        except SteleError as error:
+            warnings = [f"its names could not be checked: {error}"]
+    for warning in filter(None, warnings):
+        complain(f"warning: the role is granted, but {warning}")
+
+
+def _unknown_principal(client: BlockingClient, grant: GrantInfo) -> str | None:
+    name = grant.principal
+    known = {each.principal for each in client.tokens()}
+    known |= {each.principal for each in client.grants() if each != grant}
+    if name in known:
+        return None
+    nearest = _nearest(name, known)
+    if ":" in name:  # Only the provider knows its people and groups.
+        return f"{name} had no role before{nearest}" if nearest else None
+    return f"{name} has no API token{nearest or '; people and groups are user:NAME and group:NAME'}"
+
+
+def _unknown_scope(client: BlockingClient, grant: GrantInfo) -> str | None:
+    if grant.ledger is None:
+        return None
+    try:
+        tables = [each.name for each in client.ledger(grant.ledger).tables()]
+    except NotFound:
+        ledgers = [each.name for each in client.ledgers()]
+        return f"there is no ledger {grant.ledger}{_nearest(grant.ledger, ledgers)}"
+    if grant.table is None or grant.table in tables:
+        return None
+    return f"{grant.ledger} has no table {grant.table}{_nearest(grant.table, tables)}"
+
+
+def _nearest(name: str, known: Collection[str]) -> str:
+    """A question with the most similar name; empty if none is similar."""
+    # The prefix of people and groups would make all of them similar.
+    by_text = {each.split(":", 1)[-1].casefold(): each for each in sorted(known)}
+    near = get_close_matches(name.split(":", 1)[-1].casefold(), by_text, 1, 0.75)
+    return "".join(f"; did you mean {shlex.quote(by_text[each])}?" for each in near)
 
 
 @grant_app.command(name="remove")
@@ -136,13 +188,14 @@ def list_grants(*, session: Session = SESSION) -> None:
 
 
 def whoami(*, session: Session = SESSION) -> None:
-    """Show the principal of the API token, and its roles."""
+    """Show the principal of the token, its groups and its roles."""
     with session.open() as client:
         found = client.whoami()
     if not found.access_control:
         complain("the cluster has no access control: everybody may do everything")
     if session.format == "table":
-        session.printer().item({"principal": found.principal})
+        groups = {"groups": ", ".join(found.groups)} if found.groups else {}
+        session.printer().item({"principal": found.principal, **groups})
         session.printer().items(found.grants, GRANT_COLUMNS[1:])
     else:
         session.printer().item(item_of(found))

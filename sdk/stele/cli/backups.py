@@ -83,7 +83,7 @@ def create(
 ) -> None:
     """Back up the database of one node while the cluster is running.
 
-    Needs the role admin. Backups are incremental: only files that the node's newest backup lacks are copied.
+    Needs the role backup. Backups are incremental: only files that the node's newest backup lacks are copied.
     A backup holds everything, including contents and the hashes of API tokens, but not the log key: keep that
     elsewhere.
 

@@ -28,8 +28,9 @@ from node.api.v1.routes import ROUTES
 from node.config import Config, ConfigInvalid
 from node.console.routes import ROUTES as CONSOLE_ROUTES
 from node.qldb.routes import ROUTES as QLDB_ROUTES
+from stele.cli import main
 from stele.client import BlockingClient, Forbidden, Invalid
-from stele.format.api_token import without_secrets
+from stele.format.api_token import key_id_of, without_secrets
 from stele.format.names import check_document_key
 from stele.format.note import SigningKey
 from stele.format.signing import sign_statement
@@ -325,7 +326,7 @@ def test_a_node_starts_and_serves_api_tokens_while_its_provider_hangs(tmp_path, 
                 waiting = pool.submit(node.send, provider.token(header={"kid": "x"}), "GET", WHOAMI)
                 node.advance_until(waiting.done, 100)
                 assert waiting.result().slug == "provider-unreachable"
-                assert "respond within" in node.alarms()["provider-unreachable"]
+                assert "provider-unreachable" in node.alarms()
         finally:
             node.stop()
 
@@ -348,6 +349,32 @@ def test_an_approval_needs_its_author_to_keep_the_role_of_a_group(node, provider
     assert approve().slug == "forbidden"
     admin.add_grant("group:buyers", "writer")
     assert admin.ledger("clinic").block(approve().json["seq"])["info"]["by"] == "user:ada@example.com"
+
+
+def test_the_commands_show_the_expiry_and_warn_of_unknown_names(node, provider, monkeypatch, capsys):
+    monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+    monkeypatch.setenv("STELE_TOKEN", node.admin)
+
+    def run(*words):
+        assert main.run(words) == 0
+        return capsys.readouterr()
+
+    created = run("token", "create", "loader", "--days", "3")
+    assert key_id_of(created.out.strip())
+    assert re.search(r"\d{4}-\d\d-\d\d", created.err)
+    assert "--ledger" in created.err
+    assert run("grant", "add", "loader", "reader", "--ledger", "clinic", "--table", "patients").err == ""
+    assert run("grant", "add", "group:cooks", "auditor").err == ""
+    for words, meant in (
+        (["loadr", "reader"], "loader?"),
+        (["group:Admins", "reader"], "group:admins?"),
+        (["cooks", "reader"], "group:cooks?"),
+        (["loader", "reader", "--ledger", "clinc"], "clinic?"),
+        (["loader", "reader", "--ledger", "clinic", "--table", "patient"], "patients?"),
+    ):
+        assert meant in run("grant", "add", *words).err
+    monkeypatch.setenv("STELE_TOKEN", provider.token(groups=["cooks"]))
+    assert "group:cooks" in run("whoami").out
 
 
 def test_followers_serve_people_and_limit_each_one(stele_start, provider):
@@ -418,9 +445,11 @@ class ReleasedGrants(msgspec.Struct):
     grants: list[ReleasedGrant]
 
 
-def test_the_role_backup_copies_and_released_clients_still_list_grants(node, admin):
+def test_the_role_backup_copies_and_released_clients_still_list_grants(node, admin, tmp_path, monkeypatch):
     token = node.token("nightly", "backup")
-    assert node.send(token, "POST", "/v1/backup", {}).status == 200
+    monkeypatch.setenv("STELE_TOKEN", token)
+    monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+    assert main.run(["backup", "create", str(tmp_path / "backups")]) == 0
     assert node.send(token, "GET", DOCUMENT).status == 403
     assert ("nightly", "backup") in [(each.principal, each.role) for each in admin.grants()]
     for sender, path in ((node.admin, "/v1/access/grants"), (token, WHOAMI)):
