@@ -19,7 +19,7 @@ resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 6Gi}
 
-# `stele backup create` by a principal with the role admin; its token is the key `token` of the secret.
+# `stele backup create` by a principal with the role backup; its token is the key `token` of the secret.
 backup:
   enabled: false
   schedule: "17 2 * * *"
