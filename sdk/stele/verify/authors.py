@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from stele.format.block import commitment, leaf_bytes
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.format.system_tables import CONTEXTS_TABLE
@@ -48,7 +47,8 @@ def check_context(header: shape.Header, proof: AuthorProof, context: dict[str, A
     if shown is None or shown.table.partition("@")[0] != CONTEXTS_TABLE:
         raise Malformed(f"{what}: there is no proof of it")
     salt = shape.decode_hex(shown.salt, shape.HASH_SIZE_BYTES, f"{what}: salt")
-    leaf = leaf_bytes(shown.table, header.tx, 0, "put", None, commitment(salt, _canonical(context)).hex())
+    commitment = sha256(salt + _canonical(context)).hexdigest()
+    leaf = _canonical(msgspec.to_builtins(shape.Leaf(commitment, header.tx, "put", None, shown.table, 0)))
     root = shape.decode_hex(header.revision_root, shape.HASH_SIZE_BYTES, f"{what}: revision_root")
     path = shape.decode_hashes(shown.leaf_path, f"{what}: leaf_path")
     verify_inclusion(leaf_hash(leaf), shown.index, header.revision_count, path, root)
