@@ -14,6 +14,7 @@ import uvloop
 from cyclopts import App, Parameter, validators
 
 from bench import (
+    attachment,
     backup,
     bank,
     catch_up,
@@ -165,6 +166,22 @@ def backup_command(*, documents: Documents = limits.QUERY_DOCUMENTS, data: Path 
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: backup.run(stele, documents, _show), data)
+
+
+@app.command(name="attachment")
+def attachment_command(
+    *,
+    size_mib: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=1024))] = 1024,
+    data: Path | None = None,
+) -> None:
+    """Measure the upload, download and erasure of a large file, and single puts meanwhile.
+
+    Parameters
+    ----------
+    size_mib: size of the file
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: attachment.run(stele, size_mib, _show), data)
 
 
 @app.command(name="security")

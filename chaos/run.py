@@ -37,6 +37,7 @@ from chaos.schedule import Schedule
 from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
+from chaos.trials.files import Files
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -59,6 +60,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Approvals,
     Balances,
     Consumers,
+    Files,
     Heavy,
     Imports,
     Indexes,

@@ -118,7 +118,7 @@ class StoredFiles:
                 yield each.keys if erased_by is not None and erased_by <= seq else None
 
     def cleared_at(self, file: FileKeys) -> int | None:
-        """When the last part of a file left this node's files, in microseconds; None if none has yet."""
+        """When the last part of a file left this node's files, in microseconds; None until then."""
         if self.parts_left(file):
             return None
         for pending in self._state.erasures.values():
@@ -127,7 +127,8 @@ class StoredFiles:
         last_chunk = [key for key, _ in self._scan(file.chunks_prefix)][-1:]
         parts = map(self.part, (file.record, *last_chunk, file.manifest))
         seq = max(each.erased_by or 0 for each in parts if each is not None)
-        return self.erasures(seq, 1)[0][1].completed_at
+        # During an import, the erasure's block may be yet to come.
+        return next((row.completed_at for _, row in self.erasures(seq, 1)), None)
 
     def _was_erased(self, table_number: int, key: str, seq: int) -> bool:
         """Whether a document's newest revision was erased as of block `seq`."""

@@ -17,6 +17,7 @@ from chaos.lab.proxies import Proxies
 from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
+from chaos.trials.files import Files
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -36,6 +37,7 @@ TRIALS: dict[type[Trial], str] = {
     Approvals: "approvals_forgotten",
     Balances: "write_once_forgotten",
     Consumers: "stream_goes_on_too_late",
+    Files: "chunks_forgotten",
     Heavy: "",
     Imports: "import_forgets_a_document",
     Indexes: "index_lacks_documents",

@@ -37,7 +37,7 @@ from stele.format.attachment import CHUNK_SIZE_BYTES, FILE_SIZE_BYTES_MAX
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from tests.node.guarded import DAY_US, Guarded, now_us
 from tests.storage.files import files_with
-from tests.waiting import eventually_async
+from tests.waiting import eventually, eventually_async
 
 _numbers = itertools.count()
 
@@ -423,3 +423,26 @@ async def test_forged_content_never_reaches_the_destination(ledger, tmp_path, mo
     with pytest.raises(VerificationFailed):
         await ledger.attachments("people", "p")
     assert (os.listdir(tmp_path), target.read_bytes(), out.getvalue()) == (["a"], b"before", b"")
+
+
+async def test_files_expire_with_their_document(node, ledger, monkeypatch):
+    await ledger.attach("people", "p", b"x", name="a")
+    await ledger.set_retention("people", keep_days=0, erase_after_days=1)
+    monkeypatch.setattr("node.upkeep.expiring.DAY_US", -DAY_US)
+    (table,) = node.node.services.store.tables_that_expire()
+    node.run(node.node.services.expiring._expire(table))
+    await until_no_parts(ledger)
+
+
+def test_uploads_are_cleaned_up_where_erasure_is_not_allowed(tmp_path):
+    with Guarded(tmp_path, {"allow_erasure": False}) as node, BlockingClient(node.url) as client:
+        ledger = client.ledger(node.ledger("files", "people"))
+        http = Http(node, ledger)
+        upload = http.begin(b"x").json["id"]
+        assert http("PUT", f"/uploads/{upload}/0", b"x").status == 204
+        assert http("DELETE", f"/uploads/{upload}").status == 204
+        eventually(lambda: not list(ledger.scan(ATTACHMENTS_TABLE)), "all parts are erased")
+        ledger.attach("people", "p", b"x", name="a", data={})
+        for each in ledger.scan(ATTACHMENTS_TABLE):
+            with pytest.raises(Conflict):
+                ledger.erase(ATTACHMENTS_TABLE, each.key, "all", reason="r")

@@ -196,6 +196,13 @@ def write_once_forgotten() -> None:
     declared.check_revision = lambda *of, is_first: check(*of, is_first=True)
 
 
+def chunks_forgotten() -> None:
+    """The erasure of a file leaves its chunks."""
+    files: Any = import_module("storage.attachments").StoredFiles
+    parts_left = files.parts_left
+    files.parts_left = lambda *of: [each for each in parts_left(*of) if not each.startswith("c.")]
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio
