@@ -217,6 +217,8 @@ def _carry_out(
     complain(f"{len(result.erased)} erasures are proved" + (f" in {files.result}" if files.result else ""))
     if result.kept:
         complain(f"contents of {len(result.kept)} documents are kept: repeat this command once they may go")
+    if any(each.by == "shared" for each in result.kept):
+        complain("--shared-contexts also erases the contexts of blocks with contents that stay")
     return Exit.KEPT if result.kept else Exit.OK
 
 

@@ -24,6 +24,8 @@ from stele.verify.erasure_list import (
     PROVED_RULES,
     ErasureList,
     Kept,
+    ListReport,
+    RuleUnproved,
     WritingBlock,
     parse_erasure_list,
     verify_erasure_list,
@@ -148,7 +150,14 @@ class ErasureLists(Receipts, Inventories):
         )
         text = msgspec.json.encode(listed) + b"\n"
         trust = (await self.guard()).policy if self.verifies else parse_key((await self.info()).verifier_key)
-        report = checked("the list of erasures does not hold", note, lambda: verify_erasure_list(text, trust))
+
+        def verify() -> ListReport:
+            try:
+                return verify_erasure_list(text, trust)
+            except RuleUnproved as error:
+                raise Conflict(f"{error}. It may have ended just now: repeat this") from error
+
+        report = checked("the list of erasures does not hold", note, verify)
         return SubjectErasure(report.erased, report.kept, report.rules, text)
 
     async def _rules(self, kept: list[Kept]) -> list[bytes]:

@@ -25,7 +25,15 @@ from stele.client.erasure_plans import (
 )
 from stele.client.erasure_survey import Survey, Surveyed
 from stele.client.erasures import Erasures
-from stele.client.errors import Conflict, Forbidden, Invalid, SteleError, Unavailable, VerificationFailed
+from stele.client.errors import (
+    Conflict,
+    Forbidden,
+    Invalid,
+    OutcomeUnknown,
+    SteleError,
+    Unavailable,
+    VerificationFailed,
+)
 from stele.client.inventory import check_condition, concurrently
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.proved import checked
@@ -303,6 +311,10 @@ class Subjects(Surveyed, ErasureLists, Erasures):
             made = await self._send_erasure(
                 table, key, versions, document.reason, idempotency_key_of(None), signed
             )
+        except OutcomeUnknown as error:
+            error.idempotency_key = None  # The next attempt finds the erasure without it.
+            error.args = (f"{error}. The plan is carried out in part: repeat this to finish it",)
+            raise
         except SteleError as error:
             if error.slug == "erasure-too-large" and signed is None and len(versions) > 1:
                 await self._erase_part(document, versions[: len(versions) // 2], None)

@@ -36,6 +36,10 @@ KeptBy = Literal["hold", "retention", "approval", "shared", "later"]
 PROVED_RULES: Final = frozenset(("hold", "retention", "approval"))
 
 
+class RuleUnproved(Incomplete):
+    """A list names a rule that its receipts do not show."""
+
+
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Versions that were selected and not erased. `table` is an id, and `hold` the block of the hold."""
 
@@ -175,7 +179,7 @@ class _Rules:
                     self._keep_days[table.id] = table.entry.keep_days
 
     def describe(self, kept: Kept) -> str | None:
-        """The rule that keeps a document. Raises Incomplete unless it is proved."""
+        """The rule that keeps a document. Raises RuleUnproved."""
         if (kept.hold is not None) != (kept.by == "hold"):
             raise Malformed(f"kept document {kept.key!r}: `hold` belongs to a hold, and to nothing else")
         if kept.by not in PROVED_RULES:
@@ -194,4 +198,4 @@ class _Rules:
             rule = None if proven.approvals is None else proven.approvals.rule("erase")
             if kept.by == "approval" and rule is not None and proven.table == kept.table:
                 return f"{rule.required} of {len(rule.approvers)} approvals"
-        raise Incomplete(f"the {kept.by} that keeps {kept.key!r} in {kept.table} is not proved")
+        raise RuleUnproved(f"the {kept.by} that keeps {kept.key!r} in {kept.table} is not proved")
