@@ -31,7 +31,7 @@ async def run(peer: Stele, size_mib: int, report: Callable[[str], None]) -> None
     report("| step | s | client MB | node MB | a node's disk MB | puts: p50 ms | p99 ms | refused |")
     report("|:--|" + "--:|" * 7)
     report(_line(peer, "before", alone, 0))
-    steps = {
+    steps: dict[str, tuple[str | Path, ...]] = {
         "upload": ("attachment", "put", *_DOCUMENT, source, "--data", "{}"),
         "download": ("attachment", "get", *_DOCUMENT, source.name, "--output", copy),
         "erasure": ("erasure", "create", *_DOCUMENT, "--all", "--reason", "a benchmark"),
