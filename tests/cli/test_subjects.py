@@ -151,7 +151,7 @@ def test_after_a_restore_one_command_repeats_the_erasures(alone, tmp_path, monke
         books = client.ledger("l")
         books.create_table("t")
         for key in ("deleted", "changed"):
-            books.put("t", key, {"patient": "Erika", "text": secret}, context={"for": secret})
+            books.with_context({"for": secret}).put("t", key, {"patient": "Erika", "text": secret})
         books.delete("t", "deleted")
         books.attach("t", "scanned", io.BytesIO(secret.encode()), name="scan", data={"patient": "Erika"})
         books.put("t", "single", {"text": secret})
@@ -183,12 +183,14 @@ def test_after_a_restore_one_command_repeats_the_erasures(alone, tmp_path, monke
             books.put("t", key, {"patient": "Max"})
         command = "erasure", "repeat", "l", *lists, "--yes"
         assert alone(*command).code == 2
+        assert books.query("SELECT * FROM _stele_attachments")
         for _ in range(2):
             done = alone(*command, "--list-policy", tmp_path / "old.policy")
             assert done.code == 0, done.err
             assert "2 listed versions stay" in done.err
         assert files_with(second / "data", secret.encode()) == []
         assert files_with(second / "data", staying.encode())
+        assert books.query("SELECT * FROM _stele_attachments") == []
         assert [books.get("t", key).data for key in ("changed", "new")] == [{"patient": "Max"}] * 2
         with pytest.raises(Gone):
             books.get("t", "changed", version=0)

@@ -100,6 +100,8 @@ def test_pages_lose_nothing_and_long_histories_are_split(plain):
     plain.bulk([Put("cars", "k0500-long", {"n": 5 if number == 1050 else -1}) for number in range(1100)])
     plan = plain.plan_erasure(where="n IN ?", parameters=[[0, 5, 500, 501, 999, 1099]], reason="r")
     assert keys(plan.documents) == ["k0000", "k0005", "k0500", "k0500-long", "k0501", "k0999", "k1099"]
+    with pytest.raises(Invalid, match="all 1101 documents"):
+        plain.plan_erasure(where="n > ?", parameters=[-2], reason="r")
     by_prefix = plain.plan_erasure(prefix="k0500", reason="r")
     assert [each.versions for each in by_prefix.documents] == [((0, 0),), ((0, 1099),)]
     result = erase(plain, by_prefix)
@@ -224,11 +226,13 @@ def test_forged_lists_are_refused_and_erase_nothing(books):
 
 
 def test_contexts_go_unless_their_block_has_contents_that_stay(books):
-    books.put("cars", "own", {"patient": "Erika"}, context={"for": "own"})
-    books.delete("cars", "own", context={"for": "delete"})
-    books.put("cars", "held", {"patient": "Erika"}, context={"for": "held"})
-    books.put("cars", "max", {"patient": "Max"}, context={"patient": "Erika"})
-    books.write([Put("cars", "both", {"patient": "Erika"}), Put("cars", "b", {})], context={"for": "shared"})
+    books.with_context({"for": "own"}).put("cars", "own", {"patient": "Erika"})
+    books.with_context({"for": "delete"}).delete("cars", "own")
+    books.with_context({"for": "held"}).put("cars", "held", {"patient": "Erika"})
+    books.with_context({"patient": "Erika"}).put("cars", "max", {"patient": "Max"})
+    books.with_context({"for": "shared"}).write(
+        [Put("cars", "both", {"patient": "Erika"}), Put("cars", "b", {})]
+    )
     plan = books.plan_erasure(**ERIKA)
     assert [each.kept_by for each in plan.contexts] == [None, None, None, "shared"]
     books.place_hold("cars", key="held", reason="after the preview")

@@ -30,7 +30,7 @@ def test_the_same_command_finishes_after_kills_and_no_file_has_the_subject(clust
         books = client.ledger("l")
         books.create_table("t")
         puts = [Put("t", f"k{number}", {"patient": secret}) for number in range(DOCUMENTS)]
-        books.write(puts, context={"for": secret})
+        books.with_context({"for": secret}).write(puts)
         books.put("t", "other", {"patient": staying})
         books.delete("t", "k0")
         assert holding(cluster.data, secret.encode())

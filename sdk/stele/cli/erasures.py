@@ -23,29 +23,6 @@ AllVersions = Annotated[bool, Parameter(name="--all", negative="")]
 WaitS = Annotated[float, Parameter(name="--wait-s")]
 
 erasure_app = App(name="erasure", help="Erase the content of revisions permanently, and show the progress.")
-for _name, _function, _help in (
-    (
-        "subject",
-        "erase_subject",
-        "Erase all documents of a subject, permanently, and write a proved list of them.",
-    ),
-    (
-        "approve",
-        "approve_plan",
-        "Sign all erasures of a plan that need your approval: shows them, and asks once.",
-    ),
-    (
-        "export",
-        "export_erasures",
-        "Write a proved list of a ledger's erasures, for stele erasure repeat after a restore.",
-    ),
-    (
-        "repeat",
-        "repeat_erasures",
-        "After a restore, erase again what erasure lists prove to have been erased.",
-    ),
-):
-    erasure_app.command(f"stele.cli.subjects:{_function}", name=_name, help=_help)
 
 
 @erasure_app.command(name="create")

@@ -31,7 +31,7 @@ COMMANDS = {
     "document": ("documents:document_app", "Write and read documents."),
     "attachment": ("attachments:attachment_app", "Attach files to documents, list and download them."),
     "transaction": ("transactions:transaction_app", "Show transactions."),
-    "erasure": ("erasures:erasure_app", "Erase the content of revisions permanently, and show the progress."),
+    "erasure": ("subjects:erasure_app", "Erase the content of revisions permanently, and show the progress."),
     "block": ("journal:block_app", "Show the blocks of a journal."),
     "checkpoint": ("journal:checkpoint_app", "Signed checkpoints of a journal."),
     "proof": ("journal:proof_app", "Merkle proofs of a journal."),

@@ -12,7 +12,7 @@ from cyclopts import Parameter
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Output, Session, read_policy
 from stele.cli.erasure_lists import read_list, show_result, versions_text
-from stele.cli.erasures import WAIT_S_DEFAULT, WaitS
+from stele.cli.erasures import WAIT_S_DEFAULT, WaitS, erasure_app
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.queries import value_of
@@ -59,6 +59,7 @@ class Steps:
 STEPS = Steps()
 
 
+@erasure_app.command(name="subject")
 def erase_subject(
     ledger: str,
     /,
@@ -97,7 +98,7 @@ def erase_subject(
     shared_contexts
         Also erase the contexts of transactions that wrote other contents, which stay.
     everything
-        Accept an empty prefix, or a condition that is true of documents without its fields.
+        Accept an empty prefix, or a condition that is true without its fields, or of a whole large table.
     """
     if prefix is None and where is None:
         raise UsageError("give --prefix or --where")
@@ -132,6 +133,7 @@ def erase_subject(
         return _carry_out(reached, first, plan, _Files(list_file, pending), steps, session)
 
 
+@erasure_app.command(name="repeat")
 def repeat_erasures(
     ledger: str,
     /,
@@ -233,6 +235,7 @@ def _is_confirmed(plan: ErasurePlan, steps: Steps) -> bool:
     )
 
 
+@erasure_app.command(name="approve")
 def approve_plan(
     plan_file: Path,
     /,
@@ -275,6 +278,7 @@ def approve_plan(
     return Exit.OK
 
 
+@erasure_app.command(name="export")
 def export_erasures(
     ledger: str,
     /,

@@ -62,6 +62,7 @@ class Selection(msgspec.Struct, frozen=True):
     parameters: tuple[Any, ...] = ()
     tables: tuple[str, ...] = ()
     shared_contexts: bool = False
+    everything: bool = False
     only: dict[Place, tuple[frozenset[int], str]] | None = None
 
 

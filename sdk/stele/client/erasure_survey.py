@@ -30,7 +30,9 @@ PART_SIZE_BYTES_MAX = 4 << 20
 SIGNED_PART_VERSIONS_MAX = 32
 """Bounds of one erasure. The server also counts the size of each block, and a signed part cannot be split."""
 
-_ALL_MATCH_DOCUMENTS_MIN = 3
+WHOLE_TABLE_WARNED_DOCUMENTS = 3
+WHOLE_TABLE_REFUSED_DOCUMENTS = 100
+"""A condition that matches all documents of so large a table is probably a mistake."""
 
 Stored = dict[Place, list[StoredRevision]]
 
@@ -47,6 +49,7 @@ class Survey:
         self._selection = selection
         self._now_us = _us(inventory.at)
         self._protections: dict[str, Protection] = {}
+        self._of_users = {each.id for each in inventory.tables if not each.system}
         self.read_seq = inventory.read_seq
         self.tables = {each.id: each for each in inventory.tables}
         self.stored: Stored = {}
@@ -112,8 +115,11 @@ class Survey:
         query = {"prefix": prefix, "from_seq": str(from_seq)}
         found = await self._ledger._matches(table, condition, parameters, self.read_seq, query)
         self.warnings += [f"the condition may miss documents of {table}: {each}" for each in found.warnings]
-        if len(found.keys) == found.searched >= _ALL_MATCH_DOCUMENTS_MIN and not prefix:
-            self.warnings.append(f"the condition matches all {found.searched} documents of {table}")
+        if len(found.keys) == found.searched >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq):
+            fact = f"the condition matches all {found.searched} documents of {table}"
+            if found.searched >= WHOLE_TABLE_REFUSED_DOCUMENTS and not self._selection.everything:
+                raise Invalid(f"{fact}; if you mean that, add `everything`")
+            self.warnings.append(fact)
         return {(table, key) for key in found.keys}
 
     async def judge(self, place: Place) -> PlannedDocument:
@@ -199,7 +205,7 @@ class Survey:
             leaf = each["leaf"]
             if (leaf["table"], leaf["key"]) == place:
                 erased_by = each.get("erased")
-            elif leaf["op"] == "put" and "erased" not in each and not self.tables[leaf["table"]].system:
+            elif leaf["op"] == "put" and "erased" not in each and leaf["table"] in self._of_users:
                 staying += (leaf["table"], leaf["key"], leaf["version"]) not in gone
         at = datetime.fromisoformat(block["header"]["at"])
         self.stored[place] = [StoredRevision(place[1], 0, seq, at, size_bytes=0, erased=erased_by)]

@@ -84,7 +84,8 @@ class Subjects(Surveyed, ErasureLists, Erasures):
         system tables. Deleted documents and dropped tables count. `reason` is stored in the journal.
 
         `shared_contexts`: also erase the contexts of blocks that wrote other contents, which stay.
-        `everything`: accept an empty prefix, or a condition that is true of a document without fields.
+        `everything`: accept an empty prefix, or a condition that is true of a document without fields, or
+        of a whole large table.
         `resume`: an earlier plan of the same selection. Erased documents no longer meet a condition, so store
         `plan.encode()` before erasing, and pass it after an interruption.
 
@@ -95,16 +96,18 @@ class Subjects(Surveyed, ErasureLists, Erasures):
             raise Invalid("tables and parameters are lists, not texts")
         if not isinstance(reason, str) or not 0 < len(reason) <= REASON_LENGTH_MAX:
             raise Invalid(f"a reason has 1 to {REASON_LENGTH_MAX} characters")
-        selection = Selection(reason, prefix or "", where, tuple(parameters), tuple(tables), shared_contexts)
-        await self._check_selection(selection, has_prefix=prefix is not None, everything=everything)
+        selection = Selection(
+            reason, prefix or "", where, tuple(parameters), tuple(tables), shared_contexts, everything
+        )
+        await self._check_selection(selection, has_prefix=prefix is not None)
         is_named = any(isinstance(each, str) and len(each) > 2 and each in reason for each in parameters)
         warnings = ["the reason contains a parameter, and stays in the journal for ever"] if is_named else []
         return await self._plan(selection, resume, warnings)
 
-    async def _check_selection(self, selection: Selection, *, has_prefix: bool, everything: bool) -> None:
+    async def _check_selection(self, selection: Selection, *, has_prefix: bool) -> None:
         if not has_prefix and selection.where is None:
             raise Invalid("give a prefix or a condition")
-        if has_prefix and not selection.prefix and not everything:
+        if has_prefix and not selection.prefix and not selection.everything:
             raise Invalid("an empty prefix selects all documents; if you mean that, add `everything`")
         try:
             check_document_key(selection.prefix if selection.prefix.strip(".") else "-")
@@ -116,7 +119,7 @@ class Subjects(Surveyed, ErasureLists, Erasures):
             return
         check_condition(selection.where, selection.parameters)
         is_wide = await self._matches_empty(selection.where, selection.parameters)
-        if is_wide and not (everything or selection.prefix):
+        if is_wide and not (selection.everything or selection.prefix):
             raise Invalid(
                 "the condition is true of documents that lack its fields, so it selects unrelated ones; if "
                 "you mean that, add `everything`"
