@@ -34,7 +34,7 @@ async def run(peer: Stele, size_mib: int, report: Callable[[str], None]) -> None
     steps: dict[str, tuple[str | Path, ...]] = {
         "upload": ("attachment", "put", *_DOCUMENT, source, "--data", "{}"),
         "download": ("attachment", "get", *_DOCUMENT, source.name, "--output", copy),
-        "erasure": ("erasure", "create", *_DOCUMENT, "--all", "--reason", "a benchmark"),
+        "erasure": ("erasure", "create", *_DOCUMENT, "--all", "--reason", "a benchmark", "--wait-s", "800"),
     }
     pids = list(peer.pids())
     for name, arguments in steps.items():
