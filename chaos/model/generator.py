@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from chaos.model.declared import FIELDS
 from chaos.model.exchange import Answer
+from chaos.model.files import CONTENTS, announcement
 from chaos.model.queries import READS, WRITES
 from chaos.model.script import Step
 from chaos.model.updates import CHANGES
@@ -118,6 +119,7 @@ class Generator:
             self._in_session: 30,
             self._bulk: 8,
             self._erase: 2,
+            self._file: 16,
             self._get_block: 3,
             self._again: 8,
         }
@@ -137,7 +139,8 @@ class Generator:
 
     def answered(self, step: Step, answer: Answer) -> None:
         if answer.status < 300 and answer.body.startswith(b"{") and answer.body.endswith(b"}"):
-            for name in answer.json:
+            # The id of an upload is not that of a ledger.
+            for name in ("missing",) if step.target.endswith("/uploads") else answer.json:
                 self._members[name].append(step.number)
 
     # --- parts of requests ------------------------------------------------------------------------
@@ -424,6 +427,26 @@ class Generator:
         key = self._rng.choice(("k", "ka", "l"))
         body = f'{{"table":"{table}","key":"{key}","versions":{versions},"reason":"asked for"}}'
         return Step(0, "POST", f"{self._ledger()}/erasures", self._headers(), body)
+
+    def _file(self) -> Step:
+        """The next request for a recent upload, or any one."""
+        numbers = self._members["missing"]
+        if not numbers or self._one_in(5):
+            document = f"{self._rng.choice(TABLES)}/documents/{self._rng.choice(('k', 'l'))}"
+            body = announcement(self._rng.choice([*CONTENTS]))
+            return Step(0, "POST", f"{self._ledger()}/tables/{document}/uploads", body=body)
+        number = self._rng.choice(numbers[-4:]) if self._one_in(4) else numbers[-1]
+        begun, upload = self._steps[number - 1], f"<{number}.id>"
+        content = "bad" if self._one_in(10) else CONTENTS[json.loads(begun.body)["name"]]
+        files = begun.target.removesuffix("uploads") + "attachments"
+        data = "" if self._one_in(3) else ',"data":{"amount":9.5}'
+        in_order = (
+            Step(0, "PUT", f"{begun.target}/{upload}/0", body=content),
+            Step(0, "POST", files, body=f'{{"uploads":["{upload}"]{data}}}'),
+            Step(0, "GET", f"{files}/{upload}/content"),
+        )
+        done = sum(upload in each.target + each.body for each in self._steps[number:])
+        return self._rng.choice(in_order) if self._one_in(4) else in_order[min(done, 2)]
 
     def _get_block(self) -> Step:
         return Step(0, "GET", f"{self._ledger()}/blocks/{self._seq()}")

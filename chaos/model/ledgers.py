@@ -1272,7 +1272,7 @@ class Model:
         shown = {
             "{table} {key} {version}".format(**each["leaf"]): each.get("data")
             for each in block["revisions"]
-            if not each["leaf"]["table"].startswith(("$", _CONTEXTS))
+            if not each["leaf"]["table"].startswith(("$", "_stele_"))
         }
         if not same(written, shown):
             raise Wrong(f"the block holds {written!r:.600}")

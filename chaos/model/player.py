@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 from multidict import CIMultiDict
 
 from chaos.model.exchange import Answer, Request, Wrong
+from chaos.model.files import ModelWithFiles
 from chaos.model.generator import Generator
 from chaos.model.ledgers import Model
-from chaos.model.queries import ModelWithQueries
 from chaos.model.script import Step, Unresolved
 
 ANSWER_TIMEOUT_S = 30.0
@@ -73,7 +73,7 @@ class Player:
     ) -> Failure | None:
         """Plays steps on new ledgers until a response is wrong. Raises Unsettled."""
         run = f"-{secrets.token_hex(5)}"
-        model = ModelWithQueries(self._blocks)
+        model = ModelWithFiles(self._blocks)
         answers: dict[int, Answer] = {}
         played: list[Step] = []
         try:

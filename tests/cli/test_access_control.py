@@ -107,7 +107,7 @@ def test_an_auditor_proves_what_it_may_not_read(
     assert audited.json["result"] == f"holds, except for the contents of {withheld} revisions"
     reported = stele("report", "create", "cars", "--begin", "2026-01-01", "--file", tmp_path / "report")
     assert (reported.code, "except for the contents" in reported.err) == (0, True)
-    assert "<strong>Verified in part" in (tmp_path / "report.html").read_text()
+    assert "<strong>Verified, without reading contents" in (tmp_path / "report.html").read_text()
     exported = stele("export", "cars")
     assert (exported.code, "may not read them" in exported.err) == (0, True)
 
