@@ -54,7 +54,8 @@ class Files:
 
     async def _one(self, ledger: Ledger) -> None:
         key = f"record-{next(self._numbers)}"
-        attach = partial(ledger.attach, _TABLE, key, _content(key), data={}, idempotency_key=key)
+        writer = ledger.with_context({"for": key})
+        attach = partial(writer.attach, _TABLE, key, _content(key), data={}, idempotency_key=key)
         with suppress(SteleError):  # The fate of this document is unknown.
             await self._interrupted(asyncio.create_task(attach(name=_NAME)))
             await attach(name=_NAME)
@@ -76,6 +77,9 @@ class Files:
         copy, wrong = io.BytesIO(), "it has other content"
         try:
             await ledger.download(_TABLE, key, _NAME, copy)
+            contexts = [each.context async for each in ledger.history(_TABLE, key)]
+            if contexts != [{"for": key}]:
+                self._found.append(Anomaly("a write has its context", f"document {key} has {contexts}"))
         except (NotFound, VerificationFailed) as error:
             wrong = str(error)
         self.judged += 1
