@@ -5,15 +5,18 @@ from __future__ import annotations
 import io
 import shutil
 import sys
+import time
 
 import pytest
 
+from node.upkeep.backdating import Backdating
+from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
 from stele.cli import subjects
 from stele.client import BlockingClient, Gone
 from tests.client.conftest import url_of
 from tests.cluster.files import unique_text
-from tests.node.guarded import Guarded
+from tests.node.guarded import DAY_US, Guarded
 from tests.node.served import ServedNode
 from tests.storage.files import files_with
 
@@ -221,3 +224,22 @@ def test_the_retention_of_a_table_whose_name_an_earlier_version_reused(alone, tm
         books.create_table("t")
         done = alone("erasure", "subject", "l", *ERIKA, *NOW, "--list-file", tmp_path / "l.json")
         assert (done.code, [each["why"] for each in done.json]) == (8, ["retention of 9 days"])
+
+
+def test_versions_whose_retention_has_ended_go_and_later_ones_stay(alone, tmp_path, monkeypatch):
+    behind_us = [10 * DAY_US]
+    monkeypatch.setattr(Clocks, "entry_time_us", lambda _: time.time_ns() // 1000 - behind_us[0])
+    monkeypatch.setattr(Backdating, "earliest_us", lambda *_: 0)
+    with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
+        monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+        client.create_ledger("l")
+        books = client.ledger("l")
+        books.create_table("t")
+        books.set_retention("t", keep_days=9)
+        books.put("t", "a", {"patient": "Erika"})
+        behind_us[0] = 0
+        books.put("t", "a", {"patient": "unknown"})
+        books.delete("t", "a")
+        for _ in range(2):
+            done = alone("erasure", "subject", "l", *ERIKA, *NOW, "--list-file", tmp_path / "l.json")
+            assert (done.code, outcomes(done)) == (8, [("a", "0", "erased"), ("a", "1-2", "kept: retention")])
