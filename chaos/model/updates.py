@@ -48,7 +48,7 @@ def transactions_of(request: Request, answer: Answer) -> Iterator[tuple[Request,
         outcomes = [{"committed": {**answer.json, "revisions": [shown]}}]
     else:
         bodies, outcomes = sent["transactions"], answer.json.get("outcomes", [])
-    keys = [each.pop("idempotency_key", None) for each in bodies]
+    keys: list[Any] = [each.pop("idempotency_key", None) for each in bodies]
     headers = [{} if each is None else {"Idempotency-Key": each} for each in keys]
     if answer.problem:
         yield Request("POST", target, headers[0], json.dumps(bodies[0]).encode()), answer

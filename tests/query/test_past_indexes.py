@@ -22,6 +22,7 @@ from stele.rules.declaration import Field
 from storage.commands import CreateTable, DropTable, Erase
 from storage.errors import TableDropped
 from storage.index import departures
+from storage.journal.blocks import Journal
 from storage.outcomes import Committed
 from tests.query.test_index_values import LONG, time
 from tests.query.test_transactions import _CALL, _done, _turn
@@ -44,7 +45,9 @@ QUERIES = [
 
 def run(replica, text, *, uses_indexes=True, transaction=None, meanwhile=lambda: None):
     """The rows, and the documents read by each index. `meanwhile` runs before each page."""
-    store = SimpleNamespace(view=lambda _, seq: replica.view(seq))
+    store = SimpleNamespace(
+        view=lambda _, seq: replica.view(seq), journal=lambda _: Journal(replica.disk, replica.state)
+    )
     views = SimpleNamespace(reads=SimpleNamespace(turn=_turn), store=store)
     reads = StatementReads(_CALL, views, transaction.view if transaction else replica.view(), transaction)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import ssl
 import tracemalloc
 from collections.abc import AsyncIterator
@@ -302,7 +301,7 @@ async def test_attacks_take_no_memory(cluster: Cluster, tmp_path: Path) -> None:
 
     async def attack(times: int) -> None:
         for _ in range(times):
-            await send_to(cluster.ports[0], os.urandom(2_000), None)
+            await send_to(cluster.ports[0], b"junk " * 400, None)
             await send_to(cluster.ports[0], hello(), stranger)
 
     transport = cluster.replicas["n0"]._transport

@@ -297,6 +297,7 @@ def test_the_past_can_be_read(node: ServedNode) -> None:
         "version": 0,
         "txTime": document["at"],
         "txId": document["tx"],
+        "principal": "anonymous",
     }
     assert committed["blockAddress"]["sequenceNo"] == document["seq"]
     # The block has no other revision, so that its hash is the root of them all.
