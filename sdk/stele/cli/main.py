@@ -58,7 +58,7 @@ COMMANDS = {
     "audit": ("audit:audit", "Audit a ledger: check every block, version, state root and signed checkpoint."),
     "witness": ("witness:witness", "Run a witness (C2SP tlog-witness), which cosigns append-only logs."),
     "whoami": ("access_control:whoami", "Show the principal of the token, its groups and its roles."),
-    "top": ("top:top", "Show nodes by zone, their throughput and their alarms, until Ctrl-C."),
+    "top": ("top:top", "Show nodes by zone, their throughput and their alarms, until q or Ctrl-C."),
     "usage": ("usage:usage", "Show the storage used by each ledger, or by each table of one."),
     "shell": ("shell.command:shell", "Run PartiQL statements interactively or from a script."),
     "backup": ("backups:backup_app", "Back up the cluster, and restore backups."),
