@@ -53,6 +53,7 @@ class Revision:
     data: Any
     erased: int | None = None
     context: Any = None
+    is_context_erased: bool = False
 
     @property
     def etags(self) -> set[str]:
@@ -847,9 +848,12 @@ class Model:
         shown = [
             each for each in reversed(table.documents.get(key, [])) if least <= each.version < int(after)
         ]
-        same_page(
-            [_in_history(each) for each in shown], found["revisions"], int(case.query.get("limit", 100))
-        )
+        # The model does not know the block that erased a context.
+        listed = [
+            each | {"context_erased": True} if "context_erased" in each else each
+            for each in found["revisions"]
+        ]
+        same_page([_in_history(each) for each in shown], listed, int(case.query.get("limit", 100)))
 
     # --- writing documents ------------------------------------------------------------------------
 
@@ -1238,6 +1242,7 @@ class Model:
             table.erased_at = found["seq"]
         for each in chosen:
             each.erased = found["seq"]
+            each.is_context_erased, each.context = each.context is not None, None
             for key, done in ledger.done.items():
                 if done.answer and done.answer["seq"] == each.seq:
                     # The server forgets the request with the content, so a repeat cannot be compared with it.
@@ -1265,7 +1270,9 @@ class Model:
             for each in made
         }
         contexts = [
-            each["data"] for each in block["revisions"] if each["leaf"]["table"].startswith(_CONTEXTS)
+            each["data"]
+            for each in block["revisions"]
+            if each["leaf"]["table"].startswith(_CONTEXTS) and "data" in each
         ]
         if not same(contexts, [each.context for each in made if each.context is not None]):
             raise Wrong("the block has exactly the context of its request")
@@ -1433,6 +1440,8 @@ def _in_history(revision: Revision) -> dict[str, object]:
     }
     if revision.context is not None:
         shown["context"] = revision.context
+    if revision.is_context_erased:
+        shown["context_erased"] = True
     if revision.erased is not None:
         return {**shown, "erased": revision.erased}
     return shown if revision.data is None else {**shown, "data": revision.data}

@@ -6,12 +6,15 @@ guess (docs/internals/storage.md). The node then clears its files and its Raft l
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator
 
 from stele.format.erasure import Erasure, erasure_information_bytes, version_ranges
+from stele.format.system_tables import CONTEXTS_TABLE
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
+from storage.apply.contexts import Row, ended_contexts
 from storage.apply.forgetting import key_forgotten
 from storage.apply.index_erasing import erase_from_indexes
 from storage.apply.retained import contents_kept
@@ -25,6 +28,7 @@ from storage.outcomes import Committed, Refused
 from storage.view import newest_up_to
 
 _TABLE_ID = re.compile("([A-Za-z0-9_][A-Za-z0-9_-]{0,127})@(0|[1-9][0-9]{0,15})")
+_CONTEXT_REASON = "the contents of its transaction are erased"
 
 
 def erase(state: LedgerState, transition: Transition, command: Erase, index: int) -> Committed | Refused:
@@ -45,6 +49,7 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
     forgotten = None if key is None else key_forgotten(state.row, key)
     if forgotten is not None:
         return forgotten
+    is_alone = transition.erasure_rows_left == limits.ERASURE_WALK_ROWS_MAX
     chosen = _OVERLOADED if _is_spent(transition) else chosen_revisions(state, transition, command)
     if isinstance(chosen, Refused):
         return chosen
@@ -61,9 +66,26 @@ def erase(state: LedgerState, transition: Transition, command: Erase, index: int
     refused = erasure_refusal(state, transition, erasure, command.signed, transition.at, written_at)
     if refused is not None:
         return refused
+    contexts = [*ended_contexts(state, transition, found)]
+    if _is_spent(transition):
+        return _too_large(command.key) if is_alone else _OVERLOADED
     outcome = commit_erasure(state, transition, command, index, erasure, number, found, request_keys)
     transition.record_commit(state, outcome, key_hash, command.request_digest)
+    for context in contexts:
+        _erase_context(state, transition, command, index, *context)
     return outcome
+
+
+def _erase_context(
+    state: LedgerState, transition: Transition, cause: Erase, index: int, key: str, row: Row
+) -> None:
+    """Commits the erasure of a context, in a block whose id follows from that of its cause."""
+    table = state.tables[CONTEXTS_TABLE]
+    tx = hashlib.sha256(cause.tx + key.encode()).digest()[: len(cause.tx)]
+    command = Erase(cause.ledger, table.id, key, None, _CONTEXT_REASON, tx, cause.at, cause.by)
+    erasure = Erasure(key, command.reason, table.id, ((0, 0),))
+    outcome = commit_erasure(state, transition, command, index, erasure, table.number, [row], [])
+    transition.record_commit(state, outcome)
 
 
 def commit_erasure(

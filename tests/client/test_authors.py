@@ -105,3 +105,16 @@ async def test_a_context_is_never_dropped_silently(node, token, ledger):
         assert node.send(token, "PUT", path, {}, **{"Stele-Context": header}).slug == "invalid-header"
     assert [each async for each in ledger.scan("people")] == []
     assert (await ledger.info()).size <= size + 1  # A seal.
+
+
+async def test_a_context_goes_with_the_last_content_of_its_transaction(ledger):
+    why = ledger.with_context(WHY)
+    await why.write([Put("people", key, {"n": 1}) for key in "pq"])
+    held = await why.put("people", "p", {"n": 2})
+    await ledger.place_hold(CONTEXTS_TABLE, key=held.tx, reason="a case")
+    await why.put("people", "p", {"n": 3})
+    await why.delete("people", "p")
+    await ledger.erase("people", "p", "all", reason="asked for")
+    assert [context for _, context in await authors_of(ledger)] == [WHY, WHY, None, None]
+    await ledger.erase("people", "q", "all", reason="asked for")
+    assert [context for _, context in await authors_of(ledger)] == [None, WHY, None, None]
