@@ -66,6 +66,7 @@ async def _look(call: Call, api: OwnApi, member: Any) -> dict[str, Any]:
         "answers": readiness is not None,
         # A node that cannot serve answers with a problem.
         "alarms": [said["detail"]] if "detail" in said else said.get("alarms", []),
+        "is_monitored": metrics is not None and metrics[0] == 200,
         "disk_free_gib": None if free is None else float(free) / 2**30,
         "clock_offset_s": None if offset is None else float(offset),
     }

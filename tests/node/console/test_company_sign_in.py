@@ -137,3 +137,13 @@ def test_a_code_that_the_provider_refuses_is_explained(node):
 def test_another_site_cannot_begin_a_sign_in(node):
     for headers in ({}, {"Origin": "https://other.test"}):
         assert node.ask("POST", "/console/sign-in/company", b"", headers).status == 403
+
+
+def test_alarms_are_unknown_to_a_role_that_may_not_see_them(node):
+    def alarms(token):
+        return re.search(
+            r'class="alarms">(.*?)</td>', node.send(token, "GET", "/console").body.decode(), re.S
+        )[1]
+
+    assert "unknown" in alarms(node.token("clerk", "reader", ledger="shop"))
+    assert "unknown" not in alarms(node.admin)
