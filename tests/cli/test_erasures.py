@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 from uuid import uuid4
 
 import msgspec
@@ -38,6 +39,8 @@ def test_an_erasure_is_made_watched_and_shown(stele: Stele, ledger: str) -> None
     assert [(each["id"], each["complete"]) for each in done.json["replicas"]] == [("n0", True)]
     seq = done.json["seq"]
     assert f"erased: block {seq} of ledger {ledger}" in done.err
+    history = csv.DictReader(stele("document", "history", ledger, "t", "who", "-o", "csv").out.splitlines())
+    assert [each["erased"] for each in history] == [str(seq), str(seq), "", str(seq)]
 
     shown = stele("erasure", "show", ledger, seq, "--wait", "-o", "json")
     assert shown.json == done.json

@@ -16,7 +16,18 @@ from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.load.sources import STANDARD_INPUT, read_whole
 
-REVISION_COLUMNS = ("version", "op", "seq", "at", "tx", "principal", "context", "data")
+REVISION_COLUMNS = (
+    "version",
+    "op",
+    "seq",
+    "at",
+    "tx",
+    "data",
+    "erased",
+    "principal",
+    "context",
+    "context_erased",
+)
 DOCUMENT_COLUMNS = ("key", "version", "seq", "at", "data")
 
 Repeated = Annotated[tuple[str, ...], Parameter(negative="")]
