@@ -62,9 +62,9 @@ class StoredFiles:
         """All uploads for a document, erased ones too. The caller may wait between two of them."""
         return self._files(f"{RECORDS_PREFIX}{owner_part(table_number, key)}.")
 
-    def all_files(self) -> Iterator[StoredFile]:
-        """As `files_of`, for all documents."""
-        return self._files(RECORDS_PREFIX)
+    def all_files(self, after: str = "") -> Iterator[StoredFile]:
+        """As `files_of`, for all documents. `after` is the key of a record."""
+        return self._files(RECORDS_PREFIX, after)
 
     def part(self, key: str) -> rows.RevisionRow | None:
         """The only revision of a record, chunk or manifest, which may be erased."""
@@ -137,8 +137,7 @@ class StoredFiles:
         erased_by = None if found is None else rows.decode_revision(found[1]).erased_by
         return erased_by is not None and erased_by <= seq
 
-    def _files(self, prefix: str) -> Iterator[StoredFile]:
-        after = ""
+    def _files(self, prefix: str, after: str = "") -> Iterator[StoredFile]:
         while page := list(islice(self._scan(prefix, after), UPLOADS_AT_ONCE)):
             for after, record in page:
                 if (file := FileKeys.of(after)) is not None:

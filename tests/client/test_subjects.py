@@ -321,3 +321,35 @@ def test_a_list_of_a_period_has_single_erasures(books):
     assert keys(middle.erased) == ["b"]
     assert keys(books.erasure_list(from_seq=made[2].seq, extend=middle.proof).erased) == ["b", "c"]
     assert books.erasure_list(from_seq=10_000).erased == []
+
+
+def test_a_waiting_request_is_listed_as_kept(books):
+    approver = SigningKey("ada", Ed25519PrivateKey.generate())
+    books.set_approval_rules("cars", [ApprovalRule("put", 1, (approver.verifier_key(),))])
+    books.put("default", "e.old", {"patient": "Erika"})
+    request = books.request_put("cars", "e.new", {"patient": "Erika"})
+    books.request_put("cars", "m.new", {"patient": "Max"})
+    for selection in (ERIKA, {"prefix": "e.", "reason": "asked for"}):
+        result = erase(books, books.plan_erasure(**selection))
+        assert [(each.key, each.by) for each in result.kept] == [("e.new", "request")]
+    books.withdraw(request.id)
+    assert not erase(books, books.plan_erasure(prefix="e.", reason="asked for")).kept
+
+
+def test_unfinished_uploads_are_ended_or_named(books):
+    books.create_table("fees", ["fee INT"])
+    books.put("fees", "old", {"patient": "Erika"})
+    for key in ("e.new", "m.new", "old"):
+        with pytest.raises(Invalid):
+            books.attach("fees", key, b"scan", name="scan.pdf", data={"patient": "Erika", "fee": "x"})
+
+    def uploads():
+        return sorted(each["key"] for each in contents(books, "_stele_attachments") if "key" in each)
+
+    plan = books.plan_erasure(**ERIKA)
+    assert [key for key in uploads() if repr(key) in " ".join(plan.warnings)] == ["e.new", "m.new"]
+    assert not erase(books, plan).kept
+    assert uploads() == ["e.new", "m.new"]
+    assert not books.erase_subject(books.plan_erasure(prefix="e.", reason="asked for")).kept
+    assert uploads() == ["m.new"]
+    assert len(contents(books, "_stele_attachments")) == 2  # Its record and its chunk.

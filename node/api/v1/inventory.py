@@ -5,6 +5,7 @@ Lists of documents omit deleted ones and need the role reader, so they cannot sh
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
@@ -14,10 +15,12 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.parameters import NUMBER_MAX, AnyTableId, Limit, ReadQuery, ViewQuery
 from node.api.edge.route import Call, Routes
 from node.problems import Problem
+from node.service.attachments import live_part
 from node.service.statement_reads import former_tables_of
 from node.service.statement_tables import tables_of
 from node.service.views import Views
 from node.service.writer import Writer
+from stele.format.attachment import decode_record
 from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import datetime_of
 from stele.wire.inventory import (
@@ -27,6 +30,8 @@ from stele.wire.inventory import (
     StoredRevision,
     StoredRevisions,
     StoredTable,
+    UnfinishedUpload,
+    UnfinishedUploads,
 )
 from storage.errors import TableUnknown
 from storage.ledger_state import CATALOGUE_TABLE
@@ -53,6 +58,13 @@ class RevisionsQuery(ViewQuery, kw_only=True, frozen=True):
     limit: Limit = limits.PAGE_LIMIT_MAX
 
 
+class UploadsQuery(ReadQuery, kw_only=True, frozen=True):
+    after: Annotated[
+        str, Meta(pattern="^(u[.][0-9a-f.]{1,128})?$", description="`next` of the previous page.")
+    ] = ""
+    limit: Limit = limits.PAGE_LIMIT_MAX
+
+
 class ErasuresQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from"}):
     start: Annotated[int, Meta(ge=0, le=NUMBER_MAX, description="Only this block and later ones.")] = 0
     limit: Limit = limits.PAGE_LIMIT_MAX
@@ -68,6 +80,24 @@ async def list_erasures(call: Call, query: ErasuresQuery, views: Views) -> Whole
         found = views.store.erasures(view.ledger, query.start, query.limit + 1)
     shown = [ErasureBlock(seq, each.table, each.key) for seq, each in found[: query.limit]]
     return answer_struct(ErasureBlocks(shown, found[-1][0] if len(found) > query.limit else None))
+
+
+@ROUTES(
+    "GET", "/uploads", "A page; pass `next` as `after`.", permission="audit", problems=("ledger-importing",)
+)
+async def list_uploads(call: Call, query: UploadsQuery, views: Views) -> WholeAnswer[UnfinishedUploads]:
+    """List the uploads of files that are neither committed nor ended."""
+    files = views.store.files((await views.view(call.reading(query))).ledger)
+    if files is None:
+        return answer_struct(UnfinishedUploads([]))
+    found = []
+    async with views.reads.turn():
+        page = list(islice(files.all_files(query.after), query.limit))
+        for each in page:
+            if each.has_record and each.committed_seq is None:
+                record = decode_record(live_part(files, each.keys.record).payload)
+                found.append(UnfinishedUpload(record.table, record.key, each.keys.record))
+    return answer_struct(UnfinishedUploads(found, page[-1].keys.record if len(page) == query.limit else None))
 
 
 @ROUTES("GET", "/inventory", "The tables, by id.", permission="audit", problems=("ledger-importing",))

@@ -13,7 +13,11 @@ from stele.verify.erasure_list import LIST_SIZE_BYTES_MAX, Erased, Kept, ListRep
 
 RESULT_COLUMNS = ("table", "key", "versions", "outcome", "seq", "why")
 
-_WITHOUT_RULE = {"shared": "its block wrote contents that stay", "later": "it was not in the preview"}
+_WITHOUT_RULE = {
+    "shared": "its block wrote contents that stay",
+    "later": "it was not in the preview",
+    "request": "it waits for approvals: see stele approval list, and withdraw or refuse it",
+}
 
 
 def read_list(path: Path) -> bytes:

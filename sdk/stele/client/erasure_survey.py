@@ -13,6 +13,7 @@ from stele.client.attachments import Attachments
 from stele.client.erasure_plans import Place, PlannedDocument, Selection, versions_in
 from stele.client.errors import Forbidden, Invalid, NotFound
 from stele.client.inventory import Inventories, concurrently
+from stele.client.models import Approval
 from stele.client.retention import Retentions
 from stele.format.erasure import version_ranges
 from stele.format.hold import Hold
@@ -33,6 +34,8 @@ SIGNED_PART_VERSIONS_MAX = 32
 WHOLE_TABLE_WARNED_DOCUMENTS = 3
 WHOLE_TABLE_REFUSED_DOCUMENTS = 100
 """A condition that matches all documents of so large a table is probably a mistake."""
+
+_NAMED_MAX = 20
 
 Stored = dict[Place, list[StoredRevision]]
 
@@ -68,19 +71,80 @@ class Survey:
         """
         selection = self._selection
         wanted = set(known) if selection.only is None else set(selection.only)
-        for table in self._chosen() if selection.only is None else ():
+        tables = self._chosen() if selection.only is None else []
+        for table in tables:
             if selection.where is None:
                 await self._list(table.id)
             else:
                 wanted |= await self._match(table.id, selection.where, from_seq)
             _check_size(max(len(wanted), len(self.stored)))
+        wanted |= await self._uploads({each.id for each in tables}, wanted | self.stored.keys())
         places = sorted(each for each in wanted - self.stored.keys() if each[0] in self.tables)
         found = await concurrently(lambda place: self._ledger._stored(*place, self.read_seq), places)
         for place, revisions in zip(places, found, strict=True):
             only = None if selection.only is None else selection.only[place][0]
             if chosen := [each for each in revisions if only is None or each.version in only]:
                 self.stored[place] = chosen
-        return [await self.judge(place) for place in sorted(self.stored)]
+        judged = [await self.judge(place) for place in sorted(self.stored)]
+        return judged + await self._requests(tables, judged)
+
+    async def _uploads(self, tables: set[str], selected: set[Place]) -> set[Place]:
+        """The records of the subject's unfinished uploads, whose erasure ends them."""
+        files, selection = self.system_table(ATTACHMENTS_TABLE), self._selection
+        if files is None or not tables:
+            return set()
+        found: set[Place] = set()
+        unsearched: list[str] = []
+        for each in await self._ledger._unfinished_uploads():
+            if each.table not in tables or not each.key.startswith(selection.prefix):
+                continue
+            if selection.where is None or (each.table, each.key) in selected:
+                found.add((files, each.record))
+            elif not any(one.size_bytes for one in await self._ledger._stored(each.table, each.key)):
+                unsearched.append(repr(each.key))
+        if unsearched:
+            self.warnings.append(
+                f"{len(unsearched)} unfinished uploads have no document that the condition could test, and "
+                f"stay for up to a day; erase the subject's by prefix: {', '.join(unsearched[:_NAMED_MAX])}"
+            )
+        return found
+
+    async def _requests(
+        self, tables: list[StoredTable], judged: list[PlannedDocument]
+    ) -> list[PlannedDocument]:
+        """Waiting requests to write the subject's contents, unless their document's erasure ends them."""
+        for table in tables:
+            if (
+                not table.may_read
+                and (await self._ledger.approval_rules(_name(table.id), verify=False)).rules
+            ):
+                self.warnings.append(
+                    f"without the role reader, requests to write {table.id} are not searched"
+                )
+        ids, ending = {each.id for each in tables}, {each.place for each in judged if each.parts}
+        found = []
+        for request in await self._ledger.approvals() if tables else ():
+            place, version = (request.table_id, request.key or ""), request.version or 0
+            if (
+                request.op == "put"
+                and place[0] in ids
+                and place not in ending
+                and await self._is_for(request)
+            ):
+                why = f"request {request.id} of {request.by} waits to write it: withdraw or refuse that"
+                kept = ((version, version),)
+                found.append(PlannedDocument(*place, "", kept=kept, kept_by="request", why=why))
+        return found
+
+    async def _is_for(self, request: Approval) -> bool:
+        """Whether a request to put a document belongs to the subject."""
+        selection, key = self._selection, request.key or ""
+        if selection.where is None or (request.table_id, key) in self.stored:
+            return key.startswith(selection.prefix)
+        # A long list leaves out the contents.
+        data = (await self._ledger.approval(request.id)).data if request.data is None else request.data
+        is_matched = await self._ledger._matches_data(data, selection.where, selection.parameters)
+        return is_matched and key.startswith(selection.prefix)
 
     def _chosen(self) -> list[StoredTable]:
         """The tables to search. Raises NotFound, Invalid and Forbidden."""

@@ -15,7 +15,13 @@ from stele.client.queries import Queries
 from stele.client.results import decode_exactly
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.tokens import tokenize
-from stele.wire.inventory import Inventory, StoredRevision, StoredRevisions
+from stele.wire.inventory import (
+    Inventory,
+    StoredRevision,
+    StoredRevisions,
+    UnfinishedUpload,
+    UnfinishedUploads,
+)
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -112,6 +118,21 @@ class Inventories(Queries):
     async def _stored(self, table: str, key: str, read_seq: int | None = None) -> list[StoredRevision]:
         """All revisions of a document, oldest first."""
         return [each async for page in self._stored_pages(table, read_seq, {"key": key}) for each in page]
+
+    async def _unfinished_uploads(self) -> list[UnfinishedUpload]:
+        found: list[UnfinishedUpload] = []
+        after: str | None = ""
+        while after is not None:
+            page: UnfinishedUploads = await self._get("/uploads", UnfinishedUploads, {"after": after})
+            if page.next is not None and page.next <= after:
+                raise ServerFailed("the server lists uploads in the wrong order")
+            found, after = found + page.uploads, page.next
+        return found
+
+    async def _matches_data(self, data: object, condition: str, parameters: Sequence[object]) -> bool:
+        """Whether a condition is true of a document that is not stored. Raises Invalid."""
+        statement = _OF_NO_FIELDS + _MATCHES.format(document="?", condition=condition)
+        return bool((await self._evaluated(statement, [data, *parameters], {}, "the condition")).rows)
 
     async def _matches_empty(self, condition: str, parameters: Sequence[object]) -> bool:
         """Whether a condition is true of a document without fields. Raises Invalid for a wrong one."""

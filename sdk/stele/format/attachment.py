@@ -130,7 +130,7 @@ def check_file_name(name: str) -> str:
     """Return `name` if it is a valid name of a file; raise InvalidName otherwise."""
     if bad := _name_forbids(name):
         raise InvalidName("name", _NAME_RULE, f"holds U+{ord(bad.group()):04X} at character {bad.start()}")
-    if name in ("", ".", "..") or len(name.encode()) > FILE_NAME_SIZE_BYTES_MAX:
+    if name.strip() in ("", ".", "..") or len(name.encode()) > FILE_NAME_SIZE_BYTES_MAX:
         raise InvalidName("name", _NAME_RULE, f"is {name[:40]!r} ({len(name.encode())} bytes)")
     return name
 

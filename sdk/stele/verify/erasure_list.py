@@ -30,8 +30,9 @@ LIST_SIZE_BYTES_MAX: Final = 1 << 30
 Ranges = tuple[tuple[Count, Count], ...]
 """Inclusive ranges of versions."""
 
-KeptBy = Literal["hold", "retention", "approval", "shared", "later"]
-"""Why contents stay. shared: a context whose block has contents that stay. later: not in the preview."""
+KeptBy = Literal["hold", "retention", "approval", "shared", "later", "request"]
+"""Why contents stay. shared: a context whose block has contents that stay. later: not in the preview.
+request: they are not written yet, and wait for approvals."""
 
 PROVED_RULES: Final = frozenset(("hold", "retention", "approval"))
 

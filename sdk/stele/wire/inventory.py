@@ -59,3 +59,18 @@ class ErasureBlocks(Response, frozen=True):
 
     erasures: list[ErasureBlock]
     next: Omitted[Count | None] = None
+
+
+class UnfinishedUpload(Response, frozen=True):
+    """An upload for the document `key`. `table` is an id; `record` is a key in `_stele_attachments`."""
+
+    table: str
+    key: str
+    record: str
+
+
+class UnfinishedUploads(Response, frozen=True):
+    """A page may be empty without being the last one."""
+
+    uploads: list[UnfinishedUpload]
+    next: Omitted[str | None] = None
