@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
@@ -11,9 +12,10 @@ from cyclopts import App, Parameter
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
 from stele.cli.context import Context, assignments, context_of
 from stele.cli.exits import UsageError
-from stele.cli.output import item_of
+from stele.cli.output import Printer, item_of
 from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.client import Revision
 from stele.load.sources import STANDARD_INPUT, read_whole
 
 REVISION_COLUMNS = (
@@ -246,8 +248,25 @@ def history(
         Maximum number of revisions.
     """
     with session.open() as client:
-        revisions = client.ledger(ledger).history(table, key, limit=limit)
-        session.printer().items(revisions, REVISION_COLUMNS)
+        print_history(session.printer(), client.ledger(ledger).history(table, key, limit=limit))
+
+
+def print_history(printer: Printer, revisions: Iterable[Revision]) -> None:
+    if printer.is_narrow:
+        printer.items(map(_in_brief, revisions), ("version", "seq", "at", "by", "data"))
+    else:
+        printer.items(revisions, REVISION_COLUMNS)
+
+
+def _in_brief(revision: Revision) -> dict[str, object]:
+    why = "" if revision.context is None else msgspec.json.encode(revision.context).decode()
+    if revision.context_erased is not None:
+        why = f"(context erased in block {revision.context_erased})"
+    absent = "(deleted)" if revision.op == "delete" else f"(erased in block {revision.erased})"
+    return item_of(revision) | {
+        "by": f"{revision.principal or '-'} {why}".strip(),
+        "data": absent if revision.data is None else revision.data,
+    }
 
 
 @document_app.command(name="list")

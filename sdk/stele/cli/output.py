@@ -61,6 +61,11 @@ class Printer:
         self._signed = signed
         self._terminal = sys.stdout.isatty()
 
+    @property
+    def is_narrow(self) -> bool:
+        """Whether it prints tables that must fit the width of a terminal."""
+        return self._terminal and self._format == "table"
+
     def items(self, found: Iterable[Item | msgspec.Struct], columns: Sequence[str]) -> None:
         """Print many items as they arrive.
 

@@ -11,7 +11,7 @@ from time import perf_counter
 from typing import Any, NamedTuple, get_args
 
 from stele.cli.connection import Session
-from stele.cli.documents import REVISION_COLUMNS
+from stele.cli.documents import print_history
 from stele.cli.exits import UsageError, complain
 from stele.cli.ledgers import TABLE_COLUMNS
 from stele.cli.output import Format, Printer, item_of
@@ -242,7 +242,7 @@ class Shell:
         table, key = self._document(words)
         with paged() if self._is_interactive else nullcontext():
             revisions = self._ledger.history(table, key, verify=self._verifies)
-            self._printer().items(revisions, REVISION_COLUMNS)
+            print_history(self._printer(), revisions)
 
     def _set_format(self, name: str) -> None:
         formats: tuple[Format, ...] = get_args(Format)
