@@ -17,7 +17,7 @@ from stele.format.errors import InvalidTime
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Committed, Refused, Violated
 
 U64 = struct.Struct(">Q")
 ROOT_SIZE_BYTES = 32
@@ -471,4 +471,4 @@ _decode_block = msgspec.msgpack.Decoder(StoredBlock).decode
 decode_erasure = msgspec.msgpack.Decoder(ErasureRow).decode
 decode_deletion = msgspec.msgpack.Decoder(DeletionRow).decode
 decode_first_answer = msgspec.msgpack.Decoder(FirstAnswer).decode
-decode_unwritten = msgspec.msgpack.Decoder(Committed | Refused).decode
+decode_unwritten = msgspec.msgpack.Decoder(Committed | Refused | Violated).decode

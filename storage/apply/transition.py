@@ -18,7 +18,7 @@ from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
 from storage.legacy import legacy_at
-from storage.outcomes import Committed, Refused, Violated
+from storage.outcomes import Committed, Refused
 
 _LINE_MAX = 1 << 63
 
@@ -367,8 +367,6 @@ class Transition:
             outcome, Committed
         ):  # The lines of a bulk load take up to 100 KiB, and no client reads them.
             outcome = msgspec.structs.replace(outcome, missing=(), forbidden=())
-        elif isinstance(outcome, Violated):  # Rows have only these members.
-            outcome = Refused(outcome.reason, outcome.detail)
         if state.refusals_to - state.refusals_from >= limits.REFUSALS_KEPT_PER_LEDGER:
             self._forget_oldest_refusal(state)
         self.put(keys.refusal_ring(number, state.refusals_to), tx)

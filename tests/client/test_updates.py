@@ -7,6 +7,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import (
+    BlockingClient,
     Client,
     Committed,
     ConditionFailed,
@@ -196,3 +197,13 @@ async def test_an_update_in_an_interactive_transaction(books):
 
     assert await books.transact(work) == {"balance": Decimal("1.50")}
     assert (await books.get("accounts", "c")).version == 0
+
+
+def test_a_repeated_commit_names_the_broken_rule_again(node):
+    base = f"/v1/ledgers/{node.ledger('repeated')}"
+    with BlockingClient(node.url) as client:
+        client.ledger("repeated").create_table("accounts", ["balance INT CHECK (balance >= 0)"])
+    session = f"{base}/sessions/{node.ask('POST', f'{base}/sessions').json['session']}"
+    assert node.ask("PUT", f"{session}/tables/accounts/documents/a", {"balance": -1}).status == 204
+    refusals = [node.ask("POST", f"{session}/commit").json for _ in range(2)]
+    assert [(each.get("field"), each.get("rule")) for each in refusals] == [("balance", "balance_check")] * 2
