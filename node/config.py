@@ -138,6 +138,9 @@ class Config:
     http_client_ca_file
         PEM file of the authority that certifies clients. Clients with a certificate need no token (see
         steled certificates client).
+    cors_origins
+        Web sites whose pages may call the API from a browser (CORS), such as https://app.example.com.
+        Default: none. Set the same on every node.
     raft_host
         Address that replication listens on.
     raft_port
@@ -275,6 +278,7 @@ class Config:
     http_key_file: Path | None = None
     http_ca_file: Path | None = None
     http_client_ca_file: Path | None = None
+    cors_origins: Annotated[tuple[str, ...], Parameter(negative="")] = ()
     raft_host: str = "127.0.0.1"
     raft_port: int = 7500
     peers: Annotated[
@@ -361,6 +365,7 @@ class Config:
         _check_range("scrub_rows_per_s", self.scrub_rows_per_s, 0, 1_000_000)
         if not self.peers and not self.join:
             object.__setattr__(self, "peers", (self._alone(),))
+        object.__setattr__(self, "cors_origins", tuple(map(_web_origin, self.cors_origins)))
         self._check_peers()
         self._check_listening()
         self._check_read_log()
@@ -567,6 +572,15 @@ def check_http_url(field: str, text: str) -> None:
     found = _HTTP_URL.fullmatch(text)
     if found is None or len(text) > ADDRESS_LENGTH_MAX or not 1 <= int(found["port"] or 80) <= 65_535:
         raise ConfigInvalid(f"{field}: {text!r} is not an http URL without a path")
+
+
+def _web_origin(text: str) -> str:
+    """An origin as browsers send it: in lower case, without the default port. Raises ConfigInvalid."""
+    origin = text.lower().removesuffix("/")
+    if "*" in origin:
+        raise ConfigInvalid(f"cors_origins: {text!r} has a wildcard; name each site, as https://example.com")
+    check_http_url("cors_origins", origin)
+    return origin.removesuffix(":443" if origin.startswith("https:") else ":80")
 
 
 def _check_time(name: str, text: str) -> None:

@@ -132,6 +132,7 @@ class StreamedAnswer(web.StreamResponse):
 
     def __init__(self, call: Call, status: int, headers: Mapping[str, str]) -> None:
         super().__init__(status=status, headers=headers)
+        call.add_cors_headers(self.headers)
         self._call = call
         self._held: list[bytes] | None = None
         self._held_size_bytes = 0

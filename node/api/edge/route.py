@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from time import monotonic
@@ -46,6 +46,7 @@ class Call:
     __slots__ = (
         "_arrived_s",
         "body",
+        "cors_headers",
         "counted_for",
         "is_legacy_repeat",
         "ledger_id",
@@ -90,6 +91,9 @@ class Call:
         self.is_legacy_repeat = False
         """Whether its Idempotency-Key was used in store format 5 or 6."""
 
+        self.cors_headers: Mapping[str, str] | None = None
+        """Set by node.api.edge.web_pages, if pages of other sites may call this path."""
+
         self.names: tuple[str, ...] = ()
         self.route: Route
         self.query: Query
@@ -132,6 +136,13 @@ class Call:
         if self.read_seq is not None:
             headers["Stele-Read-Seq"] = str(self.read_seq)
         return headers
+
+    def add_cors_headers(self, headers: MutableMapping[str, str]) -> None:
+        """Complete the headers of a response, which caches must then keep apart by origin."""
+        if self.cors_headers is not None:
+            headers.update(self.cors_headers)
+            if "Origin" not in (varies := headers.get("Vary", "")):
+                headers["Vary"] = f"{varies}, Origin".removeprefix(", ")
 
     @property
     def age_s(self) -> float:

@@ -40,7 +40,7 @@ from node.api.edge.route import FORWARDED, Call
 from node.api.edge.router import Router
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
-from node.api.edge.web_pages import WebPages
+from node.api.edge.web_pages import WebPages, preflight_response
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.telemetry import Metrics
@@ -132,13 +132,16 @@ class Dispatcher:
             headers["X-Request-Id"] = call.request_id
             headers["Server"] = SERVER
             headers.update(call.shown_headers())
+            call.add_cors_headers(headers)
         self.metrics.request(*_label(call), response.status, perf_counter() - started)
         return response
 
     async def _answer(self, call: Call) -> Response:
+        self.web_pages.check(call)
+        if call.cors_headers and call.method == "OPTIONS":
+            return preflight_response()
         if self._in_flight > limits.REQUESTS_IN_FLIGHT_MAX:
             raise Problem("overloaded", "too many requests at once", limit=limits.REQUESTS_IN_FLIGHT_MAX)
-        self.web_pages.check(call)
         await self._resolve(call)
         content = call.request.content
         if content.is_eof() and not content.exception():
