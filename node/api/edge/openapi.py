@@ -32,7 +32,8 @@ _VALUE_SCHEMA: dict[str, Any] = {
         {"type": "number", "minimum": -NUMBER_MAX, "maximum": NUMBER_MAX},
         {"type": "number", "minimum": 1e21},
         {"type": "number", "maximum": -1e21},
-        {"type": "array", "items": _VALUE_REF},
+        # It means the same as `items`, from which generators make a type that TypeScript refuses as circular.
+        {"type": "array", "unevaluatedItems": _VALUE_REF},
         {"type": "object", "additionalProperties": _VALUE_REF},
     ],
 }
