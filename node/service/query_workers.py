@@ -40,6 +40,9 @@ QUERY_READER_WAIT_S = 1.0
 """How long a query may wait for its client to read rows, in total. Beyond that, it is ended if others
 wait."""
 
+QUERY_STREAMED_S_MAX = 3_600.0
+"""Each part of a streamed result that the client accepts restarts the query's timeout, up to this time."""
+
 QUERY_SCANNED_MAX = 100_000
 """Documents that a statement may scan where an index could find them: about a second."""
 
@@ -70,6 +73,10 @@ class _Running:
 
     def waited_until(self, now_s: float) -> float:
         return self.waited_s + (0.0 if self.waits_since_s is None else now_s - self.waits_since_s)
+
+    def restart_timeout(self, now_s: float) -> None:
+        if not self.gave_way and not self.deadline.expired():
+            self.deadline.reschedule(min(now_s + limits.QUERY_TIMEOUT_S, self.began_s + QUERY_STREAMED_S_MAX))
 
 
 @dataclass(eq=False)
@@ -196,12 +203,15 @@ class QueryWorkers:
     ) -> Answer | Refusal:
         process = running.process = await self._take_process()
         is_idle = False
+        is_streamed = ask.rows_max is None and ask.size_bytes_max is None
 
         async def take_in_time(lines: bytes) -> None:
             now_s = asyncio.get_running_loop().time
             running.waits_since_s = now_s()
             await take(lines)
             running.waited_s, running.waits_since_s = running.waited_until(now_s()), None
+            if is_streamed:
+                running.restart_timeout(now_s())
 
         try:
             async with running.deadline:
@@ -216,7 +226,8 @@ class QueryWorkers:
             if running.gave_way:
                 raise Problem("overloaded", running.gave_way) from None
             ways_out = " or ".join(["narrow it", *running.missing_indexes])
-            detail = f"the query took longer than {limits.QUERY_TIMEOUT_S:g} s: {ways_out}"
+            streamed = f" for its next rows, or {QUERY_STREAMED_S_MAX:g} s in all" if is_streamed else ""
+            detail = f"the query took longer than {limits.QUERY_TIMEOUT_S:g} s{streamed}: {ways_out}"
             raise Problem("query-too-large", detail) from None
         except (asyncio.IncompleteReadError, ConnectionError):
             raise Problem(

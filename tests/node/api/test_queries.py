@@ -213,16 +213,18 @@ def test_an_idle_process_that_was_killed_is_replaced(node: ServedNode) -> None:
     assert ask(node, "SELECT 1").status == 200
 
 
-def test_a_query_waits_for_its_reader_until_its_time_is_over(node: ServedNode) -> None:
+def test_a_stream_outlasts_the_timeout_while_it_is_read_until_its_time_is_over(node, monkeypatch):
+    monkeypatch.setattr(query_workers, "QUERY_STREAMED_S_MAX", 2 * limits.QUERY_TIMEOUT_S)
     # Large rows, of which the buffers between node and client hold few.
     large = ENDLESS.replace("a.n AS n", f"'{'x' * 5_000}' AS text")
     with BlockingClient(node.url) as client:
         rows = client.ledger("shop").rows(large)
         next(rows)
-        # In two steps: the connection would end if the client read nothing for as long.
-        node.advance(0.6 * limits.QUERY_TIMEOUT_S)
-        assert len(list(islice(rows, 5_000))) == 5_000
-        node.advance(0.4 * limits.QUERY_TIMEOUT_S)
+        # In steps: the connection would end if the client read nothing for as long.
+        for _ in range(3):
+            node.advance(0.45 * limits.QUERY_TIMEOUT_S)
+            assert len(list(islice(rows, 10_000))) == 10_000
+        node.advance(0.65 * limits.QUERY_TIMEOUT_S)
         with pytest.raises(Invalid, match=f"{limits.QUERY_TIMEOUT_S:g} s"):
             collections.deque(rows, maxlen=0)
 
