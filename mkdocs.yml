@@ -31,13 +31,16 @@ nav:
       - concepts/performance.md
   - Build:
       - develop/python.md
+      - develop/typescript.md
       - develop/http.md
       - develop/tables.md
       - develop/queries.md
       - develop/indexes.md
       - develop/shell.md
       - develop/bulk.md
+      - develop/data-tools.md
       - develop/streams.md
+      - develop/sinks.md
       - develop/records.md
       - develop/attachments.md
       - develop/approvals.md
@@ -77,6 +80,7 @@ nav:
       - operate/hsm.md
       - operate/disk.md
       - operate/backup.md
+      - operate/clusters.md
       - operate/move.md
   - Runbooks:
       - runbooks/README.md

@@ -114,6 +114,8 @@ def test_the_sdk_ships_one_package(source: Path, tmp_path: Path) -> None:
         "audit",
         "backup",
         "qldb",
+        "sink",
+        "sql",
         "witness",
         "cli",
     }

@@ -1,7 +1,7 @@
 """Protection against requests from other web sites (CSRF, DNS rebinding).
 
 A node on loopback may accept requests without credentials, and a browser on the same machine would send it
-requests of any web page. The sites in `cors_origins` may call the API, but not the console, which has cookies.
+requests of any web page. The sites in `cors_origins` may call the API, but not the console.
 """
 
 from __future__ import annotations

@@ -83,13 +83,13 @@ class Connection:
     timeout_s: Annotated[float, Parameter(env_var="STELE_TIMEOUT_S")] = TIMEOUT_S_DEFAULT
     """Deadline of a call, including retries, in seconds."""
 
-    def open(self, *, first_use: bool = False) -> BlockingClient:
+    def open(self, *, first_use: bool = False, typed: bool = False) -> BlockingClient:
         """A client.
 
-        `first_use`: without a key, pin and trust the one that the server shows.
+        `first_use`: without a key, pin and trust the one that the server shows. `typed` is as for Client.
         """
-        trust = self.trust(first_use=first_use)
-        return BlockingClient(self.endpoints, trust=trust, memory=self.memory(), **self._how())
+        trust, how = self.trust(first_use=first_use), self._how() | {"typed": typed}
+        return BlockingClient(self.endpoints, trust=trust, memory=self.memory(), **how)
 
     def open_async(self, trust: TrustPolicy | None = None, memory: CheckpointFile | None = None) -> Client:
         """An asynchronous client."""

@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import re
+import sys
 import warnings
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from importlib import import_module
+from typing import Annotated, Literal
 
 import msgspec
+from cyclopts import Parameter
 
-from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
+from stele.cli.connection import CONNECTION, NOW, Connection, Flag, InputArgument, Moment, Unverified
 from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError, complain
+from stele.cli.output import Format, Printer
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import QueryWarning
 from stele.load.sources import read_whole
 from stele.query.syntax.tokens import first_word, may_change
 
 STATEMENT_SIZE_BYTES_MAX = 1 << 20
+
+RowFormat = Annotated[Literal[Format, "parquet"], Parameter(name=["--output", "-o"], env_var="STELE_OUTPUT")]
 
 
 def query(
@@ -32,7 +38,8 @@ def query(
     unverified: Unverified = False,
     context: Context = (),
     author: Author = AUTHOR,
-    session: Session = SESSION,
+    output: RowFormat = "table",
+    session: Connection = CONNECTION,
 ) -> None:
     """Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …
 
@@ -49,7 +56,12 @@ def query(
         Treat a wrong type or a missing field as an error instead of MISSING.
     verify
         Verify the answer. Without a key, trust the server's key on first use.
+    output
+        table (plain when piped), json, csv or parquet. csv puts ' before a text that a spreadsheet would take
+        for a formula; raw-csv does not.
     """
+    if output == "parquet":
+        _check_parquet()
     text = statement
     if statement == "-" or statement.startswith("@"):
         source = statement if statement == "-" else statement[1:]
@@ -60,17 +72,31 @@ def query(
     view = {**moment.options(), "strict": strict}
     values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
-    with session.open(first_use=verify) as client, showing_warnings():
+    with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
         found = client.ledger(ledger, signer=signer).with_context(context_of(context))
         if verify:
             session.trusted_key(client, ledger)
-        if verify or (session.trusts and not unverified and can_be_proved(text)):
-            rows: Iterable[Any] = found.query(text, *values, verify=True, **view)
+        proves = verify or (session.trusts and not unverified and can_be_proved(text))
+        if not proves and session.trusts and not unverified and signer is None:
+            warn_of_unproved_rows(text)
+        if output == "parquet":
+            from stele.client.arrow import write_parquet
+
+            write_parquet(found.tabulate(text, *values, verify=proves, **view), sys.stdout.buffer)
+        elif proves:
+            Printer(output).rows(found.query(text, *values, verify=True, **view), columns_of(text))
         else:
-            if session.trusts and not unverified and signer is None:
-                warn_of_unproved_rows(text)
-            rows = found.rows(text, *values, **view)
-        session.printer().rows(rows, columns_of(text))
+            Printer(output).rows(found.rows(text, *values, **view), columns_of(text))
+
+
+def _check_parquet() -> None:
+    """Raise UsageError before a statement runs whose rows could not be written."""
+    if sys.stdout.isatty():
+        raise UsageError("Parquet is binary: redirect it to a file, as in -o parquet > rows.parquet")
+    try:
+        import_module("stele.client.arrow")
+    except ImportError as error:
+        raise UsageError(str(error)) from error
 
 
 @contextmanager

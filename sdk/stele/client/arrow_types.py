@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pyarrow as pa
 
-from stele.rules.declaration import Field
+from stele.rules.declaration import PRECISION_MAX, Field
 
 _SCALARS = {
     "STRING": pa.string(),
@@ -22,7 +22,8 @@ def arrow_type(field: Field) -> pa.DataType:
     A struct has only the declared members, so the caller must keep any others.
     """
     if field.type == "DECIMAL":
-        return pa.decimal128(field.precision, field.scale)
+        decimal = pa.decimal128 if field.precision <= PRECISION_MAX else pa.decimal256
+        return decimal(field.precision, field.scale)
     if field.fields:
         return pa.struct([(each.name, arrow_type(each)) for each in field.fields])
     if field.items is not None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from stele.client.changes import Changes
+from stele.client.data_tools import DataTools
 from stele.client.indexes import Indexes
 from stele.client.journal import Journal
 from stele.client.subjects import Subjects
 
 
-class Ledger(Subjects, Indexes, Journal, Changes):
+class Ledger(Subjects, DataTools, Indexes, Journal, Changes):
     """One ledger: its documents, transactions, journal and changes.
 
     Made by Client.ledger(name).

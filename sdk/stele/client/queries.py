@@ -25,7 +25,6 @@ from stele.client.errors import (
     error_of,
 )
 from stele.client.export import lines_together, open_stream
-from stele.client.frames import FrameLibrary, frame_of
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.models import QueryRows
@@ -225,30 +224,6 @@ class Queries(Transactions):
                 f"the server answers as of block {read_seq}, and has shown or acknowledged a later one"
             )
 
-    async def frame(
-        self,
-        statement: str,
-        *parameters: object,
-        library: FrameLibrary = "pandas",
-        as_of_seq: int | None = None,
-        as_of: datetime | str | None = None,
-        consistency: ReadConsistency = "strong",
-        min_seq: int | None = None,
-    ) -> Any:
-        """As `query`, but returns a DataFrame of pandas or polars.
-
-        Raises ImportError without the library.
-        """
-        rows = await self.query(
-            statement,
-            *parameters,
-            as_of_seq=as_of_seq,
-            as_of=as_of,
-            consistency=consistency,
-            min_seq=min_seq,
-        )
-        return frame_of(rows, library)
-
     async def rows(
         self,
         statement: str,
@@ -262,8 +237,8 @@ class Queries(Transactions):
         """As `query`, but yields each row as soon as the node finds it.
 
         Their number is not limited. The node pauses the query while the caller does not read, and aborts it
-        after 30 seconds in total. Closing the generator cancels it. An error after some rows means that they
-        are incomplete: Invalid, or Unavailable when the connection broke. Warnings come at the end.
+        after 30 seconds without progress. Closing the generator cancels it. An error after some rows means
+        that they are incomplete: Invalid, or Unavailable when the connection broke. Warnings come at the end.
         """
         together = self.rows_together(
             statement,

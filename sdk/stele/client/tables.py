@@ -76,8 +76,10 @@ class Tables(ProvedReads):
 
         `SELECT * FROM information_schema.user_tables` also has those.
         """
+        return await self._list_tables({})
+
+    async def _list_tables(self, query: dict[str, str]) -> list[TableInfo]:
         found: list[TableInfo] = []
-        query: dict[str, str] = {}
         while True:
             page = await self._get("/tables", TableList, query)
             found += [replace(table, read_seq=page.read_seq) for table in page.tables]

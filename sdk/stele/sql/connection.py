@@ -1,0 +1,238 @@
+"""Connections and cursors of PEP 249."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice, repeat
+from typing import Any, NamedTuple, Self
+
+from stele.client import BlockingClient
+from stele.client.column_types import of_one_class
+from stele.client.credentials import TokenSource
+from stele.client.limits import TIMEOUT_S_DEFAULT
+from stele.client.result_table import ResultTable
+from stele.query.syntax.tokens import DEFINING, first_word, may_change, spans
+from stele.rules.declaration import Field
+from stele.sql.errors import InterfaceError, NotSupportedError, ProgrammingError, translated
+from stele.sql.transaction import ImplicitTransaction
+
+Row = tuple[Any, ...]
+
+
+class Description(NamedTuple):
+    """A column of a result. `type_code` is the name of a declared type, such as "DECIMAL"."""
+
+    name: str
+    type_code: str
+    display_size: None = None
+    internal_size: None = None
+    precision: int | None = None
+    scale: int | None = None
+    null_ok: None = None
+
+
+def connect(
+    endpoints: str | Sequence[str],
+    ledger: str,
+    *,
+    token: str | TokenSource | None = None,
+    tls: ssl.SSLContext | None = None,
+    timeout_s: float = TIMEOUT_S_DEFAULT,
+    only_these: bool = False,
+    autocommit: bool = False,
+) -> Connection:
+    """Connect to a ledger. With `autocommit`, each statement is a transaction; see Client for the rest."""
+    with translated():
+        client = BlockingClient(endpoints, token=token, tls=tls, timeout_s=timeout_s, only_these=only_these)
+        try:
+            connection = Connection(client, ledger, autocommit=autocommit)
+            connection.ledger.info()
+        except BaseException:
+            client.close()
+            raise
+    return connection
+
+
+class Connection:
+    """A ledger, with a transaction from the first statement until `commit` or `rollback`.
+
+    As a context manager, it commits unless there is an exception, and closes. `ledger` is the BlockingLedger.
+    """
+
+    def __init__(self, client: BlockingClient, ledger: str, *, autocommit: bool = False) -> None:
+        self._client = client
+        self._autocommit = autocommit
+        self._transaction: ImplicitTransaction | None = None
+        self.ledger = client.ledger(ledger)
+        self.closed = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            if kind is None and not self.closed:
+                self.commit()
+        finally:
+            self.close()
+
+    @property
+    def autocommit(self) -> bool:
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool) -> None:
+        if value != self._autocommit:
+            self._end_reads("autocommit cannot change")
+        self._autocommit = value
+
+    def cursor(self) -> Cursor:
+        self._check_open()
+        return Cursor(self)
+
+    def commit(self) -> None:
+        """Commit the transaction. It has ended also if this raises an error."""
+        if (transaction := self._take_transaction()) is not None:
+            with translated():
+                transaction.commit()
+
+    def rollback(self) -> None:
+        if (transaction := self._take_transaction()) is not None:
+            with translated():
+                transaction.abort()
+
+    def close(self) -> None:
+        """Roll back, and close the connection."""
+        if not self.closed:
+            try:
+                self.rollback()
+            finally:
+                self.closed = True
+                self._client.close()
+
+    def _run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
+        defines = first_word(statement) in DEFINING
+        if defines:
+            self._end_reads("CREATE, ALTER and DROP cannot run")
+        with translated():
+            if not defines and not self._autocommit:
+                self._transaction = self._transaction or ImplicitTransaction(self.ledger)
+                return self._transaction.run(statement, parameters, has_rows=has_rows)
+            if has_rows:
+                return self.ledger.tabulate(statement, *parameters)
+            return ResultTable({}, self.ledger.query(statement, *parameters))
+
+    def _end_reads(self, refusal: str) -> None:
+        if self._transaction is not None and self._transaction.has_writes:
+            raise NotSupportedError(f"{refusal} in a transaction with writes: commit or roll back first")
+        self.rollback()
+
+    def _take_transaction(self) -> ImplicitTransaction | None:
+        self._check_open()
+        transaction, self._transaction = self._transaction, None
+        return transaction
+
+    def _check_open(self) -> None:
+        if self.closed:
+            raise InterfaceError("the connection is closed")
+
+
+class Cursor:
+    """Runs statements, and returns their rows as tuples. `lastrowid` is the last key that one has written."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.arraysize = 1
+        self._is_closed = False
+        self._reset()
+
+    def _reset(self) -> None:
+        self.description: list[Description] | None = None
+        self.rowcount = -1
+        self.lastrowid: str | None = None
+        self._rows: Iterator[Row] | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __iter__(self) -> Iterator[Row]:
+        self._check_open()
+        if self._rows is None:
+            raise ProgrammingError("there is no result: execute a query first")
+        return self._rows
+
+    def __next__(self) -> Row:
+        return next(iter(self))
+
+    def execute(self, operation: str, parameters: Sequence[object] | None = None) -> Self:
+        """Run a statement. `parameters` replace its question marks."""
+        self._check_open()
+        self._reset()
+        if isinstance(parameters, str | bytes) or not isinstance(parameters or (), Sequence):
+            raise ProgrammingError("parameters must be a tuple or list, with a value for each question mark")
+        has_rows = _has_rows(operation)
+        table = self.connection._run(operation, parameters or (), has_rows=has_rows)
+        if first_word(operation) not in DEFINING:
+            self.rowcount = len(table)
+        if has_rows:
+            self.description = [_description(each) for each in table.columns]
+            self._rows = _rows_of(table)
+        else:
+            for batch in table.batches():
+                self.lastrowid = batch.columns.get("documentId", [None])[-1]
+        return self
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Sequence[object]]) -> Self:
+        """Run a statement once for each set of parameters, and discard any rows."""
+        self._check_open()
+        count = sum(self.execute(operation, each).rowcount for each in seq_of_parameters)
+        self._reset()
+        self.rowcount = count
+        return self
+
+    def fetchone(self) -> Row | None:
+        return next(self, None)
+
+    def fetchmany(self, size: int | None = None) -> list[Row]:
+        return list(islice(self, self.arraysize if size is None else size))
+
+    def fetchall(self) -> list[Row]:
+        return list(self)
+
+    def setinputsizes(self, sizes: object) -> None:
+        """Do nothing, as PEP 249 permits."""
+
+    def setoutputsize(self, size: int, column: int | None = None) -> None:
+        """Do nothing, as PEP 249 permits."""
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._rows = None
+
+    def _check_open(self) -> None:
+        self.connection._check_open()
+        if self._is_closed:
+            raise InterfaceError("the cursor is closed")
+
+
+def _has_rows(statement: str) -> bool:
+    """Whether it is a query, or a write with RETURNING."""
+    words = (statement[begin:end].upper() for _, begin, end in spans(statement))
+    return not may_change(statement) or "RETURNING" in words
+
+
+def _description(column: Field) -> Description:
+    if column.type == "DECIMAL":
+        return Description(column.name, column.type, precision=column.precision, scale=column.scale)
+    return Description(column.name, column.type)
+
+
+def _rows_of(table: ResultTable) -> Iterator[Row]:
+    columns = table.columns
+    for rows, values in table.batches():
+        typed = [of_one_class(values[each.name], each) for each in columns]
+        yield from zip(*typed, strict=True) if typed else repeat((), rows)

@@ -1,0 +1,177 @@
+"""The SQLAlchemy dialect for URLs such as `stele://127.0.0.1:7400/books`, with reflection."""
+
+from __future__ import annotations
+
+import ssl
+from typing import Any, cast
+
+from sqlalchemy import URL, Connection, exc, types
+from sqlalchemy.engine import interfaces, reflection
+from sqlalchemy.engine.default import DefaultDialect
+from sqlalchemy.util import asbool
+
+import stele.sql
+from stele.rules.declaration import Field, quoted
+from stele.sql.compiler import DefinitionCompiler, Preparer, StatementCompiler, TypeCompiler
+from stele.sql.errors import translated
+from stele.wire.ledgers import TableInfo
+
+PORT_DEFAULT = 7400
+
+_OPTIONS = ("host", "tls", "ca_file", "timeout_s", "only_these")
+_TYPES: dict[str, types.TypeEngine[Any]] = {
+    "STRING": types.String(),
+    "INT": types.BigInteger(),
+    "FLOAT": types.Double(),
+    "BOOL": types.Boolean(),
+    "DATE": types.Date(),
+    "TIMESTAMP": types.TIMESTAMP(timezone=True),
+}
+
+
+class _Nested(types.JSON):
+    """Objects and arrays travel as values, not as texts."""
+
+    def bind_processor(self, dialect: Any) -> Any:
+        return lambda value: None if value is self.NULL else value
+
+    def result_processor(self, dialect: Any, coltype: Any) -> None:
+        return None
+
+
+class _Exact(types.DECIMAL[Any]):
+    """Stays a Decimal although pandas asks for floats in every table that it reflects."""
+
+    def result_processor(self, dialect: Any, coltype: Any) -> None:
+        return None
+
+
+class SteleDialect(DefaultDialect):
+    name = "stele"
+    driver = "stele"
+    statement_compiler = StatementCompiler
+    ddl_compiler = DefinitionCompiler
+    type_compiler_cls = TypeCompiler
+    preparer = Preparer
+    colspecs = {types.JSON: _Nested}  # noqa: RUF012
+    default_paramstyle = "qmark"
+    max_identifier_length = 128
+
+    supports_statement_cache = True
+    supports_native_boolean = True
+    supports_native_decimal = True
+    supports_multivalues_insert = True
+    supports_empty_insert = False
+    insert_returning = update_returning = delete_returning = True
+    use_insertmanyvalues = use_insertmanyvalues_wo_returning = True
+    postfetch_lastrowid = False
+    div_is_floordiv = False
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return stele.sql
+
+    def create_connect_args(self, url: URL) -> interfaces.ConnectArgsType:
+        given = url.normalized_query
+        if unknown := sorted(given.keys() - _OPTIONS):
+            raise exc.ArgumentError(f"the URL has the option {unknown[0]!r}; known are {', '.join(_OPTIONS)}")
+        if not url.host or not url.database or (url.username and not url.password):
+            raise exc.ArgumentError(
+                "the URL must be stele://host:port/ledger, or stele://:token@host:port/ledger"
+            )
+        last = {name: values[-1] for name, values in given.items()}
+        options: dict[str, Any] = {"token": url.password, "only_these": asbool(last.get("only_these", False))}
+        if "timeout_s" in last:
+            options["timeout_s"] = float(last["timeout_s"])
+        if "ca_file" in last:
+            options["tls"] = ssl.create_default_context(cafile=last["ca_file"])
+        scheme = "https" if asbool(last.get("tls", "ca_file" in last)) else "http"
+        host = f"[{url.host}]" if ":" in url.host else url.host
+        hosts = [f"{host}:{url.port or PORT_DEFAULT}", *given.get("host", ())]
+        return [",".join(f"{scheme}://{each}" for each in hosts), url.database], options
+
+    def get_isolation_level_values(self, dbapi_conn: Any) -> list[interfaces.IsolationLevel]:
+        return ["SERIALIZABLE", "AUTOCOMMIT"]
+
+    def get_isolation_level(self, dbapi_connection: Any) -> interfaces.IsolationLevel:
+        return "AUTOCOMMIT" if dbapi_connection.autocommit else "SERIALIZABLE"
+
+    def set_isolation_level(self, dbapi_connection: Any, level: interfaces.IsolationLevel) -> None:
+        dbapi_connection.autocommit = level == "AUTOCOMMIT"
+
+    def do_ping(self, dbapi_connection: Any) -> bool:
+        """The client reconnects by itself."""
+        return not dbapi_connection.closed
+
+    # Reflection.
+
+    @reflection.cache
+    def _tables(self, connection: Connection, schema: str | None, **_: Any) -> dict[str, TableInfo]:
+        if schema is not None:
+            return {}
+        with translated():
+            tables = cast(stele.sql.Connection, connection.connection.dbapi_connection).ledger.tables()
+        return {each.name: each for each in tables if each.state == "active"}
+
+    def _table(self, connection: Connection, name: str, schema: str | None, **options: Any) -> TableInfo:
+        found = self._tables(connection, schema, **options).get(name)
+        if found is None:
+            raise exc.NoSuchTableError(name)
+        return found
+
+    def get_schema_names(self, connection: Connection, **options: Any) -> list[str]:
+        return []
+
+    def get_view_names(self, connection: Connection, schema: str | None = None, **options: Any) -> list[str]:
+        return []
+
+    def get_table_names(self, connection: Connection, schema: str | None = None, **options: Any) -> list[str]:
+        return list(self._tables(connection, schema, **options))
+
+    def has_table(
+        self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
+    ) -> bool:
+        return table_name in self._tables(connection, schema, **options)
+
+    def get_columns(
+        self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
+    ) -> list[interfaces.ReflectedColumn]:
+        declaration = self._table(connection, table_name, schema, **options).declaration
+        if declaration is None or not declaration.fields:
+            raise exc.UnreflectableTableError(
+                f"table {table_name!r} declares no fields: declare them, or query it with SELECT *"
+            )
+        return [
+            {"name": each.name, "type": _type_of(each), "nullable": not each.not_null, "default": None}
+            for each in declaration.fields
+        ]
+
+    def get_indexes(
+        self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
+    ) -> list[interfaces.ReflectedIndex]:
+        """The indexes whose fields are all columns."""
+        table = self._table(connection, table_name, schema, **options)
+        names = [] if table.declaration is None else [each.name for each in table.declaration.fields]
+        columns = {written: name for name in names for written in (name, quoted(name))}
+        return [
+            {"name": each.name, "column_names": [*map(columns.get, each.fields)], "unique": each.unique}
+            for each in table.indexes
+            if each.state != "failed" and columns.keys() >= set(each.fields)
+        ]
+
+    def get_pk_constraint(
+        self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
+    ) -> interfaces.ReflectedPrimaryKeyConstraint:
+        """The key of a document is no column."""
+        return {"name": None, "constrained_columns": []}
+
+    def get_foreign_keys(
+        self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
+    ) -> list[interfaces.ReflectedForeignKeyConstraint]:
+        return []
+
+
+def _type_of(field: Field) -> types.TypeEngine[Any]:
+    if field.type == "DECIMAL":
+        return _Exact(field.precision, field.scale)
+    return _TYPES.get(field.type, types.JSON())

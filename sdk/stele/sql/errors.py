@@ -1,0 +1,81 @@
+"""The exceptions of PEP 249, and which of the client's each stands for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from stele import client
+
+
+class Warning(Exception):
+    """Required by PEP 249. Queries issue `stele.client.QueryWarning` instead."""
+
+
+class Error(Exception):
+    """Base of this module's errors. `code` is the problem's type, and `__cause__` the client's error."""
+
+    def __init__(self, message: str, code: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class InterfaceError(Error):
+    """The connection or cursor is closed."""
+
+
+class DatabaseError(Error):
+    """Base of the errors of statements."""
+
+
+class DataError(DatabaseError):
+    """A value does not fit the type of its field."""
+
+
+class OperationalError(DatabaseError):
+    """The cluster is unavailable, or refuses. After `outcome-unknown`, a write may have happened."""
+
+
+class TransactionRollbackError(OperationalError):
+    """The transaction conflicted or ended, and wrote nothing. Roll back, and run it again."""
+
+
+class IntegrityError(DatabaseError):
+    """A check, a unique index or a write-once table refuses the write."""
+
+
+class InternalError(DatabaseError):
+    """The server has failed."""
+
+
+class ProgrammingError(DatabaseError):
+    """The statement or its parameters are wrong."""
+
+
+class NotSupportedError(DatabaseError):
+    """Stele does not have this feature."""
+
+
+@contextmanager
+def translated() -> Iterator[None]:
+    """Raise the client's errors as those of PEP 249."""
+    try:
+        yield
+    except client.SteleError as error:
+        code = "outcome-unknown" if isinstance(error, client.OutcomeUnknown) else error.slug
+        raise _class_of(error)(str(error), code) from error
+
+
+def _class_of(error: client.SteleError) -> type[Error]:
+    match error:
+        case client.ConstraintViolation(rule="type"):
+            return DataError
+        case client.ConstraintViolation() | client.UniqueViolation() | client.WriteOnceViolation():
+            return IntegrityError
+        case client.ConditionFailed() | client.TransactionEnded():
+            return TransactionRollbackError
+        case client.Invalid() | client.NotFound():
+            return ProgrammingError
+        case client.ServerFailed():
+            return InternalError
+    return OperationalError
