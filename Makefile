@@ -88,13 +88,13 @@ bench: $(STAMP)  ## measure Stele, and etcd beside it when it is installed
 	$(BIN)/python -m bench $(BENCH)
 
 # Versions and hashes for every supported Python; no index address gets into it.
+COMPILE := $(BIN)/uv pip compile pyproject.toml --quiet --universal --python-version 3.11 --generate-hashes \
+	--no-header --no-emit-index-url --no-emit-find-links --no-emit-package stele-ledger
+
 lock: $(STAMP)  ## write requirements.lock anew from the two pyproject.toml files
-	$(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header \
-		--no-emit-index-url --no-emit-find-links --no-emit-package stele-ledger \
-		--upgrade --group dev -o requirements.lock pyproject.toml
-	$(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header \
-		--no-emit-index-url --no-emit-find-links --no-emit-package stele-ledger \
-		--constraint requirements.lock --group image -o deploy/container/requirements.lock pyproject.toml
+	$(COMPILE) --upgrade --group dev -o requirements.lock
+	$(COMPILE) --constraint requirements.lock --group image -o deploy/container/requirements.lock
+	$(COMPILE) --constraint requirements.lock --group sinks -o deploy/container/sinks.lock
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info

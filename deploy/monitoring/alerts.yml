@@ -99,3 +99,10 @@ groups:
         annotations:
           summary: "No node has sent a backup for more than a day"
           action: "Look at the backup timer or job, and at stele backup list"
+      - alert: SteleSinkBehind
+        expr: stele_sink_lag_seconds > 300 or up{job="sinks-of-stele"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sink {{ $labels.instance }} is behind or has stopped"
+          action: "Its log says whether the destination or the cluster fails"

@@ -129,3 +129,16 @@ tests:
             exp_annotations:
               summary: "No node has sent a backup for more than a day"
               action: "Look at the backup timer or job, and at stele backup list"
+  - name: a sink's destination is down
+    interval: 1m
+    input_series:
+      - {series: 'stele_sink_lag_seconds{job="sinks-of-stele", instance="lake"}', values: "0+60x15"}
+    alert_rule_test:
+      - {alertname: SteleSinkBehind, eval_time: 6m, exp_alerts: []}
+      - alertname: SteleSinkBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sinks-of-stele, instance: lake}
+            exp_annotations:
+              summary: "The sink lake is behind or has stopped"
+              action: "Its log says whether the destination or the cluster fails"

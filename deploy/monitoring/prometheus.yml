@@ -9,3 +9,7 @@ scrape_configs:
     authorization: {credentials_file: /etc/prometheus/stele.token}
     static_configs:
       - targets: ["10.0.1.11:7400", "10.0.1.12:7400", "10.0.1.13:7400"]
+  # The addresses that sinks have in --metrics-listen.
+  - job_name: sinks-of-stele
+    static_configs:
+      - targets: []

@@ -25,6 +25,7 @@ from tests.waiting import eventually
 
 CHART = ROOT / "deploy" / "helm" / "stele"
 PROMTOOL = shutil.which("promtool")
+SINK = ("sinks.lake.args={delta,2026,s3://bucket/books}", "sinks.lake.tokenSecret=reader")
 
 
 @pytest.fixture(scope="module")
@@ -140,6 +141,15 @@ def test_backups_and_monitoring_come_when_they_are_asked_for(helm: Path) -> None
     assert ("ServiceMonitor", "bank") in found
 
 
+def test_a_sink_is_scraped_and_does_not_count_as_a_node(helm):
+    found = render(helm, "monitoring.enabled=true", *SINK)
+    pod = found["StatefulSet", "bank-sink-lake"]["spec"]["template"]
+    assert pod["spec"]["containers"][0]["args"] == ["delta", "2026", "s3://bucket/books"]
+    labels = pod["metadata"]["labels"].items()
+    assert found["PodMonitor", "bank-sinks"]["spec"]["selector"]["matchLabels"].items() <= labels
+    assert not found["PodDisruptionBudget", "bank"]["spec"]["selector"]["matchLabels"].items() <= labels
+
+
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
 def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tmp_path: Path) -> None:
     """Not by the address of its pod, which Kubernetes tells it. The nodes are one job, as alerts expect."""
@@ -152,7 +162,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
     discovered = {"targets": ["10.0.0.7:7400"], "labels": labels}
     job = {"job_name": "bank", "static_configs": [discovered], "relabel_configs": relabelings}
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump({"scrape_configs": [job]}))
-    command = [str(PROMTOOL), "check", "service-discovery", "prometheus.yml", "bank"]
+    command = [str(PROMTOOL), "check", "service-discovery", "--timeout=5s", "prometheus.yml", "bank"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
     (target,) = json.loads(done.stdout)
     assert target["labels"]["instance"] == "bank-n1.default.svc:7400"
@@ -164,7 +174,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 )
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
-    found = render(helm, "backup.enabled=true")
+    found = render(helm, "backup.enabled=true", *SINK)
     specs = {
         name: each["spec"]["template"]["spec"]
         for (kind, name), each in found.items()

@@ -35,7 +35,7 @@ def expressions() -> Iterator[str]:
 
 
 def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
-    asked = {name for each in expressions() for name in re.findall(r"\bstele_\w+", each)}
+    asked = {name for each in expressions() for name in re.findall(r"\bstele_(?!sink_)\w+", each)}
     assert len(asked) > 10
     assert asked <= metrics
 

@@ -105,7 +105,7 @@ def removed(group: Path) -> bool:
     return not group.exists()
 
 
-def test_a_node_and_its_backups_run_as_units(host: Host) -> None:
+def test_a_node_its_backups_and_a_sink_run_as_units(host: Host) -> None:
     host.run("systemd-analyze verify steled@n0.service stele-backup.service stele-backup.timer")
     host.run("useradd --system stele")
     host.run("steled init --out /etc/stele n0,zone-a,127.0.0.1; chown -R stele: /etc/stele")
@@ -139,3 +139,13 @@ def test_a_node_and_its_backups_run_as_units(host: Host) -> None:
         lambda: "applied_index" in host.ask("stele backup list /var/lib/stele-backups").stdout,
         "the timer backs up",
     )
+
+    copy = "books /var/lib/stele-sinks/lake/books"
+    host.run("cp -p /etc/stele/admin.token /etc/stele/sink-lake.token")
+    host.run(
+        f"printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'SINK=delta {copy}' > /etc/stele/sink-lake.env"
+    )
+    host.run("systemctl start stele-sink@lake")
+    eventually(lambda: host.ask(f"stele sink compare {copy}").returncode == 0, "the sink copies the ledger")
+    host.run("systemctl stop stele-sink@lake")
+    assert host.run("systemctl show -P Result stele-sink@lake") == "success"

@@ -30,3 +30,11 @@ backup:
 
 # Needs the operator of Prometheus; the secret's key `token` is that of a principal with the role auditor.
 monitoring: {enabled: false, tokenSecret: stele-monitoring}
+
+# Processes of `stele sink`, by name. The secret's key `token` is that of a reader; its other keys, such as a policy, are
+# files in /run/token. credentialsSecret has environment variables. The image has the nodes' tag followed by -sinks.
+#   lake: {args: [delta, books, "s3://bucket/books"], tokenSecret: stele-sink, credentialsSecret: object-store}
+sinks: {}
+sinkResources:
+  requests: {cpu: 100m, memory: 512Mi}
+  limits: {memory: 1Gi}

@@ -22,3 +22,23 @@ automountServiceAccountToken: false
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{- /* The environment of a client, which mounts the volumes `files` and `token`. */}}
+{{- define "stele.client" -}}
+- name: STELE_ENDPOINTS
+  value: {{ range $index, $node := .Values.nodes }}{{ if $index }},{{ end }}https://{{ $.Release.Name }}-{{ $node.name }}.{{ $.Release.Namespace }}.svc:7400{{ end }}
+- {name: STELE_CA_FILE, value: /etc/stele/ca.pem}
+- {name: STELE_TOKEN_FILE, value: /run/token/token}
+{{- end }}
+
+{{- define "stele.authority" -}}
+secretName: {{ .Release.Name }}-{{ (first .Values.nodes).name }}
+defaultMode: 0440
+items: [{key: ca.pem, path: ca.pem}]
+{{- end }}
+
+{{- /* Not those of nodes, whose disruption budget and anti-affinity must not count sinks. */}}
+{{- define "stele.sinkLabels" -}}
+app.kubernetes.io/name: stele-sink
+app.kubernetes.io/instance: {{ .Release.Name }}-sinks
+{{- end }}

@@ -21,11 +21,7 @@ spec:
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               command: [stele, backup, create, {{ .Values.backup.place | quote }}]
               securityContext: {{- include "stele.security" . | nindent 16 }}
-              env:
-                - name: STELE_ENDPOINTS
-                  value: {{ range $index, $node := .Values.nodes }}{{ if $index }},{{ end }}https://{{ $.Release.Name }}-{{ $node.name }}.{{ $.Release.Namespace }}.svc:7400{{ end }}
-                - {name: STELE_CA_FILE, value: /etc/stele/ca.pem}
-                - {name: STELE_TOKEN_FILE, value: /run/token/token}
+              env: {{- include "stele.client" . | nindent 16 }}
               {{- with .Values.backup.credentialsSecret }}
               envFrom: [{secretRef: {name: {{ . }}}}]
               {{- end }}
@@ -35,10 +31,7 @@ spec:
                 - {name: tmp, mountPath: /tmp}
           volumes:
             - name: files
-              secret:
-                secretName: {{ .Release.Name }}-{{ (first .Values.nodes).name }}
-                defaultMode: 0440
-                items: [{key: ca.pem, path: ca.pem}]
+              secret: {{- include "stele.authority" . | nindent 16 }}
             - name: token
               secret: {secretName: {{ .Values.backup.tokenSecret }}, defaultMode: 0440}
             - name: tmp
