@@ -44,6 +44,7 @@ from chaos.trials.indexes import Indexes
 from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
+from chaos.trials.moves import Moves
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
@@ -67,6 +68,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Keeping,
     Lives,
     Loads,
+    Moves,
     QldbTransfers,
     RecentPast,
     Revocations,

@@ -71,6 +71,8 @@ CATALOGUE: dict[str, Kind] = {
     "time-corrections-limit": Kind(409, "The ledger's time has had the maximum number of corrections"),
     "import-refused": Kind(409, "The blocks do not continue the ledger, or are invalid"),
     "ledger-importing": Kind(409, "The ledger is being imported"),
+    "ledger-read-only": Kind(409, "The ledger has moved to another cluster"),
+    "move-refused": Kind(409, "The move of the ledger cannot take this step"),
     "already-committed": Kind(409, "An earlier request has committed the statement; its rows are not kept"),
     "upload-incomplete": Kind(409, "The upload lacks chunks"),
     "upload-committed": Kind(409, "Another request has committed the upload"),

@@ -31,6 +31,7 @@ from storage.commands import (
     ForgetRequests,
     Import,
     Load,
+    MoveLedger,
     PlaceHold,
     PlaceHoldById,
     ReleaseHold,
@@ -91,6 +92,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     DeclareTable: 12,
     UndropWithIndexes: 12,
     Updating: 12,
+    MoveLedger: 12,
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
@@ -109,6 +111,8 @@ def least_version(command: Command) -> int:
 def _version_of_fields(command: Command) -> int:
     """The first version that knows all fields in use that a command has got since it was added."""
     match command:
+        case Import() if command.index:
+            return 12
         case Import():
             return max([6 if command.copy_nonce else 0, *map(version_of_block, command.blocks)])
         case CreateTable():

@@ -19,6 +19,7 @@ import msgspec
 
 from stele.format.signed_write import ApprovalRule, Signature, Signed
 from stele.rules.declaration import Declaration
+from stele.wire.ledgers import MoveStep
 
 
 class Operation(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -79,6 +80,16 @@ class SetLedger(msgspec.Struct, array_like=True, frozen=True, tag="set-ledger"):
     deletion_protection: bool | None
     ledger_id: bytes = b""
     quota_size_bytes: int | None = None
+
+
+class MoveLedger(msgspec.Struct, array_like=True, frozen=True, tag="move-ledger"):
+    """Take a step of a move to the cluster `target` (storage/lifecycle.py), whose copy has `size` blocks."""
+
+    ledger: str
+    state: MoveStep
+    target: str
+    size: int = 0
+    ledger_id: bytes = b""
 
 
 class DropLedger(msgspec.Struct, array_like=True, frozen=True, tag="drop-ledger"):
@@ -492,6 +503,7 @@ class Import(msgspec.Struct, array_like=True, frozen=True, tag="import"):
     """Append blocks of another cluster unchanged. The first one creates the ledger.
 
     With `finish`, the ledger takes other writes from then on, and gets an id as a copy from `copy_nonce`.
+    With `index`, indexes are built from now on, and not only at the end.
     """
 
     ledger: str
@@ -499,6 +511,7 @@ class Import(msgspec.Struct, array_like=True, frozen=True, tag="import"):
     finish: bool = False
     ledger_id: bytes = b""
     copy_nonce: bytes = b""
+    index: bool = False
 
 
 class SeparateCopies(msgspec.Struct, array_like=True, frozen=True, tag="separate-copies"):
@@ -549,6 +562,7 @@ class Replay(msgspec.Struct, array_like=True, frozen=True, tag="replay"):
 Command = (
     CreateLedger
     | SetLedger
+    | MoveLedger
     | DropLedger
     | CreateTable
     | CreateDeclaredTable

@@ -228,9 +228,10 @@ class LedgerState:
         return self.tables[entry.name]
 
     def note_indexes(self) -> None:
-        """Call when a table's indexes have changed. Those of an import are built after it."""
+        """Call when a table's indexes have changed. An import may leave them to its end."""
+        are_kept = self.phase == "live" or self.row.indexes_ahead
         for table in self.tables.values():
-            found = table.indexes.values() if self.phase == "live" else ()
+            found = table.indexes.values() if are_kept else ()
             table.kept_indexes = tuple([each for each in found if each.is_kept])
         self.indexed = {name: table for name, table in self.tables.items() if table.kept_indexes}
 

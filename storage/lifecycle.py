@@ -1,21 +1,30 @@
 """The phases of a ledger, and the operations that each permits.
 
 A new ledger is live. An import begins by copying the blocks of another cluster. After the first block, it can
-turn to replaying the transactions of another database instead. Its end makes the ledger live for good.
+turn to replaying the transactions of another database instead. Its end makes the ledger live.
+
+A live ledger can move to another cluster. It is paused while its last blocks are copied, and can then still
+resume. Once the move is committed, the target may take writes, so the journal here has ended. Writers are
+told to retry until the ledger is moved, which leaves the time to route them to the target.
 """
 
 from __future__ import annotations
 
 from typing import Literal, get_args
 
+from stele.wire.ledgers import MoveState
 from storage.commands import (
+    BuildIndex,
     CloseTime,
     Command,
     CreateIndex,
     CreateTable,
     DropLedger,
     DropTable,
+    EndApproval,
+    ForgetRequests,
     ImportedBlock,
+    MoveLedger,
     ReplayedTransaction,
     Seal,
     SetLedger,
@@ -26,9 +35,19 @@ Phase = Literal["copying", "replaying", "live"]
 _ALWAYS = {SetLedger, DropLedger, CloseTime}
 
 PERMITTED: dict[Phase, set[type]] = {
-    "copying": {*_ALWAYS, ImportedBlock},
+    "copying": {*_ALWAYS, ImportedBlock, BuildIndex},
     # The leader refuses changes of tables that do not belong to the import (`Writer.define`).
     "replaying": {*_ALWAYS, ReplayedTransaction, CreateTable, DropTable, CreateIndex, Seal},
     "live": set(get_args(Command)),
 }
 """`Import` and `Replay` can be repeated in any phase, so the table lists what they append."""
+
+MOVE_STEPS = {("live", "paused"), ("paused", "live"), ("paused", "committed"), ("committed", "moved")}
+
+_WITHOUT_BLOCK: set[type] = {MoveLedger, SetLedger, DropLedger, BuildIndex, EndApproval, ForgetRequests}
+
+PERMITTED_IN_MOVE: dict[MoveState, set[type]] = {
+    "paused": {*_WITHOUT_BLOCK, Seal, CloseTime},
+    "committed": _WITHOUT_BLOCK,
+    "moved": _WITHOUT_BLOCK,
+}

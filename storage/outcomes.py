@@ -45,6 +45,8 @@ RefusalReason = Literal[
     "time-corrections-limit",
     "import-refused",
     "ledger-importing",
+    "ledger-read-only",
+    "move-refused",
     "index-exists",
     "index-unknown",
     "index-limit",

@@ -17,6 +17,7 @@ from stele.format.errors import InvalidTime
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
+from stele.wire.ledgers import Move
 from storage.outcomes import Committed, Refused, Violated
 
 U64 = struct.Struct(">Q")
@@ -187,6 +188,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     expired at `forgotten_until`, in microseconds since the epoch.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
     `awaited` counts the revisions that were imported without contents, and whose erasure has not come yet.
+    With `indexes_ahead`, an unfinished import maintains its indexes. A `move` makes the ledger read-only.
     """
 
     number: int
@@ -202,6 +204,8 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     copy_id: str | None = None
     awaited: int = 0
     corrected_from: int = 0
+    indexes_ahead: bool = False
+    move: Move | None = None
 
 
 class Sealed(msgspec.Struct, array_like=True, frozen=True):

@@ -14,6 +14,7 @@ from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
 from stele.rules.names import ProtectedTable, check_name_free, name_protection
 from stele.rules.table import IndexDefinition
+from stele.wire.ledgers import Move
 from storage import directory, keys, limits, rows
 from storage.apply.forgetting import expired_key, key_forgotten
 from storage.apply.machine import LedgerMachine
@@ -52,6 +53,7 @@ class LedgerInfo(NamedTuple):
     """As in `rows.LedgerRow`."""
     corrections: tuple[tuple[int, int], ...] = ()
     """As in `LedgerState`."""
+    move: Move | None = None
 
 
 class TableUsage(NamedTuple):
@@ -359,8 +361,12 @@ class Store:
         return None if table is None else StoredFiles(self.engine, state, table)
 
     def ledgers_with_files(self) -> list[StoredFiles]:
-        """The files of all ledgers that are not being imported."""
-        live = (name for name, state in self.machine.ledgers.items() if state.phase == "live")
+        """The files of all ledgers that take writes."""
+        live = (
+            name
+            for name, state in self.machine.ledgers.items()
+            if state.phase == "live" and not state.row.move
+        )
         return [found for name in live if (found := self.files(name)) is not None]
 
     def tables_that_expire(self) -> list[ExpiringTable]:
@@ -369,7 +375,7 @@ class Store:
             ExpiringTable(ledger, state.row.id, table.id, table.entry.erase_after_days)
             for ledger, state in self.machine.ledgers.items()
             for table in (*state.tables.values(), *state.replaced.values())
-            if table.entry.erase_after_days is not None
+            if table.entry.erase_after_days is not None and not state.row.move
         ]
 
     def expired(
@@ -555,4 +561,5 @@ def _info(state: LedgerState) -> LedgerInfo:
         state.replayed,
         row.copy_id,
         state.corrections,
+        row.move,
     )

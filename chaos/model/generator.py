@@ -7,6 +7,7 @@ import random
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from urllib.parse import quote
 
 from chaos.model.declared import FIELDS
@@ -95,12 +96,14 @@ class Generator:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._steps: list[Step] = []
+        self._planned: list[Callable[[], Step]] = []
         self._members: dict[str, list[int]] = defaultdict(list)
         """Numbers of the requests whose responses have a member of this name."""
         acts: dict[Callable[[], Step], int] = {
             self._put_ledger: 4,
             self._delete_ledger: 2,
             self._get_ledger: 1,
+            self._move: 1,
             self._put_table: 8,
             self._patch_table: 1,
             self._delete_table: 3,
@@ -132,6 +135,8 @@ class Generator:
             step = Step(0, "PUT", "/v1/ledgers/a")
         elif number == 2:
             step = Step(0, "PUT", "/v1/ledgers/a/tables/t", body=self._declaration())
+        elif self._planned:
+            step = self._planned.pop(0)()
         else:
             step = self._rng.choice(self._acts)()
         self._steps.append(replace(step, number=number))
@@ -230,6 +235,18 @@ class Generator:
     def _put_ledger(self) -> Step:
         body = self._rng.choice(("", *['{"deletion_protection":false}'] * 3))
         return Step(0, "PUT", self._ledger() + self._query(self._id()), body=body)
+
+    def _move(self) -> Step:
+        """Pauses a ledger, and plans other requests and a wrong step. Then it resumes, for later writes."""
+        path = f"{self._ledger()}/move"
+
+        def step(state: str, target: str = "x") -> Step:
+            return Step(0, "PUT", path, body=f'{{"state":"{state}","target":"{target}","size":0}}')
+
+        others = self._rng.choices((self._write, self._get, self._erase, self._rule, self._put_table), k=4)
+        wrong = self._rng.choice((("committed", "x"), ("moved", "x"), ("live", "y")))
+        self._planned = [*others, partial(step, *wrong), partial(step, "live")]
+        return step("paused")
 
     def _delete_ledger(self) -> Step:
         return Step(0, "DELETE", self._ledger() + self._query(self._id()))
@@ -452,8 +469,8 @@ class Generator:
         return Step(0, "GET", f"{self._ledger()}/blocks/{self._seq()}")
 
     def _again(self) -> Step:
-        """Repeats an earlier request."""
-        return self._rng.choice(self._steps[-30:])
+        """Repeats an earlier request, except a pause, which nothing would end."""
+        return self._rng.choice([each for each in self._steps[-30:] if not each.target.endswith("/move")])
 
 
 def _escaped(text: str) -> str:

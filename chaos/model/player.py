@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 from multidict import CIMultiDict
 
 from chaos.model.exchange import Answer, Request, Wrong
-from chaos.model.files import ModelWithFiles
 from chaos.model.generator import Generator
 from chaos.model.ledgers import Model
+from chaos.model.moves import ModelWithMoves
 from chaos.model.script import Step, Unresolved
 
 ANSWER_TIMEOUT_S = 30.0
@@ -67,13 +67,15 @@ class Player:
             http.client.HTTPConnection(urlsplit(each).netloc, timeout=ANSWER_TIMEOUT_S) for each in endpoints
         ]
         self.requests = 0
+        self._expected: str | None = None
+        """A temporary problem that is not retried, because only a later step ends it."""
 
     def play(
         self, steps: Iterable[Step], answered: Callable[[Step, Answer], None] = lambda *_: None
     ) -> Failure | None:
         """Plays steps on new ledgers until a response is wrong. Raises Unsettled."""
         run = f"-{secrets.token_hex(5)}"
-        model = ModelWithFiles(self._blocks)
+        model = ModelWithMoves(self._blocks)
         answers: dict[int, Answer] = {}
         played: list[Step] = []
         try:
@@ -84,6 +86,7 @@ class Player:
                     continue
                 request = request._replace(target=_own_ledger.sub(rf"\1{run}", request.target))
                 played.append(step)
+                self._expected = model.refusal(request)
                 answers[step.number] = answer = self._built(request, self._ask(request, step.number))
                 model.check(request, answer)
                 answered(step, answer)
@@ -99,7 +102,7 @@ class Player:
         deadline_s = time.monotonic() + RETRY_S
         while True:
             answer = self._exchange(request, number)
-            if answer.status != 503:
+            if answer.status != 503 or answer.problem == self._expected:
                 return answer
             if answer.problem not in _nothing_done or time.monotonic() > deadline_s:
                 raise Unsettled(answer.shown())

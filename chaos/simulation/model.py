@@ -40,6 +40,7 @@ from storage.commands import (
     ForgetRequests,
     Group,
     Import,
+    MoveLedger,
     Operation,
     PlaceHold,
     ReleaseHold,
@@ -108,6 +109,10 @@ class Model:
                 return Answer("ledger-unknown")
             case _ if self.is_strict and _is_obsolete(command):
                 return Answer("rule-refused")
+            case MoveLedger():
+                return _move(ledger, command)
+            case _ if _is_stopped(ledger, command):
+                return Answer("ledger-read-only" if ledger.move == "moved" else "overloaded")
             case SetLedger():
                 if command.deletion_protection is not None:
                     ledger.protected = command.deletion_protection
@@ -482,6 +487,31 @@ class Model:
             document.erased_seq = ledger.size
         table.last_seq = ledger.size
         return self._next_block(ledger, fresh)
+
+
+def _move(ledger: Ledger, command: MoveLedger) -> Answer:
+    is_allowed = {
+        "live": ledger.move == "paused",
+        "paused": ledger.move == "live",
+        "committed": ledger.move == "paused" and command.size == ledger.size == ledger.sealed_size,
+        "moved": ledger.move == "committed",
+    }[command.state]
+    is_of_target = ledger.move == "live" or ledger.move_target == command.target
+    if not is_of_target or not (is_allowed or command.state == ledger.move):
+        return Answer("move-refused")
+    ledger.move, ledger.move_target = command.state, command.target
+    return Answer("unchanged")
+
+
+def _is_stopped(ledger: Ledger, command: Command) -> bool:
+    """Whether a move keeps the ledger from taking the command."""
+    if ledger.move == "live" or isinstance(
+        command, SetLedger | DropLedger | BuildIndex | EndApproval | ForgetRequests
+    ):
+        return False
+    if isinstance(command, Seal | CloseTime):
+        return ledger.move != "paused"
+    return not (isinstance(command, Transact) and command.idempotency_key in ledger.answers)
 
 
 def _is_obsolete(command: Command) -> bool:

@@ -104,6 +104,8 @@ class Ledger:
     closed_at: int = 0
     size: int = 1
     sealed_size: int = 0
+    move: str = "live"
+    move_target: str = ""
     keep_days: int = 0
     """The longest retention that a table has had."""
     tables: dict[str, Table] = field(default_factory=dict)

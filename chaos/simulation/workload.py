@@ -31,6 +31,7 @@ from storage.commands import (
     Erase,
     Expiry,
     ForgetRequests,
+    MoveLedger,
     Operation,
     PlaceHold,
     PlaceHoldById,
@@ -259,8 +260,18 @@ class Workload:
         return make
 
     def _change_of_ledger(self) -> Make:
-        if self._rng.random() < 0.5:
+        kind = self._rng.random()
+        if kind < 0.5:
             return lambda stamps: [DropLedger(_PASSING_LEDGER)]
+        if kind < 0.6:
+            return lambda stamps: [MoveLedger(_PASSING_LEDGER, "live", "other")]
+        if kind < 0.8:
+            # The ledger is small, so one of these sizes is often the right one.
+            return lambda stamps: [
+                MoveLedger(_PASSING_LEDGER, "paused", "other"),
+                *(MoveLedger(_PASSING_LEDGER, "committed", "other", size) for size in range(3, 9)),
+                MoveLedger(_PASSING_LEDGER, "moved", "other"),
+            ]
         return lambda stamps: [SetLedger(LEDGERS[0], True)]
 
     def _change_of_time(self) -> Make:

@@ -13,6 +13,7 @@ from typing import Protocol
 from consensus.errors import NotLeader
 from node.ledger.committer import Submitter
 from node.ledger.reads import Reader
+from node.problems import Problem
 from stele.format.times import format_time
 from storage.commands import CloseTime
 from storage.errors import LedgerImporting, LedgerUnknown
@@ -69,7 +70,7 @@ class Past:
         """Wait until no later block can get a time at or below `at` (microseconds).
 
         Raises NotPast, TimeAhead, LedgerImporting, LedgerUnknown, NotLeader on a follower that cannot know,
-        and what the committer raises.
+        Problem for a time after the ledger's move, and what the committer raises.
         """
         self._check_imported(ledger, at)
         if self._is_past(ledger, at):
@@ -129,7 +130,10 @@ class Past:
         closing = self._submitter.submit_ahead(CloseTime(ledger, self._clock.now_us()))
         self._closing[ledger] = closing
         closing.add_done_callback(lambda done: self._closed(ledger, done))
-        if isinstance(await asyncio.shield(closing), Refused):
+        outcome = await asyncio.shield(closing)
+        if isinstance(outcome, Refused):
+            if outcome.reason in ("overloaded", "ledger-read-only"):  # The target may have later blocks.
+                raise Problem(outcome.reason, outcome.detail)
             raise LedgerUnknown(ledger)
 
     def _closed(self, ledger: str, closing: asyncio.Future[Outcome]) -> None:

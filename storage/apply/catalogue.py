@@ -45,7 +45,7 @@ from storage.commands import (
 )
 from storage.errors import TableDropped
 from storage.index.change_log import NO_LOG
-from storage.index.definition import BEGUN, RESTORING, Progress
+from storage.index.definition import BEGUN, RESTORING, Index, Progress
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, table_id
 from storage.legacy import is_twin, waived_for
 from storage.outcomes import LedgerChanged, Outcome, Refused
@@ -235,10 +235,7 @@ def _write(
     outcome = append_block(state, transition, command.tx, command.by, None, [operation])
     transition.record_commit(state, outcome)
     table = transition.take_entry(state, outcome.seq, entry)
-    for index in indexes:
-        if index.definition.name not in table.indexes:
-            # Its bytes leave the files later (storage/clearing.py).
-            give_up(state, transition, table, index, Progress("dropped"))
+    end_indexes(state, transition, table, indexes)
     if isinstance(command, CreateIndex) and state.phase == "live":  # The end of an import begins all indexes.
         begin_indexes(state, transition, table)
         table.indexes[command.index].progress = begun
@@ -246,6 +243,14 @@ def _write(
     if isinstance(command, DeclareTable) and entry.declaration != declared:
         redeclare(state, transition, table, declared)
     return outcome
+
+
+def end_indexes(state: LedgerState, transition: Transition, table: TableState, before: list[Index]) -> None:
+    """Ends the indexes that the table's new entry lacks."""
+    for index in before:
+        if table.indexes.get(index.definition.name) is not index:
+            # Its bytes leave the files later (storage/clearing.py).
+            give_up(state, transition, table, index, Progress("dropped"))
 
 
 def begin_indexes(state: LedgerState, transition: Transition, table: TableState) -> None:

@@ -23,8 +23,9 @@ from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.block_times import keep_longer
-from storage.apply.catalogue import begin_indexes
 from storage.apply.erasure import chosen_revisions, erase_rows, find_table, named_revisions
+from storage.apply.imported_indexes import finish_indexes, imported_changes, index_ahead, take_entry
+from storage.apply.index_writes import write_changes
 from storage.apply.retained import protection_of
 from storage.apply.revision_checks import INVALID, BlockInvalid, check_revision, checked_leaf, described
 from storage.apply.seal import update_map
@@ -32,7 +33,6 @@ from storage.apply.transact import extend_journal, write_revisions
 from storage.apply.transition import Transition
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision, Operation
 from storage.errors import InvariantBroken
-from storage.index.definition import RESTORING
 from storage.journal.blocks import Leaf
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, decode_entry, idempotency_key_of
 from storage.lifecycle import PERMITTED
@@ -87,6 +87,8 @@ def import_blocks(
             return Refused("import-refused", str(error))
     if state is None:
         return Refused("import-refused", "there is no block to import")
+    if command.index and state.phase == "copying" and not state.row.indexes_ahead:
+        index_ahead(state, transition)
     if command.finish and state.phase != "live":
         if state.row.awaits >= state.size:
             detail = f"block {state.row.awaits} has erased contents of earlier ones: import at least up to it"
@@ -103,12 +105,7 @@ def import_blocks(
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
         transition.change_row(state, importing=False, awaits=0, copy_id=copy_id)
         transition.changed(state)  # Its newest seal may wait for cosignatures.
-        for table in state.tables.values():
-            if table.indexes:
-                begin_indexes(state, transition, table)
-            for each in table.indexes.values():
-                if each.definition.unique and not transition.legacy.writes_before_unique_rebuild:
-                    transition.indexes.set_progress(each, RESTORING)
+        finish_indexes(state, transition)
     return Committed(state.size - 1, state.last_at, bytes(16), ())
 
 
@@ -280,8 +277,10 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     if erased:
         awaits = max(state.row.awaits, *(seq for _, seq in erased.values()))
         transition.change_row(state, awaits=awaits, awaited=state.row.awaited + len(erased))
+    changes = imported_changes(state, transition, operations)
     write_revisions(state, transition, tx, header.at_us, header.seq, operations, signed, erased)
     extend_journal(state, transition, block.header, stored, header.at_us)
+    write_changes(transition, changes, header.seq)
 
 
 def _checked(
@@ -325,4 +324,4 @@ def _change_table(state: LedgerState, transition: Transition, seq: int, entry: T
         and not is_former(state.tables[entry.name].definition, held, partial(find_table, state, transition))
     ):
         raise BlockInvalid(f"block {seq}: a hold names {held!r}, which is no former table {entry.name!r}")
-    transition.take_entry(state, seq, entry)
+    take_entry(state, transition, seq, entry)

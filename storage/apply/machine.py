@@ -17,6 +17,7 @@ from storage.apply.current_rows import CurrentRows
 from storage.apply.erasure import erase
 from storage.apply.forgetting import forget_requests
 from storage.apply.imported import import_blocks
+from storage.apply.moving import move_ledger, move_refusal
 from storage.apply.recovery import load_ledgers
 from storage.apply.replayed import replay
 from storage.apply.requested import (
@@ -44,6 +45,7 @@ from storage.commands import (
     Erase,
     ForgetRequests,
     Import,
+    MoveLedger,
     Replay,
     RequestApproval,
     RequireVersion,
@@ -241,6 +243,8 @@ class LedgerMachine:
             return refused
         if not transition.legacy.reuses_transaction_ids and _reuses_id(state, transition, command):
             return _ID_USED
+        if state.row.move and (refused := move_refusal(state, transition, command, state.row.move)):
+            return refused
         if isinstance(command, ApprovalCommand):
             change = change_request(state, transition, command, index)
             if isinstance(change, Refused | LedgerChanged):
@@ -262,6 +266,8 @@ class LedgerMachine:
             return seal(state, transition, command)
         if isinstance(command, SetLedger):
             return _set_ledger(state, transition, command)
+        if isinstance(command, MoveLedger):
+            return move_ledger(state, transition, command)
         if isinstance(command, CloseTime):
             return close_time(state, transition, command)
         if isinstance(command, CorrectTime):

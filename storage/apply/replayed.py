@@ -25,7 +25,7 @@ def replay(state: LedgerState, transition: Transition, command: Replay) -> Commi
     Stops at the first wrong one and refuses it; those before it stay. No two blocks have the same time: a
     transaction that is not later than the last block gets a time one microsecond after it.
     """
-    if state.phase == "copying" and state.size == 1:
+    if state.phase == "copying" and state.size == 1 and not state.row.indexes_ahead:
         state.replayed = command.first
         transition.changed(state)
     if state.replayed is None:

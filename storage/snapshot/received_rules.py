@@ -117,7 +117,7 @@ def _check_well_formed(received: Engine, found: LedgerState) -> None:
 
 def _is_plain(state: LedgerState) -> bool:
     """Whether no setting, rule or index of a ledger can refuse a write or erase a content."""
-    return not (state.phase != "live" or state.row.quota_size_bytes) and all(
+    return not (state.phase != "live" or state.row.quota_size_bytes or state.row.move) and all(
         not differences(TableEntry(each.name, "active"), each.entry) for each in state.tables.values()
     )
 

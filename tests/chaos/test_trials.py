@@ -24,6 +24,7 @@ from chaos.trials.indexes import Indexes
 from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
+from chaos.trials.moves import Moves
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
@@ -44,6 +45,7 @@ TRIALS: dict[type[Trial], str] = {
     Keeping: "hold_forgotten",
     Lives: "",
     Loads: "",
+    Moves: "moved_ledger_takes_writes",
     QldbTransfers: "commit_called_a_conflict",
     RecentPast: "",
     Revocations: "revoked_token_counts",

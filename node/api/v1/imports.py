@@ -29,6 +29,9 @@ class ImportQuery(Query, kw_only=True, frozen=True):
     finish: Annotated[
         bool, Meta(description="These are the last blocks. The ledger accepts other writes afterwards.")
     ] = False
+    index: Annotated[
+        bool, Meta(description="Build the indexes from now on, so that no write waits for them at the end.")
+    ] = False
 
 
 class _Revision(msgspec.Struct, frozen=True):
@@ -90,11 +93,11 @@ async def import_blocks(
     size_bytes, rows, seq = 0, 0, 0
     last_seq: int | None = None
 
-    async def commit(*, finish: bool = False) -> int:
+    async def commit(*, finish: bool = False, index: bool = False) -> int:
         """Commit the pending blocks; return the number of the last one."""
         await gate.check(call)
         nonce = writer.stamps.salt() if finish else b""
-        return committed(await writer.submit(Import(ledger, tuple(pending), finish, b"", nonce))).seq
+        return committed(await writer.submit(Import(ledger, tuple(pending), finish, b"", nonce, index))).seq
 
     for number, line, parsed, header in lines:
         block, last_seq = await _block(call, bodies, parsed, number), header.seq
@@ -112,6 +115,8 @@ async def import_blocks(
             pending, size_bytes, rows = [], 0, 0
     if pending:
         seq, pending = await commit(), []
+    if query.index:
+        seq = await commit(index=True)
     if query.finish:
         if last_seq is not None:
             _check_end(writer, ledger, last_seq)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from aiohttp import web
-from msgspec import UNSET
+from msgspec import UNSET, Meta
 
 from node.access.deletions import Deletions
 from node.api.edge.answers import WholeAnswer, answer_struct
@@ -23,13 +25,21 @@ from stele.format.errors import InvalidTime
 from stele.format.names import OWN_LEDGERS
 from stele.format.times import datetime_of, format_time, parse_time
 from stele.wire import ledgers as wire
-from storage.commands import CorrectTime, CreateLedger, DropLedger, SetLedger
+from storage.commands import CorrectTime, CreateLedger, DropLedger, MoveLedger, SetLedger
 from storage.errors import LedgerUnknown
 from storage.limits import TIME_AHEAD_US
 from storage.outcomes import LedgerChanged
 from storage.store import LedgerInfo, Store
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
+
+
+class MoveBody(schemas.Strict, kw_only=True, frozen=True):
+    """The next state of a move. `target` names the other cluster, whose copy has `size` blocks."""
+
+    state: wire.MoveStep
+    target: Annotated[str, Meta(min_length=1, max_length=512)]
+    size: Annotated[int, Meta(ge=0, lt=1 << 53)] = 0
 
 
 @ROUTES(
@@ -162,6 +172,24 @@ async def correct_time(
 
 
 @ROUTES(
+    "PUT", "/{ledger}/move", "The ledger.", permission="define", body=MoveBody, problems=("move-refused",)
+)
+async def put_move(
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, signing: Signing
+) -> WholeAnswer[wire.LedgerInfo]:
+    """Take a step of a move to another cluster, as `stele ledger move` does.
+
+    `paused` stops the writes, and `live` resumes them. `committed` ends the journal of a paused ledger for
+    good, if it is sealed and has `size` blocks. Writes get 503 `overloaded` until the last step, `moved`, and
+    then 409 `ledger-read-only`.
+    """
+    step, _ = await bodies.parse(call, MoveBody)
+    stamp(call, writer)  # As for a deletion.
+    await writer.submit(MoveLedger(call.names[0], step.state, step.target, step.size, query.wanted_ledger))
+    return answer_struct(_shown(call, writer.store, signing))
+
+
+@ROUTES(
     "DELETE",
     "/{ledger}",
     {204: "The ledger is deleted."},
@@ -219,4 +247,5 @@ def _described(info: LedgerInfo, signing: Signing) -> wire.LedgerInfo:
         copy_id=info.copy_id,
         importing=info.importing,
         time_corrections=corrections or None,
+        move=info.move,
     )

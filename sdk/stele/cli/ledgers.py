@@ -14,7 +14,10 @@ from stele.client import LedgerInfo, TableInfo
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
 
-ledger_app = App(name="ledger", help="Create, list and delete ledgers.")
+ledger_app = App(name="ledger", help="Create, list, move and delete ledgers.")
+ledger_app.command(
+    "stele.cli.moves:move", name="move", help="Move a ledger to another cluster while it is in use."
+)
 table_app = App(name="table", help="Create, declare, list and drop tables.")
 
 Fields = Annotated[list[str] | None, Parameter(negative=(), json_list=False)]
@@ -78,6 +81,9 @@ def show_ledger(ledger: str, /, *, unverified: Unverified = False, session: Sess
         info = client.ledger(ledger).info()
     session.printer().item(info)
     warn_if_importing(info)
+    if info.move is not None:
+        advice = "" if info.move.state == "moved" else "; if its move was interrupted, repeat it"
+        complain(f"ledger {ledger!r} is read-only in this cluster{advice}")
 
 
 @ledger_app.command(name="delete")

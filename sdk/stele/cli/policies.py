@@ -12,6 +12,7 @@ from stele.cli.connection import CONNECTION, Connection, File, Flag, read_policy
 from stele.cli.exits import UsageError, complain
 from stele.client.errors import Unavailable
 from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
+from stele.client.succession import ledger_of
 from stele.client.trust import parse_key
 from stele.files import destination
 from stele.verify.errors import Unsigned
@@ -49,8 +50,10 @@ def make_policy(
     with connection.open() as client:
         log = parse_key(client.ledger(ledger).info().verifier_key)
         while True:
-            voters = [each.id for each in client.cluster(consistency="strong").members if each.voter]
-            active = {each.node: each for each in client.keys().replicas if each.state == "active"}
+            voters = [
+                each.id for each in client.cluster(consistency="strong", of=ledger).members if each.voter
+            ]
+            active = {each.node: each for each in client.keys(of=ledger).replicas if each.state == "active"}
             missing = [each for each in voters if each not in active]
             if not missing:
                 break
@@ -93,7 +96,7 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
     policy = read_policy(old)
     late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
     with connection.open() as client:
-        while not _is_met(present := client.follow_policy(policy), client.keys()):
+        while not _is_met(present := client.follow_policy(policy), client.keys(of=ledger_of(policy))):
             if monotonic() > late_s:
                 _check_met(replace(connection, policy=old, verifier_key=None), policy)
                 raise Unavailable(

@@ -139,7 +139,9 @@ class BlockingLedger(Bridged):
     history = blocking_iterator(Ledger.history)
     scan = blocking_iterator(Ledger.scan)
     query = blocking(Ledger.query)
-    frame = blocking(Ledger.frame)
+    frame = blocking(Ledger.frame, stepwise=True)
+    arrow = blocking(Ledger.arrow, stepwise=True)
+    tabulate = blocking(Ledger.tabulate, stepwise=True)
     rows = blocking_iterator_of_lists(Ledger.rows_together)
 
     write = blocking(Ledger.write)
@@ -183,6 +185,7 @@ class BlockingLedger(Bridged):
     check_withheld = blocking(Ledger.check_withheld)
     prove_erasures = blocking(Ledger.prove_erasures)
     import_blocks = blocking(Ledger.import_blocks)
+    set_move = blocking(Ledger.set_move)
     import_qldb = blocking(Ledger.import_qldb)
     changes = blocking_iterator(Ledger.changes, live=True)
 

@@ -54,6 +54,7 @@ ENDING_PROBLEMS = frozenset(
         "idempotency-key-reused",
         "idempotency-key-expired",
         "ledger-importing",
+        "ledger-read-only",
         "ledger-replaced",
         "ledger-unknown",
         "quota-exceeded",

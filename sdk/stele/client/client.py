@@ -19,7 +19,7 @@ from stele.client.ledger import Ledger
 from stele.client.limits import STATUS_TIMEOUT_S, TIMEOUT_S_DEFAULT
 from stele.client.memory import CheckpointMemory, InProcessMemory
 from stele.client.succession import follow_keys
-from stele.client.transport import Request, Transport, path_segment
+from stele.client.transport import Request, Transport, path_segment, routed_to
 from stele.client.trust import TrustPolicy, is_key_of
 from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
@@ -143,14 +143,18 @@ class Client(AccessControl):
         """All ledgers of the cluster."""
         return (await self._transport.call(Request("GET", "/v1/ledgers"))).decode(LedgerList).ledgers
 
-    async def cluster(self, *, consistency: Literal["strong", "snapshot"] = "snapshot") -> ClusterStatus:
+    async def cluster(
+        self, *, consistency: Literal["strong", "snapshot"] = "snapshot", of: str | None = None
+    ) -> ClusterStatus:
         """Members, leader, progress, zones and warnings, as seen by the node that answers.
 
         "strong" asks the leader, the only node that knows the progress of each member and what a failure
-        would lose.
+        would lose. `of`: a ledger, whose cluster answers behind a proxy that routes by ledger.
         """
         query = {"consistency": consistency}
-        request = Request("GET", "/v1/cluster", query, attempt_timeout_s=STATUS_TIMEOUT_S)
+        request = Request(
+            "GET", "/v1/cluster", query, headers=routed_to(of), attempt_timeout_s=STATUS_TIMEOUT_S
+        )
         return (await self._transport.call(request)).decode(ClusterStatus)
 
     async def metrics(self) -> str:
@@ -204,12 +208,13 @@ class Client(AccessControl):
             if not (removed and error.may_have_happened):
                 raise
 
-    async def keys(self) -> ClusterKeys:
+    async def keys(self, *, of: str | None = None) -> ClusterKeys:
         """The public keys of the log and of the replicas.
 
-        They are as the cluster states them, unverified.
+        They are as the cluster states them, unverified. `of` is as for `cluster`.
         """
-        return (await self._transport.call(Request("GET", "/v1/cluster/keys"))).decode(ClusterKeys)
+        request = Request("GET", "/v1/cluster/keys", headers=routed_to(of))
+        return (await self._transport.call(request)).decode(ClusterKeys)
 
     async def follow_policy(self, policy: Policy) -> Policy:
         """Update a trust policy to the cluster's present keys, and remember the result.

@@ -15,7 +15,7 @@ from stele.client.inventory import Inventories, concurrently
 from stele.client.proved import checked, note_of, withhold
 from stele.client.receipts import Receipts
 from stele.client.times import time_text
-from stele.client.transport import Request
+from stele.client.transport import Request, routed_to
 from stele.client.trust import parse_key
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.verify import shape
@@ -194,7 +194,8 @@ class ErasureLists(Receipts, Inventories):
 
     async def _majority(self) -> dict[str, str]:
         """Query parameters for the cosignatures that the usual policy of a later reader demands."""
-        status = (await self._transport.call(Request("GET", "/v1/cluster"))).decode(ClusterStatus)
+        request = Request("GET", "/v1/cluster", headers=routed_to(self.name))
+        status = (await self._transport.call(request)).decode(ClusterStatus)
         return {"cosignatures": str(sum(each.voter for each in status.members) // 2 + 1)}
 
     async def _unchecked_receipt(self, kind: str, members: dict[str, Any], proof: object) -> bytes:

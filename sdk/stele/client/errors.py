@@ -172,6 +172,10 @@ class LedgerReplaced(Conflict):
     """
 
 
+class LedgerReadOnly(Conflict):
+    """The ledger has moved to another cluster. Repeat the write there, with the same `idempotency_key`."""
+
+
 class PositionLost(Conflict):
     """The cluster was recovered without the last change that the consumer received.
 
@@ -276,6 +280,7 @@ _CLASS_OF_SLUG: dict[str, type[SteleError]] = {
     "already-committed": AlreadyCommitted,
     "deletion-protected": DeletionProtected,
     "ledger-replaced": LedgerReplaced,
+    "ledger-read-only": LedgerReadOnly,
     "position-lost": PositionLost,
     "forbidden": Forbidden,
     "outcome-unknown": OutcomeUnknown,

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import UnsetType
 
 from stele.client.answer import following_page
+from stele.client.encoding import encode_json
 from stele.client.errors import (
     NotFound,
     NotTrusted,
@@ -22,7 +23,7 @@ from stele.client.export import ExportHead, export_lines
 from stele.client.limits import PAGE_SIZE_MAX
 from stele.client.models import BlockPage
 from stele.client.receipts import Receipts
-from stele.client.transport import LEDGER_ID, Request, path_segment
+from stele.client.transport import LEDGER_ID, Request, path_segment, routed_to
 from stele.client.trust import SignedCheckpoint
 from stele.format.canonical import canonicalize
 from stele.text import restored
@@ -36,7 +37,7 @@ from stele.verify.shape import Information
 from stele.verify.withheld import LateErasure, WithheldPlaces
 from stele.wire.access import Whoami
 from stele.wire.journal import CheckpointPage, Inclusion, KeptCheckpoint
-from stele.wire.ledgers import Imported, QldbImported
+from stele.wire.ledgers import Imported, LedgerInfo, MoveStep, QldbImported
 from stele.wire.transactions import TransactionStatus
 
 
@@ -67,7 +68,8 @@ class Journal(Receipts):
         """
         if not places.tables or (await self.info()).importing:
             return []
-        who = (await self._transport.call(Request("GET", "/v1/access/whoami"))).decode(Whoami)
+        request = Request("GET", "/v1/access/whoami", headers=routed_to(self.name))
+        who = (await self._transport.call(request)).decode(Whoami)
         late: list[LateErasure] = []
         for table in places.tables:
             if not may_read(who, self.name, table):
@@ -281,20 +283,24 @@ class Journal(Receipts):
         """The proof that block `seq` is in the journal of `size` blocks."""
         return await self._get("/proofs/inclusion", Inclusion, {"seq": str(seq), "size": str(size)})
 
-    async def import_blocks(self, blocks: bytes, *, finish: bool = False) -> int:
+    async def import_blocks(self, blocks: bytes, *, finish: bool = False, index: bool = False) -> int:
         """Append blocks of an export, one per line.
 
         Returns the new number of blocks in the ledger. The first block creates the ledger. It takes other
         writes only after `finish`. Blocks that it already has are skipped. Raises Conflict for blocks that
-        are invalid or do not continue the ledger.
+        are invalid or do not continue the ledger. `index`: build the indexes from now on, not at the end.
         """
         headers = {"Content-Type": "application/x-ndjson"}
-        request = Request(
-            "POST", self.path + "/import", {"finish": str(finish).lower()}, body=blocks, headers=headers
-        )
+        query = {"finish": str(finish).lower()} | ({"index": "true"} if index else {})
+        request = Request("POST", self.path + "/import", query, body=blocks, headers=headers)
         imported = (await self._transport.call(request)).decode(Imported)
         self._is_importing = self._is_importing and not finish
         return imported.size
+
+    async def set_move(self, state: MoveStep, target: str, *, size: int = 0) -> LedgerInfo:
+        """Take one step of `stele.journal.move_ledger`. "committed" cannot be undone. Raises Conflict."""
+        body = encode_json({"state": state, "target": target, "size": size})
+        return (await self._call(Request("PUT", self.path + "/move", body=body))).decode(LedgerInfo)
 
     async def import_qldb(self, lines: bytes, *, strand: str, first: int) -> QldbImported:
         """Append transactions of a QLDB journal strand, one per line.

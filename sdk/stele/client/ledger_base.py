@@ -6,7 +6,7 @@ import asyncio
 import logging
 import re
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
 from typing import Any, Literal, NamedTuple, Self, TypeVar
@@ -23,6 +23,7 @@ from stele.client.errors import (
     NotTrusted,
     Rollback,
     ServerFailed,
+    SplitView,
     SteleError,
     Unavailable,
     VerificationFailed,
@@ -42,7 +43,7 @@ from stele.client.succession import (
     why_not_followed,
 )
 from stele.client.transport import LEDGER_ID, Request, Transport, path_segment
-from stele.client.trust import Guard, TrustPolicy, forget_hint, is_key_of
+from stele.client.trust import Guard, TrustPolicy, cluster_of, forget_hint, is_key_of
 from stele.format.errors import InvalidName
 from stele.format.expiring_key import expiring_key
 from stele.format.names import check_document_key, check_ledger_name, check_table_name
@@ -143,6 +144,7 @@ class LedgerBase:
         self._transport = transport
         self._trust = trust
         self.verifies = trust is not None
+        self._may_move = trust is not None and bool(trust.choices)
         self._signer = signer
         self._typed = typed
         self._memory = memory
@@ -195,7 +197,7 @@ class LedgerBase:
         been recovered since; with one, this would need another policy. Raises VerificationFailed, and
         Conflict during an import: the ledger has the id of its original then, and no id of its own yet.
         """
-        if self._known_copy is not None:
+        if self._known_copy is not None and not self._may_move:
             return self._known_copy
         stated = await self.info()
         if stated.importing:
@@ -279,23 +281,47 @@ class LedgerBase:
     async def _make_guard(self) -> Guard:
         if self._trust is None:
             raise NotTrusted("nothing can be verified without a trust policy")
+        if not self._trust.choices:
+            return await self._guard_of(self._trust)
+        known = [*self._remembered_guards(self._trust)]
+        try:
+            shown = (await self._stated()).verifier_key
+        except NotFound:
+            for each in known:
+                self.check_denied(each.newest(), each.verifier_key)
+            raise
+        guard = await self._guard_of(self._trust.chosen(shown).requiring(*self._trust.signers))
+        guard.former = [each for each in known if each.origin != guard.origin]
+        return guard
+
+    def _remembered_guards(self, trust: TrustPolicy) -> Iterator[Guard]:
+        """Guards for those of the trusted clusters that have shown a checkpoint of this ledger."""
+        pinned = self._memory.pinned_key(self._transport.route.endpoints, self.name)
+        for each in trust.choices:
+            key = each.key_of(self.name, pinned)
+            if key is not None and (remembered := self._memory.newest(key) or self._memory.inherited(key)):
+                # Only proofs need the id, and these guards only compare checkpoints.
+                ledger_id = remembered.ledger_id or "0" * 32
+                yield Guard(each, key, ledger_id, self._memory, self.consistency, self.name)
+
+    async def _guard_of(self, trust: TrustPolicy) -> Guard:
         endpoints = self._transport.route.endpoints
         pinned = self._memory.pinned_key(endpoints, self.name)
-        key = self._trust.key_of(self.name, pinned) or pinned
+        key = trust.key_of(self.name, pinned) or pinned
         remembered = None if key is None else self._memory.newest(key) or self._memory.inherited(key)
         if key is not None and remembered is not None and remembered.ledger_id:
-            guard = Guard(self._trust, key, remembered.ledger_id, self._memory, self.consistency, self.name)
+            guard = Guard(trust, key, remembered.ledger_id, self._memory, self.consistency, self.name)
             guard.id_is_proved = True
             return guard
         stated = await self._stated()
         if key is None or remembered is None:
-            known = key if self._trust.first_use else self._trust.key_of(self.name, stated.verifier_key)
+            known = key if trust.first_use else trust.key_of(self.name, stated.verifier_key)
             pinned, key = key, known or stated.verifier_key
             if not is_key_of(self.name, key):
                 raise NotTrusted(f"the server shows the key of another ledger than {self.name!r}: {key}")
             if key != pinned:
                 self._memory.pin(endpoints, self.name, key)
-        return Guard(self._trust, key, stated.id, self._memory, self.consistency, self.name)
+        return Guard(trust, key, stated.id, self._memory, self.consistency, self.name)
 
     async def _stated(self) -> LedgerInfo:
         """What the server states of the ledger.
@@ -327,7 +353,7 @@ class LedgerBase:
             async with asyncio.timeout(None) as patience:
                 while True:
                     try:
-                        return await read()
+                        return await (self._across_move(read) if self._may_move else read())
                     except SteleError as error:
                         if self._trust is None or not lacks_signatures(error):
                             self._drop_unproved_guard()
@@ -358,6 +384,20 @@ class LedgerBase:
             if last is None:
                 raise
             raise last from last.__cause__
+
+    async def _across_move(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Call `read`, and once more with another policy if the ledger has moved to another cluster."""
+        origin = (await self.guard()).origin
+        try:
+            return await read()
+        except SteleError as error:
+            is_unproved = isinstance(error, VerificationFailed) or lacks_signatures(error)
+            if not is_unproved or isinstance(error, Rollback | SplitView):
+                raise
+            if cluster_of((await self._stated()).verifier_key) == cluster_of(origin):
+                raise
+        self._known_guard = None
+        return await read()
 
     async def _judge(self, refusal: SteleError, *, final: bool) -> SteleError:
         """The error for a cluster in which the policy's cosigners do not sign, by its newest checkpoint.

@@ -9,9 +9,10 @@ from stele.client.errors import ClientOutdated, ServerFailed, SteleError, Verifi
 from stele.client.export import ExportHead, export_lines
 from stele.client.limits import KEY_CHECKPOINTS_MAX
 from stele.client.memory import CarriedPolicy, CheckpointMemory
-from stele.client.transport import Request, Transport
+from stele.client.transport import Request, Transport, routed_to
 from stele.verify.errors import NewerFormat, UnknownForm, Unsigned, VerificationError
 from stele.verify.note import VerifierKey
+from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 from stele.verify.succession import KEY_LEDGER, KeyReplay, Succession, carry_over
 from stele.wire.journal import CheckpointPage
@@ -45,7 +46,7 @@ async def follow_keys(transport: Transport, policy: TrustPolicy, memory: Checkpo
     text = str(policy)
     known = memory.carried(text)
     since = None if known is None else _succession(known)
-    replay, notes = await _history(transport, 0 if since is None else since.size)
+    replay, notes = await _history(transport, policy, 0 if since is None else since.size)
     try:
         found = carry_over(policy, replay.standings, notes, since)
     except VerificationError as error:
@@ -63,7 +64,7 @@ async def why_not_followed(transport: Transport, policy: TrustPolicy) -> str | N
 
     Raises SteleError.
     """
-    replay, _ = await _history(transport, 0)
+    replay, _ = await _history(transport, policy, 0)
     if replay.is_own_succession(policy):
         return (
             "the policy is too old: its replicas have signed their new keys, but too few of them have "
@@ -83,16 +84,22 @@ async def why_not_followed(transport: Transport, policy: TrustPolicy) -> str | N
     return None
 
 
+def ledger_of(policy: TrustPolicy) -> str | None:
+    """The ledger for which a policy was made."""
+    return Origin.parse(policy.logs[0].name).ledger if policy.logs else None
+
+
 def _succession(carried: CarriedPolicy) -> Succession:
     logs = tuple(map(VerifierKey.parse, carried.logs))
     return Succession(TrustPolicy.parse(carried.policy), logs, carried.size, bytes.fromhex(carried.root))
 
 
-async def _history(transport: Transport, from_size: int) -> tuple[KeyReplay, list[str]]:
+async def _history(transport: Transport, policy: TrustPolicy, from_size: int) -> tuple[KeyReplay, list[str]]:
     """Replay the ledger of keys; return it with its checkpoints from `from_size` on."""
+    headers = routed_to(ledger_of(policy))
     notes: list[str] = []
     replay: KeyReplay | None = None
-    async with aclosing(export_lines(transport, _PATH, 0, None)) as lines:
+    async with aclosing(export_lines(transport, _PATH, 0, None, headers=headers)) as lines:
         async for line in lines:
             if replay is None:
                 head = ExportHead.parse(line)
@@ -109,7 +116,9 @@ async def _history(transport: Transport, from_size: int) -> tuple[KeyReplay, lis
         raise ServerFailed(f"the export of {KEY_LEDGER} is empty")
     start: int | None = from_size
     while start is not None and len(notes) < KEY_CHECKPOINTS_MAX:
-        answer = await transport.call(Request("GET", f"{_PATH}/checkpoints", {"from_size": str(start)}))
+        answer = await transport.call(
+            Request("GET", f"{_PATH}/checkpoints", {"from_size": str(start)}, headers=headers)
+        )
         page = answer.decode(CheckpointPage)
         notes += [each.note for each in page.checkpoints]
         start = following_page(start, page.next)

@@ -69,6 +69,11 @@ def path_segment(text: str) -> str:
     return quote(text, safe="", errors="surrogatepass")
 
 
+def routed_to(ledger: str | None) -> dict[str, str]:
+    """The header by which a proxy finds the cluster of a ledger that the path does not name."""
+    return {} if ledger is None else {"Stele-Ledger": path_segment(ledger)}
+
+
 @dataclass(frozen=True, slots=True)
 class Request:
     """One request, sent unchanged by every attempt.

@@ -36,6 +36,9 @@ class TrustPolicy:
     server shows first, remembers it, and refuses any other. It proves nothing about the first connection.
     """
 
+    choices: tuple[TrustPolicy, ...] = ()
+    """The policies of `any_of`."""
+
     def __init__(self, *verifier_keys: str) -> None:
         """Raises NotTrusted for a malformed verifier key, or when there is none."""
         if not verifier_keys:
@@ -82,6 +85,31 @@ class TrustPolicy:
         trust.signers = ()
         return trust
 
+    @classmethod
+    def any_of(cls, *policies: TrustPolicy | Policy) -> TrustPolicy:
+        """The policies of several clusters behind one proxy, each of which may sign for any ledger.
+
+        After a move, a ledger must extend the checkpoint remembered from its former cluster. Raises
+        NotTrusted unless each policy is of one cluster with a name of its own.
+        """
+        choices = tuple([cls.of(cls.of(each).offline()) for each in policies])
+        names = [name for each in choices for name in each._clusters()]
+        if not len(set(names)) == len(names) == len(choices):
+            raise NotTrusted("give one policy for each cluster; their names must differ")
+        trust = cls(*(str(key) for each in choices for key in each._logs))
+        trust.choices = choices
+        return trust
+
+    def _clusters(self) -> set[str]:
+        return {cluster_of(key.name) for key in self._logs}
+
+    def chosen(self, shown: str) -> TrustPolicy:
+        """The one of `choices` for the cluster that shows this verifier key. Raises NotTrusted."""
+        for each in self.choices:
+            if cluster_of(shown) in each._clusters():
+                return each
+        raise NotTrusted(f"no policy is of cluster {cluster_of(shown)!r}, which has answered")
+
     def requiring(self, *signers: RequiredSigners) -> TrustPolicy:
         """The same policy, which additionally refuses revisions without these signatures."""
         trust = copy(self)
@@ -90,8 +118,8 @@ class TrustPolicy:
 
     def offline(self) -> Policy:
         """The policy for stele.verify. Raises NotTrusted if it needs a client to be enforced."""
-        if self.first_use or self.signers:
-            raise NotTrusted("to verify offline, pass a policy without first use and required signers")
+        if self.first_use or self.signers or self.choices:
+            raise NotTrusted("pass the policy of one cluster, without first use and required signers")
         return self._policy or Policy(self._logs)
 
     def key_of(self, ledger: str, shown: str | None = None) -> str | None:
@@ -117,6 +145,8 @@ class TrustPolicy:
 
     def policy_of(self, verifier_key: str) -> Policy:
         """The signatures that a checkpoint of the ledger with this key must have."""
+        if self.choices:
+            return self.chosen(verifier_key).policy_of(verifier_key)
         key = parse_key(verifier_key)
         return Policy((key,)) if self._policy is None else self._policy.for_log(key)
 
@@ -145,6 +175,11 @@ def forget_hint(ledger: str, verifier_key: str | None) -> str:
 def name_of(verifier_key: str) -> str:
     """The key's name, which is the checkpoint's origin."""
     return verifier_key.partition("+")[0]
+
+
+def cluster_of(verifier_key: str) -> str:
+    """The name of the cluster in a verifier key or an origin."""
+    return name_of(verifier_key).rpartition("/")[0]
 
 
 def is_key_of(ledger: str, verifier_key: str) -> bool:
@@ -220,6 +255,8 @@ class Guard:
         """All known keys of the log, without cosigners. Sufficient for checkpoints of the past."""
         self._memory = memory
         self._fetch = fetch
+        self.former: list[Guard] = []
+        """The ledger's guards in other clusters, until a checkpoint has extended theirs."""
 
     def newest(self) -> Remembered | None:
         """The checkpoint remembered now.
@@ -284,6 +321,13 @@ class Guard:
                 remembered=floor.note,
                 seen=note,
             )
+        for other in self.former:
+            if (known := other.newest()) is not None:
+                if seen.size < other.size_of(known):
+                    detail = "another cluster has shown a later checkpoint of this ledger: correct the route"
+                    raise Rollback(detail, remembered=known.note, seen=note)
+                await other._covered(known, note, seen)
+        self.former = []
         while True:
             known = self.newest()
             if known is not None and await self._covered(known, note, seen):

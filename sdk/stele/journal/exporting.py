@@ -136,6 +136,11 @@ def withheld_in(line: bytes, to_seq: int) -> int:
     return sum(each.is_withheld or (each.erased or 0) >= to_seq for each in _decoded(line, _Block).revisions)
 
 
+def lacks_contents(line: bytes) -> bool:
+    """Whether a block has a revision with neither its content nor an erasure."""
+    return any(each.is_withheld for each in _decoded(line, _Block).revisions)
+
+
 def from_first_block(head: bytes) -> bytes:
     """The first line of an export of the last blocks, changed for one of all blocks."""
     return msgspec.json.encode(msgspec.json.decode(head) | {"from": 0})

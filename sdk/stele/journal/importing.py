@@ -122,7 +122,7 @@ def import_export(
             raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
         last_line = b""
         with observer.progress(f"Importing {head.name}", "blocks", total=source.size_bytes) as bar:
-            for chunk, seq in _chunks(lines, size, last_seq):
+            for chunk, seq in chunks(lines, size, last_seq):
                 ledger.import_blocks(chunk)
                 last_line = chunk.rpartition(b"\n")[2]
                 bar.update(seq, completed=source.position_bytes())
@@ -135,7 +135,7 @@ def import_export(
             _prove_result(ledger, last)
         else:
             _check_only_seals(ledger, last["seq"], size)
-        _wait_for_unique_indexes(ledger, observer)
+        wait_for_indexes(ledger, observer)
     return ImportedLedger(head.name, head.ledger, size, ledger.verifies)
 
 
@@ -200,13 +200,15 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         last_us = at_us
 
 
-def _wait_for_unique_indexes(ledger: BlockingLedger, observer: Observer) -> None:
+def wait_for_indexes(ledger: BlockingLedger, observer: Observer, *, only_unique: bool = True) -> None:
     """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
     indexes = {each.name: ledger.indexes(each.name) for each in ledger.tables() if each.state == "active"}
     with observer.progress(f"Indexing {ledger.name}", "documents") as bar:
         done, progress_s = 0, time.monotonic()
         while waiting := [
-            table for table, found in indexes.items() if any(each.unique for each in _building(found))
+            table
+            for table, found in indexes.items()
+            if any(each.unique or not only_unique for each in _building(found))
         ]:
             # Indexes are built one after another, so progress of any counts.
             before, done = done, sum(each.documents_done for found in indexes.values() for each in found)
@@ -256,7 +258,7 @@ def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | Non
     return last_seq
 
 
-def _chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
+def chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
     """The blocks that the cluster lacks, or the last block if it lacks none.
 
     Its own last one comes first, which shows whether they fit.

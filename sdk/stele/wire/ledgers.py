@@ -18,6 +18,17 @@ class CorrectedTime(Response, frozen=True):
     at: Time
 
 
+MoveState = Literal["paused", "committed", "moved"]
+MoveStep = Literal["live", MoveState]
+
+
+class Move(Response, frozen=True):
+    """A ledger's move to the cluster `target`. It is read-only, and for good unless `paused`."""
+
+    state: MoveState
+    target: str
+
+
 class LedgerInfo(Response, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 
@@ -35,6 +46,7 @@ class LedgerInfo(Response, frozen=True):
     copy_id: Omitted[Hex32 | None] = None
     importing: Omitted[bool] = False
     time_corrections: Omitted[list[CorrectedTime] | None] = None
+    move: Omitted[Move | None] = None
 
 
 class LedgerList(Response, frozen=True):

@@ -196,6 +196,13 @@ def write_once_forgotten() -> None:
     declared.check_revision = lambda *of, is_first: check(*of, is_first=True)
 
 
+def moved_ledger_takes_writes() -> None:
+    """Only a pause stops them."""
+    from storage.lifecycle import PERMITTED, PERMITTED_IN_MOVE
+
+    PERMITTED_IN_MOVE["moved"] = PERMITTED["live"]
+
+
 def chunks_forgotten() -> None:
     """The erasure of a file leaves its chunks."""
     files: Any = import_module("storage.attachments").StoredFiles

@@ -1,0 +1,246 @@
+"""Move a ledger to another cluster while it is in use.
+
+This is a two-phase commit whose decision the source records. Until then, the copy is an unfinished import,
+which takes no writes. From then on, the source appends no block. The clusters hold all progress, so a move
+can be repeated from any machine.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+import msgspec
+
+from stele.client import (
+    BlockingClient,
+    BlockingLedger,
+    Conflict,
+    Forbidden,
+    LedgerInfo,
+    NotFound,
+    SteleError,
+    Unavailable,
+    VerificationFailed,
+)
+from stele.client.trust import cluster_of
+from stele.errors import UsageError
+from stele.format.names import OWN_LEDGERS
+from stele.journal.exporting import lacks_contents
+from stele.journal.importing import chunks, wait_for_indexes
+from stele.observer import LOGGING, Observer
+from stele.verify.succession import KEY_LEDGER
+
+ROUND_S_MAX = 1.0
+"""By default, writes stop after a round of copying that took at most this long."""
+
+_ROUNDS_MAX = 100
+_SLOW_ROUNDS_MAX = 5
+"""Rounds in a row that are no shorter than the shortest so far, after which a move gives up."""
+
+
+class MovedLedger(msgspec.Struct, frozen=True):
+    """The result of a move. It is `proved` if both clients have a trust policy.
+
+    `size` is the number of blocks that the source keeps. `pause_s` lasted from the stop of writes to the end
+    of the switch; it is None if an earlier, interrupted call has stopped them.
+    """
+
+    ledger: str
+    ledger_id: str
+    size: int
+    pause_s: float | None
+    proved: bool
+
+
+def move_ledger(
+    source: BlockingClient,
+    target: BlockingClient,
+    name: str,
+    *,
+    switch: Callable[[], None] = lambda: None,
+    keep_source: bool = False,
+    round_s_max: float = ROUND_S_MAX,
+    observer: Observer = LOGGING,
+) -> MovedLedger:
+    """Move a ledger, or finish its move, as `stele ledger move` does.
+
+    `switch` redirects the clients once the target is live; a repeated move may call it again. `keep_source`
+    accepts that holds or approval rules keep the source from ever being deleted. Raises UsageError, Conflict,
+    Forbidden, Unavailable, VerificationFailed.
+    """
+    if name in OWN_LEDGERS:
+        raise UsageError(f"ledger {name!r} belongs to its cluster, and cannot move")
+    if not round_s_max > 0:
+        raise UsageError("--round-s-max must be above 0")
+    mover, paused_s = _Mover(source, target, name, observer), None
+    state = mover.check()
+    if state == "live":
+        mover.check_tables(keep_source=keep_source)
+        mover.prepare(round_s_max)
+        paused_s = time.monotonic()
+    if state in ("live", "paused"):
+        mover.commit()
+    size = mover.finish()
+    if state != "moved":
+        switch()
+    pause_s = None if paused_s is None else round(time.monotonic() - paused_s, 3)
+    info = mover.original.set_move("moved", mover.destination)
+    if waiting := mover.original.approvals():
+        ids = ", ".join(each.id for each in waiting)
+        observer.warn(f"warning: make these requests for approval again in the target: {ids}")
+    return MovedLedger(name, info.id, size, pause_s, mover.original.verifies and mover.copy.verifies)
+
+
+def abort_move(ledger: BlockingLedger) -> LedgerInfo:
+    """Let the source of an interrupted move take writes again. Raises Conflict if the move is committed."""
+    info = ledger.info()
+    if info.move is None:
+        return info
+    if info.move.state != "paused":
+        raise Conflict(
+            f"the move of ledger {ledger.name!r} is committed, and cluster {info.move.target} may have taken "
+            "writes: repeat the move to finish it"
+        )
+    return ledger.set_move("live", info.move.target)
+
+
+class _Mover:
+    """The stages of one move."""
+
+    def __init__(self, source: BlockingClient, target: BlockingClient, name: str, observer: Observer) -> None:
+        self._source, self._target, self._name, self._observer = source, target, name, observer
+        self.original, self.copy = source.ledger(name), target.ledger(name)
+        self.destination = _identity(target)
+        self._size = 0
+        """The number of blocks in the copy."""
+
+    def check(self) -> str:
+        """Check both clusters and their policies. Returns the state of the move."""
+        if self.destination == _identity(self._source):
+            raise Conflict("source and target are the same cluster: give the other one's addresses with --to")
+        info = self.original.info()
+        state = "live" if info.move is None else info.move.state
+        if info.move is not None and info.move.target != self.destination:
+            raise Conflict(f"ledger {self._name!r} is {state}, and has another target, {info.move.target}")
+        self.original.block(0)
+        self._target.ledger(KEY_LEDGER).block(0)  # Replicas do not cosign the copy until it is live.
+        try:
+            copied = self.copy.info()
+        except NotFound:
+            copied = None
+        if copied is not None:
+            if copied.id != info.id or (not copied.importing and state in ("live", "paused")):
+                raise Conflict(f"the target has a ledger {self._name!r} already: move to another cluster")
+            self._size = copied.size
+        if state == "live":  # Changes nothing, but needs the permission and the version that a pause needs.
+            self.original.set_move("live", self.destination)
+        return state
+
+    def check_tables(self, *, keep_source: bool) -> None:
+        """Raise Conflict for rules that could never end in the source, which would take a block."""
+        for table in self.original.tables():
+            is_active = table.state == "active"
+            if not keep_source and (
+                self.original.retention(table.name, verify=False).holds
+                or (is_active and self.original.approval_rules(table.name, verify=False).rules)
+            ):
+                raise Conflict(
+                    f"table {table.name!r} has holds or approval rules. They move with it, but cannot end in "
+                    "a read-only ledger, so the source could never be deleted: accept that with "
+                    "--keep-source, or end them first"
+                )
+
+    def prepare(self, round_s_max: float) -> None:
+        """Do all that takes long while the source takes writes."""
+        self._warn_of_grants()
+        self._round()
+        self.copy.import_blocks(b"", index=True)
+        wait_for_indexes(self.copy, self._observer, only_unique=False)
+        shortest_s, slow_rounds = float("inf"), 0
+        for _ in range(_ROUNDS_MAX):
+            began_s = time.monotonic()
+            self._round()
+            took_s = time.monotonic() - began_s
+            if took_s <= round_s_max:
+                return
+            shortest_s, slow_rounds = (took_s, 0) if took_s < shortest_s else (shortest_s, slow_rounds + 1)
+            if slow_rounds == _SLOW_ROUNDS_MAX:
+                break
+        raise Unavailable(
+            f"the copy does not catch up: its shortest round took {shortest_s:.1f} s. Writes were not "
+            "stopped. Repeat the move under less load, or accept a longer pause with --round-s-max"
+        )
+
+    def commit(self) -> None:
+        """Stop the writes, complete the copy, and give the ledger up. After a failure, writes resume."""
+        try:
+            info = self.original.set_move("paused", self.destination)
+            self._round()
+            self._target.create_ledger(self._name, quota_size_bytes=info.quota_size_bytes)
+            self._compare(self._size - 1, verify_copy=False)
+            self.original.set_move("committed", self.destination, size=self._size)
+        except (Exception, KeyboardInterrupt):
+            try:
+                self.original.set_move("live", self.destination)
+            except SteleError as error:
+                self._observer.warn(f"warning: writes may still be stopped, so repeat the move: {error}")
+            raise
+
+    def finish(self) -> int:
+        """Make the copy live, and prove it. Returns the size of the source."""
+        size = self.original.info().size
+        if self._size < size:
+            raise Conflict(
+                f"the target has lost blocks of ledger {self._name!r} since the move was committed: restore "
+                "it, or use stele export and stele import"
+            )
+        self.copy.import_blocks(self._line(size - 1), finish=True)
+        self._compare(size - 1, verify_copy=self.copy.verifies)
+        wait_for_indexes(self.copy, self._observer)
+        return size
+
+    def _compare(self, seq: int, *, verify_copy: bool) -> None:
+        """Compare one header. It covers all earlier blocks, which each replica of the target has checked."""
+        if self.copy.block(seq, verify=verify_copy)["header"] != self.original.block(seq)["header"]:
+            raise VerificationFailed(f"the target has another block {seq} than the source: do not use it")
+
+    def _round(self) -> None:
+        """Copy the blocks that the target lacks, up to a seal of all present ones."""
+        with self._observer.progress(f"Copying {self._name}", "blocks") as bar:
+            for chunk, seq in chunks(self._lines(max(self._size - 1, 0)), self._size, None):
+                self._size = self.copy.import_blocks(chunk)
+                bar.update(seq)
+
+    def _lines(self, from_seq: int) -> Iterator[bytes]:
+        for seq, line in enumerate(islice(self.original.export(from_seq), 1, None), from_seq):
+            # An export does not name erasures after its seal. That of a single block does.
+            yield self._line(seq) if lacks_contents(line) else line
+
+    def _line(self, seq: int) -> bytes:
+        _, line = self.original.export(seq, seq + 1)
+        return line
+
+    def _warn_of_grants(self) -> None:
+        """Grants are not copied, because a name may be another principal's in the target."""
+        if not self._source.whoami().access_control:
+            return
+        if not self._target.whoami().access_control:
+            self._observer.warn("warning: the target has no access control, unlike the source")
+            return
+        try:
+            grants, present = self._source.grants(), self._target.grants()
+        except Forbidden as error:
+            self._observer.warn(f"warning: grants do not move, and cannot be compared: {error}")
+            return
+        for each in grants:
+            if each.ledger in (None, self._name) and each not in present:
+                scope = "/".join(filter(None, (each.ledger, each.table))) or "the cluster"
+                self._observer.warn(f"warning: in the target, {each.principal} is no {each.role} of {scope}")
+
+
+def _identity(client: BlockingClient) -> str:
+    """A cluster's name, with an id that no other one has, and that outlasts changes of keys and nodes."""
+    info = client.ledger(KEY_LEDGER).info()
+    return f"{cluster_of(info.verifier_key)}#{info.copy_id or info.id}"

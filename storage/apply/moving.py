@@ -1,0 +1,66 @@
+"""Apply the steps by which a ledger leaves its cluster (storage/lifecycle.py)."""
+
+from __future__ import annotations
+
+from stele.wire.ledgers import Move
+from storage import keys
+from storage.apply.transition import Transition
+from storage.commands import Command, Erase, MoveLedger, Transact
+from storage.ledger_state import LedgerState
+from storage.lifecycle import MOVE_STEPS, PERMITTED_IN_MOVE
+from storage.outcomes import LedgerChanged, Refused
+
+
+def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger) -> LedgerChanged | Refused:
+    """Take one step of a move. A step can be repeated."""
+    move = state.row.move
+    present = "live" if move is None else move.state
+    if move is not None and move.target != command.target:
+        return Refused("move-refused", f"ledger {state.name!r} has another target, {move.target}")
+    if command.state == present:
+        return LedgerChanged(created=False)
+    if (present, command.state) not in MOVE_STEPS:
+        return Refused(
+            "move-refused", f"ledger {state.name!r} is {present}, and cannot become {command.state}"
+        )
+    sealed_size = 0 if state.sealed is None else state.sealed.size
+    if command.state == "committed" and not command.size == sealed_size == state.size:
+        detail = (
+            f"the copy has {command.size} blocks, and ledger {state.name!r} has {state.size}, of which "
+            f"{sealed_size} are sealed: repeat the move"
+        )
+        return Refused("move-refused", detail)
+    transition.change_row(
+        state, move=None if command.state == "live" else Move(command.state, command.target)
+    )
+    return LedgerChanged(created=False)
+
+
+def move_refusal(state: LedgerState, transition: Transition, command: Command, move: Move) -> Refused | None:
+    """The refusal of a command that could append a block which the target lacks."""
+    if type(command) in PERMITTED_IN_MOVE[move.state] or _is_repeated(state, transition, command):
+        return None
+    if move.state == "moved":
+        detail = (
+            f"ledger {state.name!r} is read-only here: it has moved to cluster {move.target}, so use that"
+        )
+        refused = Refused("ledger-read-only", detail)
+    else:
+        # Clients of all versions, and the drivers of QLDB, retry after this reason.
+        detail = (
+            f"ledger {state.name!r} is moving to cluster {move.target}: repeat this in a moment. If it "
+            "lasts, `stele ledger move` was interrupted, and must be repeated"
+        )
+        refused = Refused("overloaded", detail)
+    if isinstance(command, Transact | Erase):
+        transition.record_unwritten(state, command.tx, refused)
+    return refused
+
+
+def _is_repeated(state: LedgerState, transition: Transition, command: Command) -> bool:
+    """Whether the command only asks for the first answer to its idempotency key."""
+    if not isinstance(command, Transact | Erase) or command.idempotency_key is None:
+        return False
+    if isinstance(command, Transact) and command.stream is not None:
+        return False
+    return transition.first_answer(state, keys.request_hash(command.idempotency_key)) is not None
