@@ -1,0 +1,4 @@
+/** Input that violates a format of Stele. */
+export class FormatError extends Error {
+  override name = "FormatError";
+}

@@ -1,0 +1,190 @@
+/** Receipts: JSON files that prove a fact about a ledger, years later and without a server. */
+
+import { type JsonObject, parseJson } from "../format/json.js";
+import { isDocumentKey, isName } from "../format/names.js";
+import type { RequiredSigners } from "./approvals.js";
+import type { Block } from "./block.js";
+import type { Checkpoint } from "./checkpoint.js";
+import { decoded, ensure, NewerFormat, Unsupported } from "./errors.js";
+import { readHistory } from "./history.js";
+import type { TrustPolicy } from "./policy.js";
+import { ProofVerifier, type Proven, type Question } from "./proof.js";
+import { Header } from "./records.js";
+import { withContents } from "./responses.js";
+import {
+  count,
+  id,
+  list,
+  matching,
+  object,
+  oneOf,
+  openStruct,
+  optional,
+  struct,
+  text,
+  time,
+} from "./shape.js";
+import { checkStamped } from "./timestamp.js";
+
+const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+
+/** A claim and its proof. `ledger` is the log's origin, "<cluster>/<ledger>". */
+export type Receipt = ReturnType<typeof Receipt>;
+const Receipt = struct({
+  receipt: oneOf(1),
+  kind: oneOf("revision", "current", "absence", "as-of", "history", "block"),
+  ledger: text,
+  ledger_id: id,
+  table: optional(matching(isName, "the name of a table")),
+  key: optional(matching(isDocumentKey, "the key of a document")),
+  version: optional(count),
+  as_of_seq: optional(count),
+  as_of: optional(time),
+  block: optional(object),
+  proof: object,
+  timestamp: optional(object),
+});
+
+const CLAIM_MEMBERS = ["table", "key", "version", "as_of_seq", "as_of", "block"];
+const CLAIMS: Record<Receipt["kind"], string[]> = {
+  revision: ["table, key, version"],
+  current: ["table, key"],
+  absence: ["table, key"],
+  "as-of": ["table, key, as_of_seq", "table, key, as_of"],
+  history: ["table, key"],
+  block: ["block"],
+};
+
+export interface ReceiptReport {
+  /** Compare its kind, ledger, table and key with those that you expect. */
+  receipt: Receipt;
+  checkpoint: Checkpoint;
+  /** Null for a block. */
+  proven: Proven | null;
+  block: Block | null;
+  /** The time of the last block, if the receipt claims a later one. The document may have changed since. */
+  provedUntil: string | null;
+}
+
+/** Verifies a receipt offline. Its timestamp, if any, must cover it, but proves no time here. */
+export async function verifyReceipt(
+  file: string | Uint8Array,
+  policy: TrustPolicy,
+  options: { signers?: readonly RequiredSigners[] | undefined } = {},
+): Promise<ReceiptReport> {
+  const unknown = Object.keys(options).find((name) => name !== "signers");
+  if (unknown !== undefined)
+    throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
+  const receipt = parseReceipt(file);
+  const verifier = await ProofVerifier.create({
+    ...options,
+    policy,
+    origin: receipt.ledger,
+    ledgerId: receipt.ledger_id,
+  });
+  const found =
+    receipt.kind === "block"
+      ? { ...(await verifier.block(receipt.proof, receipt.block)), proven: null }
+      : await verifyClaim(receipt, verifier);
+  if (receipt.timestamp) await checkStamped(receipt.timestamp, found.checkpoint);
+  return { receipt, ...found, provedUntil: provedUntil(receipt) };
+}
+
+function parseReceipt(file: string | Uint8Array): Receipt {
+  ensure(
+    file?.length <= RECEIPT_SIZE_BYTES_MAX,
+    "malformed",
+    `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`,
+  );
+  const members = object(
+    decoded("receipt", () => parseJson(file)),
+    "receipt",
+  );
+  if (count(members.receipt, "receipt.receipt") > 1)
+    throw new NewerFormat(`receipt of format ${members.receipt}`);
+  const receipt = Receipt(members, "receipt");
+  const claims = CLAIMS[receipt.kind];
+  ensure(
+    claims.includes(CLAIM_MEMBERS.filter((name) => name in receipt).join(", ")),
+    "malformed",
+    `a receipt of kind ${receipt.kind} names exactly ${claims.join(" or ")}`,
+  );
+  return receipt;
+}
+
+async function verifyClaim(receipt: Receipt, verifier: ProofVerifier) {
+  const { kind, proof, table = "", key = "", version, as_of_seq: seq, as_of: at } = receipt;
+  const moment = seq !== undefined ? { seq } : at !== undefined ? { at } : undefined;
+  const proven = await (kind === "history"
+    ? verifier.history(proof, table, key)
+    : verifier.document(proof, { table, key, version, moment }));
+  if (kind === "history") {
+    const oldest = (proven.older.at(-1) ?? proven.revision)?.version ?? 0;
+    ensure(oldest === 0, "incomplete", `the history ends at version ${oldest}, not at 0`);
+  } else {
+    ensure(
+      kind === kindOf({ version, moment }, proven),
+      "mismatch",
+      `the proof contradicts a receipt of kind ${kind}`,
+    );
+  }
+  return { checkpoint: proven.checkpoint, proven, block: null };
+}
+
+function kindOf(
+  { version, moment }: Pick<Question, "version" | "moment">,
+  { revision }: Proven,
+): Receipt["kind"] {
+  if (version === undefined) return moment ? "as-of" : revision?.op === "put" ? "current" : "absence";
+  ensure(!moment, "malformed", "a receipt names a version or a moment, not both");
+  ensure(revision, "mismatch", `the proof shows no version ${version}`);
+  return "revision";
+}
+
+function provedUntil({ as_of, proof }: Receipt): string | null {
+  if (as_of === undefined) return null;
+  const { at } = Header(object(proof.seal, "proof.seal").header, "header");
+  return at < as_of ? at : null;
+}
+
+function receiptOf(verifier: ProofVerifier, kind: Receipt["kind"], members: JsonObject): JsonObject {
+  return { receipt: 1, kind, ledger: verifier.origin, ledger_id: verifier.ledgerId, ...members };
+}
+
+/** The receipt of a verified response with a document or its absence. */
+export function documentReceipt(
+  verifier: ProofVerifier,
+  response: unknown,
+  question: Question,
+  proven: Proven,
+): JsonObject {
+  const { proof, data } = openStruct({ proof: object, data: optional(object) })(response, "response");
+  const { table, key, version, moment } = question;
+  return receiptOf(verifier, kindOf(question, proven), {
+    table,
+    key,
+    ...(version !== undefined && { version }),
+    ...(moment && ("seq" in moment ? { as_of_seq: moment.seq } : { as_of: moment.at })),
+    proof: data ? withContents(proof, [data]) : proof,
+  });
+}
+
+/** The receipt of a verified response with a whole history. */
+export function historyReceipt(
+  verifier: ProofVerifier,
+  response: unknown,
+  { table, key }: Question,
+): JsonObject {
+  return receiptOf(verifier, "history", { table, key, proof: readHistory(response).proof });
+}
+
+/** The receipt of a verified response with a block. */
+export function blockReceipt(verifier: ProofVerifier, response: unknown): JsonObject {
+  const { proof, ...block } = openStruct({
+    proof: object,
+    header: object,
+    info: object,
+    revisions: list(object),
+  })(response, "response");
+  return receiptOf(verifier, "block", { block, proof });
+}
