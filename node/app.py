@@ -178,6 +178,7 @@ class Node:
             "leadership": services.leadership.run,
             "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
+            "QLDB jobs": services.qldb_jobs.run,
         }.items():
             self._background.start(name, work())
         if self.config.access_control and self.config.first_token:

@@ -44,6 +44,13 @@ _FIRST_TOKEN = re.compile(f"{KEY_ID_PATTERN}:{HASH_PATTERN}")
 _IDENTIFIER = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 _TABLE_PATTERN = re.compile(r"\$?[A-Za-z0-9_*-]+/[A-Za-z0-9_*-]+")
 
+S3_FOLDER = re.compile(r"s3://[A-Za-z0-9][A-Za-z0-9_.-]{2,254}(?:/(?!\.\.?(?:/|$))[^/\\*\x00-\x1f\x7f]+)*/?")
+"""No segment is empty, `.` or `..`, which a server might resolve to another folder."""
+
+KINESIS_STREAM = re.compile(
+    r"arn:aws[a-z-]*:kinesis:[a-z0-9]+(?:-[a-z0-9]+)*:[0-9]{12}:stream/[A-Za-z0-9_.-]{1,128}"
+)
+
 ZONE_DEFAULT = "zone-a"
 
 LogLevel = Literal["debug", "info", "warning", "error"]
@@ -257,6 +264,9 @@ class Config:
     read_log_file
         File to which this node appends a line of JSON for each such read. While it cannot be written, these
         reads are refused. Required with read_log_tables.
+    qldb_destinations
+        Where clients of QLDB may send journals: folders as s3://bucket/prefix, and ARNs of Kinesis streams.
+        Default: nowhere. Credentials come from the AWS_… variables. Set the same on every node.
     log_level
         The lowest level to log. Logs are JSON lines on stderr.
     """
@@ -326,6 +336,7 @@ class Config:
     scrub_rows_per_s: int = SCRUB_ROWS_PER_S
     read_log_tables: Annotated[tuple[str, ...], Parameter(negative="")] = ()
     read_log_file: Path | None = None
+    qldb_destinations: Annotated[tuple[str, ...], Parameter(negative="")] = ()
     log_level: LogLevel = "info"
 
     def __post_init__(self) -> None:
@@ -370,6 +381,15 @@ class Config:
         self._check_listening()
         self._check_read_log()
         self._check_sign_in()
+        self._check_destinations()
+
+    def _check_destinations(self) -> None:
+        for each in self.qldb_destinations:
+            if not (S3_FOLDER.fullmatch(each) or KINESIS_STREAM.fullmatch(each)):
+                raise ConfigInvalid(
+                    f"qldb_destinations: {each!r} is neither s3://bucket/prefix nor "
+                    "arn:aws:kinesis:REGION:ACCOUNT:stream/NAME; wildcards are not supported"
+                )
 
     def _check_sign_in(self) -> None:
         if not self.oidc_issuer:

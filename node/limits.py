@@ -213,6 +213,15 @@ QLDB_CONVERTED_AT_ONCE_SIZE_BYTES_MAX = 4 << 10
 """Blocks and parameters up to this size are converted on the event loop, which takes milliseconds. Each
 further megabyte takes seconds."""
 
+QLDB_LEDGER_EXPORTS_MAX = 2
+QLDB_LEDGER_STREAMS_MAX = 5
+QLDB_JOBS_RUNNING_MAX = 32
+"""Exports and streams that run at a time: of a ledger, as in QLDB, and of the cluster."""
+
+QLDB_JOBS_KEPT_MAX = 500
+QLDB_EXPORT_RETRY_S_MAX = 3_600.0
+"""An export ends if S3 fails for this long, because clients cannot cancel it."""
+
 QLDB_STATEMENT_LENGTH_MAX = 100_000
 QLDB_PAGE_ROWS = 200
 QLDB_PAGE_SIZE_BYTES = 1 << 20

@@ -58,6 +58,9 @@ from node.ledger.sessions import Sessions
 from node.qldb.control_plane import Ledgers
 from node.qldb.conversions import Conversions
 from node.qldb.front import Front
+from node.qldb.jobs.run import JobServices
+from node.qldb.jobs.runner import Jobs
+from node.qldb.jobs.table import JobTable
 from node.qldb.properties import LedgerProperties
 from node.qldb.routes import ROUTES as QLDB_ROUTES
 from node.qldb.session_api import SessionCommands
@@ -307,8 +310,13 @@ class Services:
         self.qldb_sessions = SessionCommands(
             front, self.reads, writer, self.sessions, sessions, statements, conversions, properties
         )
+        allowed, table = self.config.qldb_destinations, JobTable(writer)
+        services = JobServices(
+            allowed, table, writer, self.past, strands, conversions, self.registry, self.read_log
+        )
+        self.qldb_jobs = Jobs(services, self.replica, self.background)
         self.qldb_ledgers = Ledgers(
-            front, self.reads, writer, self.deletions, strands, properties, conversions
+            front, self.reads, writer, self.deletions, strands, properties, conversions, self.qldb_jobs
         )
 
     def _dispatcher(self) -> RequestHandler:

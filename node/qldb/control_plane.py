@@ -1,4 +1,4 @@
-"""QLDB's control plane: ledgers, tags, digests, and provable blocks and revisions."""
+"""QLDB's control plane: ledgers, tags, exports, streams, digests, and provable blocks and revisions."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ from node.ledger.reads import Reads
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
 from node.qldb.front import Front
-from node.qldb.properties import LedgerProperties, Mode, key_of
+from node.qldb.jobs.model import Export, Job, Status, Stream
+from node.qldb.jobs.runner import PROBE_TIMEOUT_S, Jobs
+from node.qldb.properties import TAGS_MAX, LedgerProperties, Mode, key_of
 from node.qldb.strand import Strand, Strands
 from node.query.qldb_blocks import ProvedRevision, ShowBlock, ShowRevision
 from node.service.block_reads import note_blocks
 from node.service.writer import Writer
 from stele.format.names import OWN_LEDGERS
 from stele.qldb.errors import InvalidIon
+from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue, read_text, write_text
 from storage.commands import CreateLedger, DropLedger, SetLedger
 from storage.outcomes import LedgerChanged, Refused
@@ -42,14 +45,14 @@ _REGION = "us-east-1"
 """The region in the ARNs of requests that name none."""
 
 _ARN = re.compile(r"arn:aws[\w-]*:qldb:[\w-]*:[0-9]*:ledger/([\w-]+)(?:/table/([0-9A-Za-z]{22}))?")
+_STREAM_ARN = re.compile(r"arn:aws[\w-]*:qldb:[\w-]*:[0-9]*:stream/([\w-]+)/([0-9A-Za-z]{22})")
 _NAME = re.compile(r"(?!.*--|[0-9]+$|-|.*-$)[A-Za-z0-9-]{1,32}")
 _NO_KEY = "AWS_OWNED_KMS_KEY"
 _CONVERSION_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
 
 _EXPORTS = "/ledgers/{name}/journal-s3-exports"
 _STREAMS = "/ledgers/{name}/journal-kinesis-streams"
-_NO_EXPORTS = "exports to S3 are not supported: use stele export and stele backup"
-_NO_STREAMS = "Kinesis streams are not supported: use Stele's change streams (docs/develop/streams.md)"
+_RESOURCE_TYPES = {Export: "JournalS3Export", Stream: "JournalKinesisStream"}
 
 BodyType = TypeVar("BodyType", bound=msgspec.Struct)
 
@@ -99,18 +102,17 @@ def _operation(
     path: str,
     takes: type[msgspec.Struct] | None = None,
     work_timeout_s: float = 0.0,
-    **fixed: str,
 ) -> Callable[[HandlerType], HandlerType]:
     """Declare a method of `Ledgers` as the route of QLDB's operation `name`.
 
-    The method gets the request, the names in its path, the query string or body that it `takes`, and `fixed`.
+    The method gets the request, the names in its path, and the query string or body that it `takes`.
     """
 
     def add(work: HandlerType) -> HandlerType:
         async def handle(call: Call, ledgers: Ledgers) -> Response:
             async def answered(body: bytes) -> Response:
                 asked = [] if takes is None else [call.query if takes is RawQuery else _read(body, takes)]
-                found = await work(ledgers, call, *call.names, *asked, **fixed)
+                found = await work(ledgers, call, *call.names, *asked)
                 return answer(b"" if found is None else msgspec.json.encode(found))
 
             return await ledgers.front.answer(call, JSON, answered)
@@ -140,15 +142,11 @@ class Ledgers:
     strands: Strands
     properties: LedgerProperties
     conversions: Conversions
+    jobs: Jobs
 
     @_operation("CreateLedger", "POST", "/ledgers", _NewLedger)
     async def create(self, call: Call, asked: _NewLedger) -> dict[str, Any]:
-        if _NAME.fullmatch(asked.name) is None:
-            detail = (
-                "a ledger's name has 1 to 32 letters, digits and hyphens; not digits only, no hyphen at an "
-                "end, no two hyphens in a row"
-            )
-            raise QldbError("InvalidParameterException", detail, ParameterName="Name")
+        _check_name(asked.name, "Name")
         _check_key(asked.kms_key)
         require(call.principal, "define", asked.name)
         stamps = self.writer.stamps
@@ -180,21 +178,13 @@ class Ledgers:
 
     @_operation("ListLedgers", "GET", "/ledgers", RawQuery)
     async def found(self, call: Call, query: RawQuery) -> dict[str, Any]:
-        asked = _page(query)
         await self.reads.strong()
-        after = "" if asked.next_token is None else _name_in(asked.next_token)
         ledgers = [
             {"Name": info.name, "State": "ACTIVE", "CreationDateTime": info.created_at / 1e6}
             for info in self.writer.store.ledgers()
-            if info.name not in OWN_LEDGERS and info.name > after and call.principal.may("verify", info.name)
+            if info.name not in OWN_LEDGERS and call.principal.may("verify", info.name)
         ]
-        page = ledgers[: asked.max_results]
-        more = (
-            {"NextToken": base64.b64encode(str(page[-1]["Name"]).encode()).decode()}
-            if len(page) < len(ledgers)
-            else {}
-        )
-        return {"Ledgers": page, **more}
+        return _page(query, "Ledgers", ledgers, "Name")
 
     @_operation("DescribeLedger", "GET", "/ledgers/{name}")
     async def describe(self, call: Call, name: str) -> dict[str, Any]:
@@ -221,13 +211,16 @@ class Ledgers:
         return {"Name": name, "Arn": described["Arn"], "PermissionsMode": asked.permissions_mode}
 
     async def tagged(self, call: Call, arn: str) -> tuple[LedgerInfo, str]:
-        """The ledger that an ARN names, and the key of its properties, or of its table's.
+        """The ledger that an ARN names, and the key of its properties, or of its table's or stream's.
 
         A table on which the sender has no role is not found.
         """
+        if stream := _STREAM_ARN.fullmatch(arn):
+            job = await self._job(call, stream[1], stream[2], Stream)
+            return await self.known(call, job.ledger), key_of(bytes.fromhex(job.ledger_id), job.id)
         found = _ARN.fullmatch(arn)
         if found is None:
-            detail = f"{arn[:200]} is not the ARN of a ledger or table"
+            detail = f"{arn[:200]} is not the ARN of a ledger, table or stream"
             raise QldbError("InvalidParameterException", detail, ParameterName="ResourceArn")
         info, table_id = await self.known(call, found[1]), found[2] or ""
         table = self.strands.table_of(info.name, table_id)
@@ -257,33 +250,6 @@ class Ledgers:
         await self.properties.change(key, call.principal.name, without=names)
         return {}
 
-    @_operation("ExportJournalToS3", "POST", _EXPORTS, detail=_NO_EXPORTS)
-    @_operation("StreamJournalToKinesis", "POST", _STREAMS, detail=_NO_STREAMS)
-    async def refuse(self, call: Call, name: str, detail: str) -> None:
-        raise QldbError("ResourcePreconditionNotMetException", detail)
-
-    @_operation("ListJournalS3Exports", "GET", "/journal-s3-exports", RawQuery)
-    async def exports(self, call: Call, query: RawQuery) -> dict[str, Any]:
-        return await self.nothing(call, "", query, "JournalS3Exports")
-
-    @_operation("ListJournalS3ExportsForLedger", "GET", _EXPORTS, RawQuery, member="JournalS3Exports")
-    @_operation("ListJournalKinesisStreamsForLedger", "GET", _STREAMS, RawQuery, member="Streams")
-    async def nothing(self, call: Call, name: str, query: RawQuery, member: str) -> dict[str, Any]:
-        """An empty list of exports or streams, which Stele does not have."""
-        _page(query)
-        if name:
-            await self.known(call, name)
-        return {member: []}
-
-    @_operation("DescribeJournalS3Export", "GET", _EXPORTS + "/{export}", kind="JournalS3Export")
-    @_operation("CancelJournalKinesisStream", "DELETE", _STREAMS + "/{stream}", kind="JournalKinesisStream")
-    @_operation("DescribeJournalKinesisStream", "GET", _STREAMS + "/{stream}", kind="JournalKinesisStream")
-    async def missing(self, call: Call, name: str, given: str, kind: str) -> dict[str, Any]:
-        """Raise QldbError for an export or a stream, which Stele does not have."""
-        await self.known(call, name)
-        detail = f"The {kind} with id {given} is not found"
-        raise QldbError("ResourceNotFoundException", detail, ResourceType=kind, ResourceName=given)
-
     @_operation("DeleteLedger", "DELETE", "/ledgers/{name}")
     async def delete(self, call: Call, name: str) -> None:
         await self.known(call, name)
@@ -292,6 +258,92 @@ class Ledgers:
         if isinstance(outcome, Refused) and outcome.reason == "deletion-protected":
             raise QldbError("ResourcePreconditionNotMetException", outcome.detail, ResourceName=name)
         self.writer.accepted(DropLedger(name), outcome)
+
+    # Exports and streams.
+
+    async def _start(self, call: Call, name: str, asked: Export | Stream, status: Status) -> Job:
+        info = await self.known(call, name)
+        require(call.principal, "read", name)
+        if info.importing:
+            detail = f"ledger {name} is being imported"
+            raise QldbError("ResourcePreconditionNotMetException", detail, ResourceName=name)
+        now_us = self.writer.stamps.now_us()
+        job_id = id_text(self.writer.stamps.transaction_id(now_us))
+        arn = (
+            f"arn:aws:qldb:{_region(call)}:{_ACCOUNT}:stream/{name}/{job_id}"
+            if isinstance(asked, Stream)
+            else ""
+        )
+        job = Job(job_id, name, info.id.hex(), call.principal.name, now_us, asked, status, arn)
+        await self.jobs.add(job, call.principal)
+        return job
+
+    async def _jobs(self, call: Call, name: str | None, kind: type[Export | Stream]) -> list[Job]:
+        """The exports or streams of a ledger, or of all that the sender may audit."""
+        if name is None:
+            await self.reads.strong()
+            ledgers = [each for each in self.writer.store.ledgers() if call.principal.may("audit", each.name)]
+        else:
+            ledgers = [await self.known(call, name)]
+            require(call.principal, "audit", name)
+        ids = {each.id.hex() for each in ledgers}
+        jobs = self.jobs.services.table.all().values()
+        return [each for each in jobs if each.ledger_id in ids and isinstance(each.asked, kind)]
+
+    async def _job(self, call: Call, name: str, job_id: str, kind: type[Export | Stream]) -> Job:
+        for each in await self._jobs(call, name, kind):
+            if each.id == job_id:
+                return each
+        what = _RESOURCE_TYPES[kind]
+        detail = f"The {what} with id {job_id} is not found"
+        raise QldbError("ResourceNotFoundException", detail, ResourceType=what, ResourceName=job_id)
+
+    @_operation("ExportJournalToS3", "POST", _EXPORTS, Export, PROBE_TIMEOUT_S)
+    async def export(self, call: Call, name: str, asked: Export) -> dict[str, Any]:
+        return {"ExportId": (await self._start(call, name, asked, "IN_PROGRESS")).id}
+
+    @_operation("DescribeJournalS3Export", "GET", _EXPORTS + "/{export}")
+    async def describe_export(self, call: Call, name: str, job_id: str) -> dict[str, Any]:
+        return {"ExportDescription": _description(await self._job(call, name, job_id, Export))}
+
+    @_operation("ListJournalS3Exports", "GET", "/journal-s3-exports", RawQuery)
+    async def all_exports(self, call: Call, query: RawQuery) -> dict[str, Any]:
+        return await self.exports(call, None, query)
+
+    @_operation("ListJournalS3ExportsForLedger", "GET", _EXPORTS, RawQuery)
+    async def exports(self, call: Call, name: str | None, query: RawQuery) -> dict[str, Any]:
+        found = map(_description, await self._jobs(call, name, Export))
+        return _page(query, "JournalS3Exports", list(found), "ExportId")
+
+    @_operation("StreamJournalToKinesis", "POST", _STREAMS, Stream)
+    async def stream(self, call: Call, name: str, asked: Stream) -> dict[str, Any]:
+        _check_name(asked.stream_name, "StreamName")
+        tags = _with_values(asked.tags or {})
+        if len(tags) > TAGS_MAX or any(
+            not 0 < len(key) <= 128 or len(value) > 256 for key, value in tags.items()
+        ):
+            detail = f"a stream has at most {TAGS_MAX} tags, with keys of 128 and values of 256 characters"
+            raise QldbError("InvalidParameterException", detail, ParameterName="Tags")
+        job = await self._start(call, name, msgspec.structs.replace(asked, tags=None), "ACTIVE")
+        await self.properties.change(key_of(bytes.fromhex(job.ledger_id), job.id), job.by, tags=tags)
+        return {"StreamId": job.id}
+
+    @_operation("DescribeJournalKinesisStream", "GET", _STREAMS + "/{stream}")
+    async def describe_stream(self, call: Call, name: str, job_id: str) -> dict[str, Any]:
+        return {"Stream": _description(await self._job(call, name, job_id, Stream))}
+
+    @_operation("ListJournalKinesisStreamsForLedger", "GET", _STREAMS, RawQuery)
+    async def streams(self, call: Call, name: str, query: RawQuery) -> dict[str, Any]:
+        found = map(_description, await self._jobs(call, name, Stream))
+        return _page(query, "Streams", list(found), "StreamId")
+
+    @_operation("CancelJournalKinesisStream", "DELETE", _STREAMS + "/{stream}")
+    async def cancel_stream(self, call: Call, name: str, job_id: str) -> dict[str, Any]:
+        job = await self._job(call, name, job_id, Stream)
+        if job.by != call.principal.name:
+            require(call.principal, "define", name)
+        await self.jobs.cancel(job, call.principal.name)
+        return {"StreamId": job.id}
 
     # The journal.
 
@@ -370,6 +422,26 @@ def _described(call: Call, info: LedgerInfo) -> dict[str, Any]:
     }
 
 
+def _description(job: Job) -> dict[str, Any]:
+    shown = {**msgspec.to_builtins(job.asked), "LedgerName": job.ledger, "Status": job.status}
+    del shown["type"]
+    if isinstance(job.asked, Export):
+        shown["S3ExportConfiguration"]["Prefix"] = job.asked.s3.folder
+        return {**shown, "ExportId": job.id, "ExportCreationTime": job.created_us / 1e6}
+    cause = {} if job.cause is None else {"ErrorCause": job.cause}
+    return {**shown, "StreamId": job.id, "Arn": job.arn, "CreationTime": job.created_us / 1e6, **cause}
+
+
+def _check_name(name: str, parameter: str) -> None:
+    """The name of a ledger or stream. Raises QldbError."""
+    if _NAME.fullmatch(name) is None:
+        detail = (
+            "a name has 1 to 32 letters, digits and hyphens; not digits only, no hyphen at an end, no two "
+            "hyphens in a row"
+        )
+        raise QldbError("InvalidParameterException", detail, ParameterName=parameter)
+
+
 def _check_key(kms_key: str | None) -> None:
     """Refuse a KMS key, which the sender would expect to encrypt data.
 
@@ -380,12 +452,18 @@ def _check_key(kms_key: str | None) -> None:
         raise QldbError("InvalidParameterException", detail, ParameterName="KmsKey")
 
 
-def _page(query: RawQuery) -> _Page:
-    """Raises QldbError."""
+def _page(query: RawQuery, member: str, items: list[dict[str, Any]], key: str) -> dict[str, Any]:
+    """The requested page of items that are sorted by their member `key`. Raises QldbError."""
     try:
-        return msgspec.convert(dict(parse_qsl(query.text)), _Page, strict=False)
+        asked = msgspec.convert(dict(parse_qsl(query.text)), _Page, strict=False)
     except msgspec.ValidationError as error:
         raise QldbError("InvalidParameterException", f"the query string: {error}") from error
+    after = "" if asked.next_token is None else _name_in(asked.next_token)
+    rest = [each for each in items if each[key] > after]
+    page = rest[: asked.max_results]
+    if len(page) == len(rest):
+        return {member: page}
+    return {member: page, "NextToken": base64.b64encode(page[-1][key].encode()).decode()}
 
 
 def _with_values(tags: dict[str, str | None]) -> dict[str, str]:
@@ -397,7 +475,7 @@ def _name_in(token: str) -> str:
     try:
         return base64.b64decode(token, validate=True).decode()
     except ValueError as error:
-        raise QldbError("InvalidParameterException", "NextToken is not from ListLedgers") from error
+        raise QldbError("InvalidParameterException", "NextToken is not from this list") from error
 
 
 def _text(value: IonValue) -> dict[str, str]:

@@ -8,7 +8,7 @@ import msgspec
 
 from node import limits
 from node.query.messages import Ask
-from node.query.qldb_blocks import Conversion
+from node.query.qldb_records import Conversion
 from node.query.reading import Page, Wanted
 from node.service.query_workers import QueryWorkers
 from node.service.sender import Sender
@@ -19,13 +19,23 @@ class Conversions:
     workers: QueryWorkers
 
     async def execute(self, sender: Sender, conversion: Conversion) -> bytes:
+        """As `convert`, but give up if the sender leaves."""
+        if _is_small(conversion):
+            return conversion.execute()
+        async with sender.unless_gone():
+            return await self.convert(conversion)
+
+    async def convert(self, conversion: Conversion) -> bytes:
         """Return the conversion's result. Raises InvalidIon, and Problem."""
-        if conversion.size_bytes <= limits.QLDB_CONVERTED_AT_ONCE_SIZE_BYTES_MAX:
+        if _is_small(conversion):
             return conversion.execute()
 
         async def read_page(wanted: Wanted) -> Page:
             raise TypeError("a conversion needs no documents")
 
         ask = Ask("", [], [], conversion=msgspec.msgpack.encode(conversion))
-        async with sender.unless_gone():
-            return (await self.workers.whole(ask, read_page)).lines
+        return (await self.workers.whole(ask, read_page)).lines
+
+
+def _is_small(conversion: Conversion) -> bool:
+    return conversion.size_bytes <= limits.QLDB_CONVERTED_AT_ONCE_SIZE_BYTES_MAX

@@ -53,12 +53,21 @@ class QldbError(Exception):
         self.name = name
         self.message = message
         self.members = members
+        self.status = STATUSES[name]
 
     def answer(self, media_type: str) -> WholeAnswer[Any]:
         # SDKs read the name from the body for the session, and from the header for the control plane.
         body = msgspec.json.encode({"__type": self.name, "Message": self.message, **self.members})
         headers = {"Content-Type": media_type, "x-amzn-ErrorType": self.name}
-        return WholeAnswer(body, STATUSES[self.name], headers)
+        return WholeAnswer(body, self.status, headers)
+
+
+class QuotaReached(QldbError):
+    """The control plane's LimitExceededException, which has another status than the session's."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("LimitExceededException", message)
+        self.status = 400
 
 
 def error_of(problem: Problem) -> QldbError:

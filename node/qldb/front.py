@@ -157,6 +157,8 @@ def _error_of(call: Call, error: Exception, given_up: Callable[[], QldbError]) -
     if problem is None:
         return None
     if problem.slug not in _WITHOUT_LEADER:
+        if problem.slug == "ledger-read-only" and call.header("X-Amz-Target") is None:  # The control plane.
+            return QldbError("ResourcePreconditionNotMetException", problem.detail)
         return error_of(problem)
     return None if call.header(FORWARDED) else given_up()  # That node looks for another leader.
 

@@ -72,17 +72,23 @@ class LedgerProperties:
             changed = Properties(mode or known.permissions_mode, {**kept, **(tags or {})})
             if len(changed.tags) > TAGS_MAX:
                 raise QldbError("InvalidParameterException", f"a ledger or table has at most {TAGS_MAX} tags")
-            if changed == known:
-                return
-            store, committer, stamps = self.writer.store, self.writer.committer, self.writer.stamps
-            refused = await make_table(store, committer, stamps, ACCESS_LEDGER, TABLE)
-            if refused is not None:
-                raise QldbError("LimitExceededException", refused.detail)
-            payload = canonicalize(msgspec.to_builtins(changed))
-            at = stamps.now_us()
-            operation = Operation("put", TABLE, key, payload, stamps.salt())
-            # A command may still wait in the queue when this node leads again after another one.
-            unchanged = Condition(TABLE, key, None, version, "absent" if version is None else "version")
-            await self.writer.commit(
-                Transact(ACCESS_LEDGER, stamps.transaction_id(at), at, by, (operation,), (unchanged,))
-            )
+            if changed != known:
+                await write_document(self.writer, TABLE, key, changed, version, by)
+
+
+async def write_document(
+    writer: Writer, table: str, key: str, document: msgspec.Struct | None, version: int | None, by: str
+) -> None:
+    """Replace this version of a document of $access, or delete it. Raises QldbError and Problem."""
+    stamps = writer.stamps
+    refused = await make_table(writer.store, writer.committer, stamps, ACCESS_LEDGER, table)
+    if refused is not None:
+        raise QldbError("LimitExceededException", refused.detail)
+    payload = b"" if document is None else canonicalize(msgspec.to_builtins(document))
+    at = stamps.now_us()
+    operation = Operation("put" if payload else "delete", table, key, payload, stamps.salt())
+    # A command may still wait in the queue when this node leads again after another one.
+    unchanged = Condition(table, key, None, version, "absent" if version is None else "version")
+    await writer.commit(
+        Transact(ACCESS_LEDGER, stamps.transaction_id(at), at, by, (operation,), (unchanged,))
+    )

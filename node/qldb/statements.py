@@ -20,7 +20,7 @@ from node.query.ion_codec import row_of
 from node.query.messages import Answer, Ask
 from node.query.qldb_blocks import MakeInformation, Written, parameter
 from node.service.sender import Sender
-from node.service.statements import Statements, check_name, command_of
+from node.service.statements import Statements, changed_table, check_name, command_of
 from node.service.views import Views
 from node.service.writer import Definition as SchemaCommand
 from node.service.writer import Writer
@@ -31,6 +31,7 @@ from stele.query.syntax.schema import (
     CreateIndex,
     CreateTable,
     DropIndex,
+    DropTable,
     SchemaChange,
     Table,
     UndropTable,
@@ -57,6 +58,37 @@ def _created(open_: Open) -> list[Table]:
     """The tables that a transaction creates at its commit."""
     changes = [each for _, each in open_.definitions if isinstance(each, CreateTable)]
     return [Table(each.table, declaration=each.declaration) for each in changes]
+
+
+def _newest_table(view: View, open_: Open, name: str) -> tuple[str | None, bool]:
+    """The id of the table with a name after the transaction's definitions, and whether it is active.
+
+    A table that the transaction creates has no id yet.
+    """
+    found = view.table(name)
+    table_id, is_active = (None, False) if found is None else (found.id, found.state == "active")
+    for _, each in open_.definitions:
+        if isinstance(each, CreateTable | DropTable | UndropTable) and changed_table(each) == name:
+            table_id = None if isinstance(each, CreateTable) else table_id
+            is_active = not isinstance(each, DropTable)
+    return table_id, is_active
+
+
+def _check_restorable(view: View, open_: Open, table_id: str) -> None:
+    """Raise QldbError now: a refusal at the commit is a conflict, which drivers would retry."""
+    name = table_id.partition("@")[0]
+    newest, is_active = _newest_table(view, open_, name)
+    if newest != table_id:
+        detail = f"a later table took the name {name}, so this one cannot be restored: read it with history()"
+        raise QldbError("BadRequestException", detail)
+    if is_active:
+        raise QldbError("BadRequestException", f"Table with name: {name} is not dropped")
+
+
+def _check_new(open_: Open, change: SchemaChange) -> None:
+    """Raise QldbError if the transaction creates this index already."""
+    if isinstance(change, CreateIndex) and any(each == change for _, each in open_.definitions):
+        raise QldbError("BadRequestException", f"{change.table} has an index on {change.fields[0]} already")
 
 
 @dataclass
@@ -180,23 +212,26 @@ class DriverStatements:
             if found_id is None:
                 raise QldbError("BadRequestException", f"No table with id {change.table_id}")
             require(sender.principal, "define", view.ledger, found_id.partition("@")[0])
+            _check_restorable(view, open_, found_id)
             open_.definitions.append((tx, UndropTable(found_id)))
             return row_of({"tableId": change.table_id})
         require(sender.principal, "define", view.ledger, change.table)
+        _, exists = _newest_table(view, open_, change.table)
         found = view.table(change.table)
-        exists = found is not None and found.state == "active"
+        was_active = found is not None and found.state == "active"
+        _check_new(open_, change)
         if isinstance(change, CreateTable):
             check_name(check_table_name, change.table)
-            if exists or change.table in open_.created:
+            if exists or was_active or change.table in open_.created:
                 raise QldbError("BadRequestException", f"Table with name: {change.table} already exists")
             if len(change.tags) > TAGS_MAX:
                 raise QldbError("BadRequestException", f"a table has at most {TAGS_MAX} tags")
             table_id = id_text(tx)
-        elif change.table in open_.created:
+        elif exists and change.table in open_.created:
             if isinstance(change, CreateIndex):
                 check_name(check_index, change.name, change.fields)
             table_id = open_.created[change.table]
-        elif not exists:
+        elif not (exists and was_active):
             raise QldbError("BadRequestException", f"No such table: {change.table}")
         elif isinstance(change, CreateIndex) and any(
             each.fields == change.fields for each in view.indexes(change.table)

@@ -3,7 +3,8 @@
 Each block of a ledger corresponds to one of QLDB's with the same number. Blocks committed by a QLDB client,
 or imported, have QLDB's hashes in their information. Any other block uses its leaf hash in our own tree. In
 an imported ledger, the blocks that create tables between the imported ones are skipped, so that QLDB's
-numbers and digests stay valid.
+numbers and digests stay valid. After an export of Stele, so are the blocks and seals that end the import:
+the ledger has the digest of the export until it is changed.
 
 A node computes a journal's tree on first use, and caches it: 72 bytes for each block.
 """
@@ -26,9 +27,10 @@ from node.query.qldb_blocks import Address, Block
 from stele.format.block import parse_header
 from stele.format.times import parse_time
 from stele.qldb import tree
+from stele.qldb.export.block import microseconds
 from stele.qldb.ids import id_bytes, id_text, is_id
-from stele.qldb.ion import IonValue
-from stele.qldb.outline import imported_block_hash
+from stele.qldb.ion import IonValue, read_text
+from stele.qldb.outline import imported_block_hash, is_native
 from storage.errors import LedgerUnknown, TableUnknown
 from storage.journal.blocks import Journal, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE, table_id
@@ -48,6 +50,7 @@ NO_PREVIOUS = bytes(HASH_SIZE_BYTES)
 _entries_hash = re.compile(r"\bentriesHash:\{\{([^}]*)\}\}").search
 _sequence_no = re.compile(r"\bsequenceNo:(\d+)").search
 _tx_time = re.compile(r"txTime:([0-9T:.-]+Z)").match
+_timestamp = re.compile(r"\bblockTimestamp:([0-9TZ:.+-]+)").search
 _strand_id = re.compile(r'strandId:"(\w+)"').search
 
 
@@ -78,6 +81,9 @@ class Strand:
 
         self._between: list[int] = []
         """Blocks since the last imported one. They are skipped if another imported one follows."""
+
+        self._is_as_exported = False
+        """Whether the blocks so far are those of an export of Stele, and of its import."""
 
         self._catching_up = asyncio.Lock()
 
@@ -112,10 +118,22 @@ class Strand:
                 number = _sequence_no(outline)
                 self.first = 0 if number is None else int(number[1])
             self._push(seq, base64.b64decode(imported))
+            self._is_as_exported = self._is_as_exported or is_native(outline)
         elif self._is_imported:
-            self._between.append(seq)
+            self._is_as_exported = self._is_as_exported and self._is_of_import(seq)
+            if not self._is_as_exported:
+                self._between.append(seq)
         else:
             self._append(seq, self._own_entries(seq))
+
+    def _is_of_import(self, seq: int) -> bool:
+        """Whether a block is a seal, or changes a table right after the block before, as imports do."""
+        block = self._journal.block(seq)
+        header = parse_header(block.header)
+        if not block.leaves:
+            return header.kind == "seal"
+        is_in_step = header.at_us == parse_header(self._journal.header(seq - 1)).at_us + 1
+        return is_in_step and decode_leaf(block.leaves[0]).table.startswith(CATALOGUE_TABLE)
 
     def outline(self, seq: int) -> str | None:
         """QLDB's block without the documents, as Ion text; None if no client of QLDB has written it."""
@@ -126,7 +144,7 @@ class Strand:
         """The `txTime` of a block's revisions; None if it has none, or no client of QLDB has written it."""
         outline = self.outline(seq)
         # The last one is in the last revision. Before the revisions, statements may have any text.
-        found = None if outline is None else _tx_time(outline, outline.rfind("txTime:"))
+        found = None if outline is None or is_native(outline) else _tx_time(outline, outline.rfind("txTime:"))
         return None if found is None else parse_time(found[1])
 
     def _own_entries(self, seq: int) -> bytes:
@@ -189,6 +207,17 @@ class Strand:
             shown = f'{{strandId:"{self.id}",sequenceNo:0}}'
             raise QldbError("InvalidParameterException", f"write an address as {shown}") from error
         return number if found.strand == self.id and 0 <= number < self.size else None
+
+    def number_at(self, at_us: int) -> int:
+        """The first block whose `blockTimestamp` is not before a time; `size` if there is none."""
+        return bisect_left(self._seqs, at_us, key=self._timestamp_us)
+
+    def _timestamp_us(self, seq: int) -> int:
+        outline = self.outline(seq) or ""
+        found = _timestamp(outline) if imported_block_hash(outline) else None
+        if found is None:
+            return parse_header(self._journal.header(seq)).at_us // 1000 * 1000
+        return microseconds(read_text(found[1]), "blockTimestamp")
 
     def seq(self, number: int) -> int:
         """The ledger's block (`seq`) with this number."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from amazon.ion.simple_types import IonPyDict
@@ -27,6 +27,9 @@ from stele.qldb.ion import IonValue, read_binary, read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import REDACTED, with_documents
 from stele.rules.declaration import Declaration
+
+if TYPE_CHECKING:
+    from node.query.qldb_records import Conversion
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _OUTLINES_KEPT = 16
@@ -288,6 +291,12 @@ class MakeInformation(msgspec.Struct, frozen=True, tag=True):
             yield revision
 
 
-Conversion = ShowBlock | ShowRevision | HashStatement | MakeInformation
-decode_conversion = msgspec.msgpack.Decoder(Conversion).decode
+def decode_conversion(data: bytes) -> Conversion:
+    """Decode a conversion of this module, or of qldb_records, which builds on it."""
+    from node.query.qldb_records import Conversion
+
+    found: Conversion = msgspec.msgpack.decode(data, type=Conversion)
+    return found
+
+
 decode_revision = msgspec.msgpack.Decoder(Revision).decode

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Iterator
 from itertools import product
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import obstore
 from obstore.exceptions import BaseError
@@ -37,15 +37,16 @@ class Failure(NamedTuple):
     is_unreachable: bool
 
 
-def open_store(url: str) -> ObjectStore:
-    """The store at a URL such as s3://bucket/folder. Raises BaseError and ValueError."""
+def open_store(url: str, **options: Any) -> ObjectStore:
+    """The store at a URL such as s3://bucket/folder, with its options. Raises BaseError and ValueError."""
     if "#" in url or "?" in url:  # obstore would ignore the rest, and use another folder.
         raise ValueError("a store's URL has no query or fragment: write ? as %3F, # as %23, and % as %25")
     # The parameter `client_options` would replace all options in the environment, such as AWS_ALLOW_HTTP.
     for service, (name, value) in product(("AWS", "AZURE", "GOOGLE"), _TIME_LIMITS.items()):
         os.environ.setdefault(f"{service}_{name}", value)
     os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
-    return from_url(url)
+    store: ObjectStore = from_url(url, **options)
+    return store
 
 
 def read_pieces(store: ObjectStore, path: str, size_bytes: int) -> Iterator[bytes]:

@@ -15,6 +15,7 @@ from stele.format.canonical import canonicalize
 from stele.qldb.document import from_json
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion import IonValue, read_text
+from stele.qldb.native import NATIVE, NativeBlock
 from stele.qldb.outline import imported_block_hash
 
 REDACTED = b'{"$ion":"null.struct"}'
@@ -42,11 +43,13 @@ def with_documents(outline: IonValue, contents: Iterable[bytes]) -> IonValue:
     """
     if not isinstance(outline, IonPyDict):
         raise InvalidIon("the information of this block has no block of QLDB")
-    left = iter(contents)
+    left = (b"" if each == REDACTED else each for each in contents)
+    if NATIVE in outline:
+        outline[NATIVE] = NativeBlock.of(outline[NATIVE]).with_contents(left).ion()
     for revision in outline.get("revisions") or ():
         if "metadata" in revision:
             payload = next(left, b"")
-            if payload and payload != REDACTED:
+            if payload:
                 revision["data"] = from_json(payload)
                 if "dataHash" in revision:
                     del revision["dataHash"]

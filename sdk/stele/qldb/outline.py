@@ -25,3 +25,8 @@ def previous_block_hash(outline: str) -> str | None:
     """QLDB's hash of the block before an imported one, in base64; None for a block that Stele has made."""
     found = None if _is_own(outline) else _previous_hash(outline)
     return None if found is None else found[1]
+
+
+def is_native(outline: str) -> bool:
+    """Whether an imported block has the member of stele.qldb.native. A statement's quote would be escaped."""
+    return not _is_own(outline) and ',stele:{header:"{' in outline

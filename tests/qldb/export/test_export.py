@@ -158,13 +158,13 @@ def test_a_rewritten_journal_is_found_by_a_kept_digest(journal: synthetic.Journa
 
 @pytest.mark.parametrize(
     ("member", "left"),
-    [("revisions", None), ("revisions", []), ("revisions", "hashes"), ("transactionInfo", None)],
+    [("revisions", None), ("revisions", []), ("revisions", "hashes")],
 )
 def test_parts_that_a_block_lacks_are_noticed(
     journal: synthetic.Journal, blocks: list[Block], member: str, left: object, tmp_path: Path
 ) -> None:
     """Every hash that is left is right."""
-    changed = blocks[0 if member == "transactionInfo" else 3]
+    changed = blocks[3]
     if left == "hashes":
         changed["revisions"][1] = {"hash": changed["revisions"][1]["hash"]}
     elif left is None:
@@ -174,7 +174,7 @@ def test_parts_that_a_block_lacks_are_noticed(
     write_export(tmp_path, journal, blocks)
     with pytest.raises(
         VerificationError,
-        match=r"block [03]: a revision .* is missing; to import the block without it, add --partial",
+        match=r"block 3: a revision .* is missing; to import the block without it, add --partial",
     ):
         check(tmp_path)
 
@@ -530,3 +530,13 @@ def test_a_file_that_is_no_digest(text: str, tmp_path: Path) -> None:
     path.write_text(text)
     with pytest.raises(QldbFormatError, match="is no digest"):
         read_digests([str(path)])
+
+
+@pytest.mark.parametrize("output_format", ["ION_TEXT", "ION_BINARY", "JSON"])
+def test_system_blocks_are_accepted_and_listed(journal, blocks, tmp_path, output_format):
+    for number in (0, 2):
+        del blocks[number]["transactionInfo"]
+    blocks[0]["revisions"] = [{"hash": blocks[0]["entriesHashList"][2]}]
+    write_export(tmp_path, journal, blocks, output_format=output_format)
+    report = check(tmp_path, [], Wanted(lines=True, json=True))
+    assert [each.blocks for each in report.unverified if "transactionInfo" in each.what] == [[0, 2]]

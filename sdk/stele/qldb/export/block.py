@@ -21,11 +21,13 @@ from amazon.ion.simple_types import IonPyDict, IonPyNull
 
 from stele.qldb.export.json_blocks import with_lost_types
 from stele.qldb.export.redactions import NONE, Redactions, redacted_by
-from stele.qldb.ids import is_id
+from stele.qldb.ids import following_id, id_text, is_id
 from stele.qldb.ion import IonValue
 from stele.qldb.ion_hash import ion_hash
+from stele.qldb.native import ERASED, NATIVE, TABLES, NativeBlock, decode_leaf
 from stele.qldb.tree import dot, root
 from stele.query.syntax.tokens import DEFINING, first_word
+from stele.rules.table import TableEntry
 from stele.verify.errors import Malformed, Mismatch
 
 HASH_SIZE_BYTES = 32
@@ -41,8 +43,8 @@ _REQUIRED = frozenset(
         "entriesHashList",
     )
 )
-_KNOWN = _REQUIRED | {"transactionInfo", "redactionInfo", "revisions"}
-_KNOWN_OF_REVISION = frozenset(("blockAddress", "hash", "data", "dataHash", "metadata"))
+_KNOWN = _REQUIRED | {"transactionInfo", "redactionInfo", "revisions", NATIVE, TABLES}
+_KNOWN_OF_REVISION = frozenset(("blockAddress", "hash", "data", "dataHash", "metadata", ERASED))
 _KNOWN_OF_METADATA = frozenset(("id", "version", "txTime", "txId"))
 
 
@@ -89,6 +91,9 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     has_literals: bool = False
     """Whether the text of a statement has values, instead of parameters."""
 
+    tables: list[TableEntry] | None = None
+    """The tables that a native block changes (stele.qldb.native); None for other blocks."""
+
 
 REDACTED = "content that was redacted in QLDB"
 OUTDATED = "content that was redacted in QLDB after this file had been exported: it is left out"
@@ -101,8 +106,11 @@ TRANSACTION = "the transactionId of a block without revisions"
 TIME = "a block with a txTime that no hash confirms"
 UNTIMED = "the time of a block without statements"
 TIMESTAMP = "a blockTimestamp before the transaction's time"
+SYSTEM = "a block without transactionInfo: a system block, or its transaction was cut out"
+SAME_KEY = "the tables of documents that have the same key in one transaction"
+ATTACHED = "a transaction's context or a part of an attachment: it is left out"
 
-LOST = "a revision that transactionInfo names, or transactionInfo itself, is missing"
+LOST = "a revision that transactionInfo names is missing"
 CUT = "the content of a revision is missing, and no DELETE statement removed it"
 UNREDACTED = "the redactionInfo of a transaction that redacted a revision is missing"
 MISSING = frozenset((LOST, CUT, UNREDACTED))
@@ -148,7 +156,7 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
     members = _members(value, "the block", _KNOWN, _REQUIRED)
     strand, sequence_no = _address(members["blockAddress"], "blockAddress")
     transaction = _id(members["transactionId"], "transactionId")
-    timestamp_us = _microseconds(members["blockTimestamp"], "blockTimestamp")
+    timestamp_us = microseconds(members["blockTimestamp"], "blockTimestamp")
     entries = members["entriesHashList"]
     if not isinstance(entries, list):
         raise Malformed("entriesHashList is no list")
@@ -159,13 +167,52 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
     _expect("entriesHash", root(entries), entries_hash)
     block_hash = dot(entries_hash, previous)
     _expect("blockHash", block_hash, members["blockHash"])
+    block = Block(
+        strand, sequence_no, transaction, timestamp_us, timestamp_us, block_hash, previous, [], [], []
+    )
+    if NATIVE in members:
+        return _check_native(block, members, redactions)
+    return _check_transaction(block, members, redactions, is_json=is_json)
 
+
+def _check_native(block: Block, members: dict[str, Any], redactions: Redactions) -> Block:
+    """Add the revisions and tables of a block that was written through Stele's API."""
+    _members(members, "the block", _REQUIRED | {NATIVE}, _REQUIRED)
+    native = NativeBlock.of(members[NATIVE])
+    header, tables = native.check(members["entriesHash"])
+    tx = bytes.fromhex(header.tx)
+    if (id_text(tx), header.at_us // 1000 * 1000) != (block.transaction, block.timestamp_us):
+        raise Mismatch(f"transactionId or blockTimestamp is not that of {NATIVE}.header")
+    for index, each in enumerate(native.documents):
+        leaf = decode_leaf(each.leaf)
+        kind: Literal["data", "deletion", "redacted"] = "data"
+        if leaf.op == "delete":
+            kind = "deletion"
+        elif not each.json or (block.sequence_no, "", index) in redactions:
+            kind = "redacted"
+            block.doubts.append(Doubt(OMITTED if each.json else HASH_ONLY, leaf.key))
+        block.revisions.append(Revision(kind, leaf.key, leaf.version, leaf.table_name, each.table_id))
+    block.doubts.extend([Doubt(ATTACHED)] * (len(native.revisions) - len(block.revisions) - len(tables)))
+    if any(each.is_creation for each in tables):
+        tx = following_id(
+            b"block" + tx
+        )  # The import needs the id for the transaction that creates the table.
+    return msgspec.structs.replace(block, transaction=id_text(tx), tables=tables)
+
+
+def _check_transaction(
+    block: Block, members: dict[str, Any], redactions: Redactions, *, is_json: bool
+) -> Block:
+    """Add the revisions and statements of a block in QLDB's own format."""
+    entries, timestamp_us = members["entriesHashList"], block.timestamp_us
     information = members.get("transactionInfo")
     for name in ("transactionInfo", "redactionInfo"):
         if members.get(name) is not None and ion_hash(members[name]) not in entries:
             raise Mismatch(f"{name}: its hash is not in entriesHashList")
     statements = _statements(information)
-    found = _Transaction(members, sequence_no, statements, redactions, is_json, [], [], [], [])
+    found = _Transaction(
+        members, block.sequence_no, statements, redactions, is_json, block.revisions, [], [], block.doubts
+    )
     revisions, doubts = found.revisions, found.doubts
     if members.get("revisions") is not None:
         if not isinstance(members["revisions"], list):
@@ -181,14 +228,20 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
     documents = _get(information, "documents")
     if documents is not None and not isinstance(documents, dict | IonPyDict):
         raise Malformed("transactionInfo.documents is no struct")
-    if information is None or (documents and _lacks(documents, revisions, members)):
+    if information is None:
+        doubts.append(Doubt(SYSTEM))
+    elif documents and _lacks(documents, revisions, members):
         doubts.append(Doubt(LOST))
+    if TABLES in members:
+        _assign_tables(found)
+    # Stele writes no redactionInfo. Its blocks have no entry that could be the hash of one.
+    may_lack = members.get("redactionInfo") is None and len(entries) > 1 + bool(revisions)
     definitions = []
     for text, _ in statements:
         word = first_word(text)
         if word in DEFINING:
             definitions.append(text)
-        elif word == "EXEC" and members.get("redactionInfo") is None and "redact_revision" in text.lower():
+        elif word == "EXEC" and may_lack and "redact_revision" in text.lower():
             doubts.append(Doubt(UNREDACTED))
     if found.unconfirmed_us:
         _check_times(found)
@@ -199,19 +252,24 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
     at_us = max(times_us, default=timestamp_us)
     if timestamp_us < at_us:
         doubts.append(Doubt(TIMESTAMP))
-    return Block(
-        strand,
-        sequence_no,
-        transaction,
-        timestamp_us,
-        at_us,
-        block_hash,
-        previous,
-        revisions,
-        doubts,
-        definitions,
-        any(_literal(text) and first_word(text) not in {*DEFINING, "EXEC"} for text, _ in statements),
-    )
+    literals = any(_literal(text) and first_word(text) not in {*DEFINING, "EXEC"} for text, _ in statements)
+    return msgspec.structs.replace(block, at_us=at_us, definitions=definitions, has_literals=literals)
+
+
+def _assign_tables(found: _Transaction) -> None:
+    """Set the tables of revisions whose key occurs again: transactionInfo names only the last one's."""
+    last = {each.document: index for index, each in enumerate(found.revisions)}
+    try:
+        tables = msgspec.convert(found.block[TABLES], list[tuple[str, str]])
+        pairs = list(zip(found.revisions, tables, strict=True))
+    except (msgspec.ValidationError, ValueError) as error:
+        raise Malformed(f"{TABLES} does not name one table for each revision") from error
+    for index, (each, (table, table_id)) in enumerate(pairs):
+        if index != last[each.document]:
+            found.revisions[index] = msgspec.structs.replace(
+                each, table=table, table_id=_id(table_id, TABLES)
+            )
+            found.doubts.append(Doubt(SAME_KEY, each.document))
 
 
 def _lacks(documents: Iterable[str], revisions: list[Revision], block: IonValue) -> bool:
@@ -241,7 +299,7 @@ def _check_revision(value: IonValue, what: str, found: _Transaction) -> bytes:
     version = metadata["version"]
     if type(version) is not int or version < 0:
         raise Malformed(f"{what}.metadata.version is {version!r}")
-    document = _id(metadata["id"], f"{what}.metadata.id")
+    document = _key(metadata["id"], f"{what}.metadata.id")
     own, data = ion_hash(members["metadata"]), members.get("data")
     kind: Literal["data", "deletion", "redacted"] = "data"
     doubt = None
@@ -267,10 +325,10 @@ def _check_revision(value: IonValue, what: str, found: _Transaction) -> bytes:
     elif _is_deleted(found, document):
         kind, doubt, is_confirmed = "deletion", DELETION, False
     else:
-        kind, doubt, is_confirmed = "redacted", CUT, False
+        kind, doubt, is_confirmed = "redacted", HASH_ONLY if ERASED in members else CUT, False
     if doubt is not None:
         found.doubts.append(Doubt(doubt, document))
-    at_us = _microseconds(metadata["txTime"], f"{what}.metadata.txTime")
+    at_us = microseconds(metadata["txTime"], f"{what}.metadata.txTime")
     if is_confirmed:
         found.times_us.append(at_us)
     else:
@@ -321,12 +379,12 @@ def _statements(information: IonValue) -> list[tuple[str, int]]:
     """The transaction's statements with their start times, in microseconds since the epoch."""
     what = "transactionInfo.statements.startTime"
     return [
-        (str(_get(each, "statement")), _microseconds(_get(each, "startTime"), what))
+        (str(_get(each, "statement")), microseconds(_get(each, "startTime"), what))
         for each in _list(information, "statements")
     ]
 
 
-def _microseconds(value: IonValue, what: str) -> int:
+def microseconds(value: IonValue, what: str) -> int:
     if not isinstance(value, Timestamp):
         raise Malformed(f"{what} is no timestamp")
     at = value if value.tzinfo is not None else value.replace(tzinfo=UTC)
@@ -375,6 +433,13 @@ def _id(value: IonValue, what: str) -> str:
     if not is_id(value):
         raise Malformed(f"{what} is no id of 22 letters and digits")
     return str(value)
+
+
+def _key(value: IonValue, what: str) -> str:
+    """A document's id. Drivers can change documents of Stele's API, which have any key."""
+    if type(value) is not str or not value:
+        raise Malformed(f"{what} is no string")
+    return value
 
 
 def _hash(value: IonValue, what: str) -> bytes:

@@ -15,6 +15,7 @@ from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
 from stele.query.syntax.tree import Define, Name
 from stele.query.values.model import Literals, Value
+from stele.rules.table import TableEntry
 
 _SHOWN_LENGTH_MAX = 200
 
@@ -34,6 +35,9 @@ class Definitions:
 
         self._dropped_ids: dict[str, str | None] = {}
         """By name: that id when the last table with the name was dropped."""
+
+        self._dropped_before: dict[str, str | None] = {}
+        """By name: the entry of `_dropped_ids` that the last drop has replaced."""
 
         self._notes: list[str] = []
         self._unclear: set[str] = set()
@@ -94,6 +98,28 @@ class Definitions:
             # A table that was empty when it was dropped has documents only after it was restored.
             self.tables.setdefault(name, self.dropped.pop(name, []))
 
+    def set_table(self, entry: TableEntry) -> None:
+        """Apply a revision of Stele's catalogue."""
+        name = entry.name
+        if entry.system:
+            return
+        if entry.state == "active":
+            if self.dropped.pop(name, None) is not None and not entry.is_creation:
+                self._dropped_ids[name] = self._dropped_before.get(name)
+            self.tables[name] = [
+                CreateIndex(name, each.name, each.fields, each.unique) for each in entry.indexes
+            ]
+        elif name in self.tables:
+            self._drop(name)
+        note = f"the declaration and the rules of table {name} were not carried over"
+        if (entry.declaration or entry.retention or entry.is_protected) and note not in self._notes:
+            self._notes.append(note)
+
+    def _drop(self, table: str) -> None:
+        self.dropped[table] = self.tables.pop(table, [])
+        self._dropped_before[table] = self._dropped_ids.get(table)
+        self._dropped_ids[table] = self._newest.get(table)
+
     def apply(self, statement: str) -> None:
         """Apply a committed statement."""
         try:
@@ -111,8 +137,7 @@ class Definitions:
                 if tags:
                     self._notes.append(f"the tags of table {name} were not carried over: {tags}")
             case DropTable():
-                self.dropped[table] = self.tables.pop(table, [])
-                self._dropped_ids[table] = self._newest.get(table)
+                self._drop(table)
             case UndropTable(table_id=table_id):
                 self._restored_ids.add(table_id)
                 restored = self._names.get(table_id)

@@ -10,6 +10,7 @@ from stele.qldb.export.block import Block
 from stele.qldb.export.cutting import Outline
 from stele.qldb.ion import IonValue, write_text
 from stele.qldb.ion_hash import ion_hash
+from stele.qldb.native import NATIVE, NativeBlock
 from stele.qldb.original import REDACTED
 from stele.qldb.outline import previous_block_hash
 from stele.qldb.tree import dot
@@ -41,6 +42,8 @@ def import_line(block: Block, value: IonValue, outline: Outline | None) -> bytes
     `value` is its Ion value, and `outline` its original text, if available. Documents are separate from the
     outline, so that they can be erased. Raises InvalidIon for one without a JSON form.
     """
+    if block.tables is not None:
+        return _native_line(block, value)
     revisions = []
     documents = 0
     if block.revisions:
@@ -59,6 +62,21 @@ def import_line(block: Block, value: IonValue, outline: Outline | None) -> bytes
     text = None if outline is None or outline.documents != documents else outline.text
     if text is None or previous_block_hash(text) is None:  # Text with white space, which a tool has added.
         text = _outline(value)
+    return _encode(_Line(block.transaction, block.at_us, text, revisions))
+
+
+def _native_line(block: Block, value: IonValue) -> bytes:
+    members = dict(value.items())
+    native = NativeBlock.of(members.pop(NATIVE))
+    revisions = []
+    for each, revision in zip(native.documents, block.revisions, strict=True):
+        if revision.kind == "data":
+            data, each.json = Raw(each.json.encode()), ""
+        else:
+            data = _DELETED if revision.kind == "deletion" else _REDACTED
+            each.set_content(b"")
+        revisions.append(_Revision(revision.document, revision.table, revision.table_id, data))
+    text = write_text({**members, NATIVE: native.ion()})
     return _encode(_Line(block.transaction, block.at_us, text, revisions))
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from stele.qldb.export.block import CLOCKS_US, CUT, TIME, Block, Revision
+from stele.qldb.export.block import CLOCKS_US, CUT, SYSTEM, TIME, Block, Revision
 from stele.qldb.export.definitions import Definitions
 from stele.qldb.export.digests import KeptDigest
 from stele.qldb.export.limits import DOCUMENTS_COUNTED_MAX, NOTES_SHOWN_MAX
@@ -59,6 +59,12 @@ class Journal:
         self.revisions = 0
         self.blocks_with_literals = 0
         self._partial = partial
+        self._is_of_stele = False
+        """Whether Stele has written the blocks from here on. Its keys repeat, also after a deletion."""
+
+        self._table_ids: dict[str, str] = {}
+        """By name, of the tables that Stele's blocks have written to."""
+
         self._versions: dict[str, int] = {}
         """The newest version of each document, or _DELETED."""
 
@@ -88,8 +94,12 @@ class Journal:
             raise BrokenChain("blockAddress.sequenceNo", expected=self.next, found=block.sequence_no)
         if self._previous is not None and block.previous_hash != self._previous:
             raise BrokenChain("previousBlockHash", expected=self._previous, found=block.previous_hash)
-        for revision in block.revisions:
-            self._check_version(revision, block.sequence_no)
+        self._is_of_stele |= block.tables is not None
+        if self._is_of_stele:
+            self._check_of_stele(block)
+        else:
+            for revision in block.revisions:
+                self._check_version(revision, block.sequence_no)
         self._previous = block.hash
         self.next += 1
         self.revisions += len(block.revisions)
@@ -123,6 +133,18 @@ class Journal:
                 for what, count in self._counts.items()
             ],
         )
+
+    def _check_of_stele(self, block: Block) -> None:
+        """Check what the hashes of a block that Stele wrote leave open. Raises VerificationError."""
+        if not self._partial and any(each.what == SYSTEM for each in block.doubts):
+            raise Incomplete("its transaction is missing; to import the block without it, add --partial")
+        for entry in block.tables or ():
+            if entry.is_creation:
+                self._table_ids.pop(entry.name, None)
+        for each in block.revisions:  # Another id would replace the table.
+            known = self._table_ids.setdefault(each.table, each.table_id)
+            if known != each.table_id:
+                raise Mismatch(f"the tableId of {each.table}", expected=known, found=each.table_id)
 
     def _check_version(self, revision: Revision, place: int) -> None:
         """Compare a revision with the document's last one. Raises VerificationError.
@@ -164,7 +186,10 @@ class Journal:
         for revision in block.revisions:
             self.definitions.note_table(revision.table_id, revision.table)
         self.blocks_with_literals += block.has_literals
-        for statement in block.definitions:
+        for entry in block.tables or ():
+            self.definitions.set_table(entry)
+        # Stele's statements repeat what its catalogue says, and include those that failed.
+        for statement in () if self._is_of_stele else block.definitions:
             self.definitions.apply(statement)
         for what, document in block.doubts:
             self._note(what, block.sequence_no, document)

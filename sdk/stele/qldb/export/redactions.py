@@ -15,16 +15,20 @@ from amazon.ion.simple_types import IonPyDict
 from stele.qldb.export.cutting import Piece, cut
 from stele.qldb.ion import IonValue, read_plain_stream
 from stele.qldb.ion_guard import VERSION_MARKER
+from stele.qldb.native import ERASED, NATIVE
 
 Address = tuple[int, str, int]
-"""Of a revision: the sequenceNo of its block, the document's id, the version."""
+"""Of a revision: the sequenceNo of its block, the document's id, the version.
+
+In a native block, where keys may repeat: the sequenceNo, "", and its index among the documents.
+"""
 
 Redactions = Mapping[Address, bool]
 """Redacted revisions; true if a block of the export redacts it, false if only its copies lack the content."""
 
 NONE: Redactions = {}
 
-_MARKS = b"redactionInfo", b"dataHash"
+_MARKS = b"redactionInfo", b"dataHash", ERASED.encode()
 _OVERLAP_SIZE_BYTES = max(map(len, _MARKS)) - 1
 
 
@@ -81,8 +85,12 @@ def redacted_by(block: IonValue) -> Iterator[Address]:
 
 def _redacted_in(block: IonValue) -> Iterator[Address]:
     number = _get(_get(block, "blockAddress"), "sequenceNo")
+    documents = [each for each in _list(_get(block, NATIVE), "revisions") if _get(each, "tableId")]
+    for index, each in enumerate(documents):
+        if _get(each, "dataHash") and type(number) is int:
+            yield number, "", index
     for each in _list(block, "revisions"):
-        if _get(each, "dataHash") is not None:
+        if _get(each, "dataHash") is not None or _get(each, ERASED):
             metadata = _get(each, "metadata")
             found = number, _get(metadata, "id"), _get(metadata, "version")
             if _is_address(found):

@@ -25,6 +25,7 @@ from stele.query.syntax.tree import (
     Star,
     column_names,
 )
+from stele.query.values.ion_types import ION, of_fields
 from stele.query.values.model import MISSING, Exact, Fields, Value, object_of, plain
 
 
@@ -132,6 +133,10 @@ def _merged(parts: Iterable[dict[str, Value]], keys: Container[str]) -> dict[str
     """
     merged: dict[str, Value] = {}
     for part in parts:
+        if ION in part and ION in merged:
+            types = of_fields(merged) | of_fields(part)
+            del merged[ION]
+            part = {**part, ION: types}
         for name in sorted(merged.keys() & part.keys()):
             if name not in keys:
                 raise EvaluationFailed(

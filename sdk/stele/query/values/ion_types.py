@@ -87,6 +87,12 @@ def _parsed(text: str) -> tuple[IonNumber | None, str]:
     return _TYPES[kind](found), kind
 
 
+def of_fields(document: dict[str, Value]) -> dict[str, Entry]:
+    """The entries for the fields that a document has; none if `$ion` is the text of the whole document."""
+    entries = document[ION] if type(document[ION]) is dict else {}
+    return {name: each for name, each in entries.items() if name in document}
+
+
 def is_decimal(entry: Entry) -> bool:
     """Whether an entry is that of a decimal."""
     return type(entry) is str and "decimal" in (entry, _parsed(entry)[1])
