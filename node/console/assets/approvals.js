@@ -2,14 +2,14 @@
 //
 // The signed statement is built from what the page shows. If the request differs from it, nothing is signed.
 
-import { Wrong, canonical, fromBase64, hexOf, joined, sha256 } from "./encoding.js";
-import { PASSKEY, isOfPasskey } from "./signatures.js";
+import { Wrong } from "./shown.js";
+import {
+  PASSKEY, POINT_SIZE_BYTES, canonical, commitmentOf, concat, fromBase64, makeKey, sha256, startsWith, toBase64, utf8, verifiesEs256,
+} from "./verify.js";
 
-const encoder = new TextEncoder();
-const POINT_SIZE_BYTES = 65;
 const ES256 = -7;
 
-const base64 = (bytes) => btoa(String.fromCharCode(...new Uint8Array(bytes)));
+const base64 = (bytes) => toBase64(new Uint8Array(bytes));
 
 // Explains errors of the browser, which are terse.
 function whyNot(error) {
@@ -21,7 +21,7 @@ function whyNot(error) {
 }
 
 async function siteHash() {
-  return sha256(encoder.encode(location.hostname));
+  return sha256(utf8(location.hostname));
 }
 
 // --- a new passkey ------------------------------------------------------------------------------
@@ -38,9 +38,8 @@ async function create(name) {
     },
   });
   const point = new Uint8Array(made.response.getPublicKey()).slice(-POINT_SIZE_BYTES);
-  const material = joined(PASSKEY, await siteHash(), point);
-  const id = (await sha256(encoder.encode(`${name}\n`), material)).slice(0, 4);
-  return `${name}+${hexOf(id)}+${base64(material)}`;
+  const material = concat(PASSKEY, await siteHash(), point);
+  return (await makeKey(name, material[0], material.subarray(1))).text;
 }
 
 function offerPasskey() {
@@ -80,9 +79,7 @@ async function shownStatement(place) {
   // A longer salt could contain a document that the page does not show.
   if (!/^[0-9a-f]{64}$/.test(salt)) throw new Wrong("the salt is not 32 bytes");
   if ((op === "put") !== (data !== undefined)) throw new Wrong("the page does not show the request's content");
-  const salted = Uint8Array.from(salt.match(/../g), (pair) => parseInt(pair, 16));
-  const bytes = data === undefined ? new Uint8Array() : encoder.encode(canonical(data));
-  const commitment = hexOf(await sha256(salted, bytes));
+  const commitment = await commitmentOf(salt, data);
   return { ...common, commitment, key: text("key"), version: Number(text("version")) };
 }
 
@@ -102,9 +99,9 @@ function refusedStatement(place, reason) {
 
 async function sign(place, statement) {
   const { response } = await navigator.credentials.get({
-    publicKey: { challenge: await sha256(encoder.encode(statement)), userVerification: "required" },
+    publicKey: { challenge: await sha256(utf8(statement)), userVerification: "required" },
   });
-  const signed = joined(new Uint8Array(response.authenticatorData), await sha256(new Uint8Array(response.clientDataJSON)));
+  const signed = concat(new Uint8Array(response.authenticatorData), await sha256(new Uint8Array(response.clientDataJSON)));
   const key = await keyOf(place, new Uint8Array(response.signature), signed);
   return {
     key,
@@ -116,11 +113,11 @@ async function sign(place, statement) {
 
 // Finds the approver's key that made a signature, because the browser does not name it.
 async function keyOf(place, signature, signed) {
-  const ours = joined(PASSKEY, await siteHash());
+  const ours = concat(PASSKEY, await siteHash());
   for (const { dataset } of place.querySelectorAll("[data-approver]")) {
-    const material = fromBase64(dataset.approver.split("+").slice(2).join("+"), "an approver's key");
-    if (!ours.every((byte, index) => byte === material[index])) continue;
-    if (await isOfPasskey(material, signature, signed)) return dataset.approver;
+    const material = fromBase64(dataset.approver.split("+").slice(2).join("+"));
+    if (!startsWith(material, ours)) continue;
+    if (await verifiesEs256(material.subarray(-POINT_SIZE_BYTES), signature, signed)) return dataset.approver;
   }
   throw new Error("This passkey is not among the approvers.");
 }

@@ -1,10 +1,11 @@
 // The script of all pages: verifies what they show, refreshes figures, and handles keyboard shortcuts.
 
-import { acceptor, demandOf, forgetAll, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
-import { Wrong, canonical, laidOut } from "./encoding.js";
+import { Checker } from "./checker.js";
 import { compareHistory, showsTime } from "./history.js";
-import { blockReceipt, documentReceipt, historyReceipt, offer } from "./receipts.js";
-import { Verifier } from "./verify.js";
+import { offer } from "./receipts.js";
+import { Wrong, jsonOf, laidOut } from "./shown.js";
+import { forgetAll, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
+import { NewerFormat, isRefusal } from "./verify.js";
 
 const CHECKS_AT_ONCE = 4;
 
@@ -33,8 +34,10 @@ async function check(badge, verify) {
     await verify((text) => lines.push({ text, holds: true }));
     showBadge(badge, "proved", lines);
   } catch (error) {
-    lines.push({ text: error.message, holds: false });
-    showBadge(badge, error instanceof Wrong ? "wrong" : error instanceof Stale ? "stale" : "unknown", lines);
+    // The console comes with the node, so that is the client to upgrade.
+    const text = error instanceof NewerFormat ? error.message.replace("the client", "this node") : error.message;
+    lines.push({ text, holds: false });
+    showBadge(badge, isRefusal(error) ? "wrong" : error instanceof Stale ? "stale" : "unknown", lines);
   }
 }
 
@@ -81,52 +84,50 @@ function shows(element, value) {
   const { textContent: text, dateTime } = element;
   const { content } = element.dataset;
   if (content === "none") return value === undefined;
-  if (content === "whole") return text === canonical(value) || text === laidOut(value);
-  if (content === "beginning") return text !== "" && canonical(value).startsWith(text);
+  if (content === "whole") return text === jsonOf(value) || text === laidOut(value);
+  if (content === "beginning") return text !== "" && jsonOf(value).startsWith(text);
   if (dateTime === undefined) return text === String(value);
   return showsTime(element, value);
 }
 
-async function checkDocument(badge, { verifier, cosigners }, told) {
+async function checkDocument(badge, { checker, cosigners }, told) {
   const { table, key, proof } = badge.dataset;
   const version = badge.dataset.pinned === undefined ? undefined : Number(badge.dataset.version);
   const query = new URLSearchParams({ cosigners, ...(version === undefined ? {} : { version }) });
   const answer = await ask(`${proof}?${query}`);
-  const found = await verifier.document({ proof: answer.proof, data: answer.data, table, key, version }, told);
+  const { found, receipt } = await checker.document({ proof: answer.proof, data: answer.data, table, key, version }, told);
   compare(badge, found, answer.data);
-  if (version === undefined || found.state !== "missing") {
-    offer(badge, () => documentReceipt(verifier.ledgerId, answer, { table, key, version }, found.state));
-  }
+  if (version === undefined || found.state !== "missing") offer(badge, receipt);
 }
 
-async function checkHistory(badge, { verifier, cosigners }, told) {
+async function checkHistory(badge, { checker, cosigners }, told) {
   const { table, key, proof, readSeq } = badge.dataset;
   const after = new URLSearchParams(location.search).get("after");
   const answer = await ask(`${proof}?${new URLSearchParams({ cosigners, ...(after === null ? {} : { after }) })}`);
-  const facts = await verifier.history({ ...answer, table, key, before: after === null ? undefined : parseInt(after) }, told);
+  const { facts } = await checker.history({ ...answer, table, key, before: after === null ? undefined : parseInt(after) }, told);
   const blocks = [...facts.flatMap((each) => [each.seq, each.erasedBy]), ...answer.revisions.map((each) => each.context_erased)];
   if (blocks.some((seq) => seq > Number(readSeq))) throw new Stale("The history has changed since this page was made: load it again.");
   compareHistory(badge.closest("section"), facts, told);
   offer(badge, async () => {
     const whole = await ask(`${proof}?${new URLSearchParams({ cosigners, whole: true })}`);
-    const all = await verifier.history({ ...whole, table, key, before: undefined }, () => {});
-    if (all.at(-1).version > 0) throw new Error("The history is too large for one receipt: download those of single versions.");
-    return historyReceipt(verifier.ledgerId, whole, { table, key });
+    const all = await checker.history({ ...whole, table, key, before: undefined }, () => {});
+    if (all.facts.at(-1).version > 0) throw new Error("The history is too large for one receipt: download those of single versions.");
+    return all.receipt();
   });
 }
 
-async function checkBlock(badge, { verifier, cosigners }, told) {
+async function checkBlock(badge, { checker, cosigners }, told) {
   const block = await ask(`${badge.dataset.proof}?${new URLSearchParams({ cosigners })}`);
-  await verifier.block(block, told);
+  const { receipt } = await checker.block(block, told);
   if (block.header.seq !== Number(badge.dataset.block)) throw new Wrong("the node proves another block");
   checkFacts(badge, block);
-  offer(badge, () => blockReceipt(verifier.ledgerId, block));
+  offer(badge, receipt);
 }
 
-async function checkJournal(badge, { verifier, cosigners }, told) {
+async function checkJournal(badge, { checker, cosigners }, told) {
   const answer = await fetch(`${badge.dataset.proof}?${new URLSearchParams({ cosigners })}`);
   if (!answer.ok) throw new Error(whyNone(await answer.json()));
-  await verifier.accept(await answer.text(), told);
+  await checker.accept(await answer.text(), told);
 }
 
 async function checkBadges() {
@@ -141,7 +142,7 @@ async function checkBadges() {
   let context;
   try {
     const policy = await trustedPolicy();
-    context = { verifier: new Verifier(id, acceptor({ name, id, path, policy })), cosigners: demandOf(policy) };
+    context = { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners() };
   } catch (error) {
     badges.forEach((badge) => showBadge(badge, "unknown", [{ text: error.message, holds: false }]));
     return;

@@ -2,7 +2,7 @@
 //
 // The node's differences are computed again here, by the rules and limits of contents.py and history.py.
 
-import { Wrong, canonical } from "./encoding.js";
+import { Wrong, jsonOf } from "./shown.js";
 
 const COMPARED_SIZE_BYTES_MAX = 64 << 10;
 const CHANGES_MAX = 100;
@@ -40,8 +40,8 @@ function compareRevision(item, fact, previous) {
   check("version", part("version")?.textContent === `Version ${fact.version}`);
   check("block", part("block")?.textContent === `block ${fact.seq}`);
   check("time", showsTime(item.querySelector("time") ?? {}, fact.at));
-  check("context", part("context")?.textContent === canonical(fact.context));
-  check("change", part("change") !== null && canonical(shownChange(part("change"))) === canonical(changeOf(fact, previous)));
+  check("context", part("context")?.textContent === jsonOf(fact.context));
+  check("change", part("change") !== null && jsonOf(shownChange(part("change"))) === jsonOf(changeOf(fact, previous)));
   if (fact.principal === undefined) part("principal").classList.add("unproved");
   else check("principal", part("principal")?.textContent === fact.principal);
 }
@@ -58,7 +58,7 @@ function changeOf(fact, previous) {
   if (fact.state === "deleted") return ["Deleted."];
   if (fact.state === "erased") return [`Its content was erased in block ${fact.erasedBy}.`];
   if (fact.version === 0) return ["Created."];
-  const isCompared = (data) => data !== undefined && encoder.encode(canonical(data)).length <= COMPARED_SIZE_BYTES_MAX;
+  const isCompared = (data) => data !== undefined && encoder.encode(jsonOf(data)).length <= COMPARED_SIZE_BYTES_MAX;
   if (!isCompared(fact.data) || !isCompared(previous?.data)) return ["New content."];
   const rows = [];
   let left = CHARACTERS_MAX;
@@ -79,7 +79,7 @@ function cut(text) {
 
 // Yields a path with the JSON before and after; undefined for a missing value.
 function* differences(place, before, after) {
-  const texts = [canonical(before), canonical(after)];
+  const texts = [jsonOf(before), jsonOf(after)];
   if (texts[0] === texts[1]) return;
   const kinds = texts.map((text) => text?.[0]).join("");
   if (kinds === "{{") {
@@ -90,8 +90,8 @@ function* differences(place, before, after) {
   } else if (kinds === "[[") {
     const shortest = Math.min(before.length, after.length);
     let [head, tail] = [0, 0];
-    while (head < shortest && canonical(before[head]) === canonical(after[head])) head++;
-    while (tail < shortest - head && canonical(before.at(-1 - tail)) === canonical(after.at(-1 - tail))) tail++;
+    while (head < shortest && jsonOf(before[head]) === jsonOf(after[head])) head++;
+    while (tail < shortest - head && jsonOf(before.at(-1 - tail)) === jsonOf(after.at(-1 - tail))) tail++;
     const [old, now] = [before, after].map((list) => list.slice(head, list.length - tail));
     for (let index = 0; index < Math.max(old.length, now.length); index++) {
       yield* differences(`${place}[${head + index}]`, old[index], now[index]);

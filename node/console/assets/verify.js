@@ -1,538 +1,1693 @@
-// The verifier of the console: checks proofs in the browser, as stele.verify does in Python.
-//
-// It trusts only the keys of a policy (trust.js), not the node. docs/reference/formats.md has the formats.
+// @generated from sdk/typescript/src by `npm run console`. Do not edit.
 
-import { Wrong, canonical, fromBase64, hexOf, joined, sha256 } from "./encoding.js";
-import { checkApproved, checkSignatures } from "./signatures.js";
+// src/format/errors.ts
+var FormatError = class extends Error {
+  name = "FormatError";
+};
 
-const encoder = new TextEncoder();
-const ED25519 = 1;
-const COSIGNATURE = 4;
-const ROW_SIZE_BYTES = 80;
-const BUCKET_ROWS_MAX = 12;
-const CATALOGUE = "$tables@0";
-const CONTEXTS = "_stele_contexts";
-
-// --- bytes --------------------------------------------------------------------------------------
-
-function hashesOf(text, what) {
-  const bytes = fromBase64(text, what);
-  if (bytes.length % 32) throw new Wrong(`${what} is not made of whole hashes`);
-  return Array.from({ length: bytes.length / 32 }, (_, index) => bytes.subarray(32 * index, 32 * index + 32));
+// src/format/bytes.ts
+var HASH_SIZE_BYTES = 32;
+var encoder = new TextEncoder();
+function wellFormed(text2) {
+  if (/\p{Surrogate}/u.test(text2)) throw new FormatError("text has a lone surrogate");
+  return text2;
 }
-
-function isSame(one, other) {
-  return one.length === other.length && one.every((byte, index) => byte === other[index]);
+function utf8(text2) {
+  return encoder.encode(wellFormed(text2));
 }
-
-function bigEndian(value, size_bytes) {
-  const bytes = new Uint8Array(size_bytes);
-  let left = BigInt(value);
-  for (let index = size_bytes - 1; index >= 0; index--) {
-    bytes[index] = Number(left & 255n);
-    left >>= 8n;
+function concat(...parts) {
+  const whole = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
   }
-  return bytes;
+  return whole;
 }
-
-function numberOf(bytes) {
-  return Number(bytes.reduce((value, byte) => (value << 8n) | BigInt(byte), 0n));
+function split(bytes, sizeBytes) {
+  if (bytes.length % sizeBytes)
+    throw new FormatError(`${bytes.length} bytes are no multiple of ${sizeBytes}`);
+  return Array.from(
+    { length: bytes.length / sizeBytes },
+    (_, index) => bytes.subarray(index * sizeBytes, (index + 1) * sizeBytes)
+  );
 }
-
-// --- forms --------------------------------------------------------------------------------------
-
-// Refuses unknown members, because they would not be compared.
-function checkMembers(value, what, needed, allowed = []) {
-  if (value === null || typeof value !== "object" || Array.isArray(value)) throw new Wrong(`${what} is no object`);
-  const missing = needed.find((name) => !(name in value));
-  if (missing !== undefined) throw new Wrong(`${what} lacks ${missing}`);
-  const unknown = Object.keys(value).find((name) => !needed.includes(name) && !allowed.includes(name));
-  if (unknown !== undefined) throw new Wrong(`${what} has an unknown member, ${unknown}`);
+function startsWith(bytes, start) {
+  return start.every((byte, index) => byte === bytes[index]);
 }
-
-// As checkMembers, for a record whose hash is proved: a member that is unknown then is a newer version's.
-function checkRecord(record, what, needed, allowed) {
-  if (Object.keys(record).some((name) => !KNOWN.includes(name)) || record.format > 1) {
-    throw new Error(`Upgrade this node: a newer version of Stele wrote ${what}, and nothing was verified`);
+function equal(one, other) {
+  return one.length === other.length && startsWith(one, other);
+}
+function toBigInt(bytes) {
+  return BigInt(`0x0${toHex(bytes)}`);
+}
+async function sha256(...parts) {
+  return new Uint8Array(await crypto.subtle.digest("SHA-256", concat(...parts)));
+}
+function toHex(bytes) {
+  return bytes.reduce((text2, byte) => text2 + byte.toString(16).padStart(2, "0"), "");
+}
+function fromHex(text2, sizeBytes = HASH_SIZE_BYTES) {
+  if (text2.length !== 2 * sizeBytes || /[^0-9a-f]/.test(text2)) {
+    throw new FormatError(`expected ${sizeBytes} bytes in lowercase hex`);
   }
-  checkMembers(record, what, needed, allowed);
+  return new Uint8Array(sizeBytes).map((_, at) => Number.parseInt(text2.slice(2 * at, 2 * at + 2), 16));
+}
+function toBase64(bytes) {
+  return btoa(bytes.reduce((text2, byte) => text2 + String.fromCharCode(byte), ""));
+}
+function fromBase64(text2) {
+  if (text2.length % 4 || /[^A-Za-z0-9+/]/.test(text2.replace(/(?:[AQgw]=|[AEIMQUYcgkosw048])=$/, ""))) {
+    throw new FormatError("expected canonical base64 with padding");
+  }
+  const decoded2 = atob(text2);
+  return new Uint8Array(decoded2.length).map((_, at) => decoded2.charCodeAt(at));
 }
 
-function checkCount(value, what) {
-  if (!Number.isSafeInteger(value) || value < 0) throw new Wrong(`${what} is no whole number`);
+// src/format/json.ts
+var DOCUMENT_DEPTH_MAX = 64;
+var TEXT_DEPTH_MAX = 256;
+var EXPONENT_FROM = 1e21;
+var decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+function isObject(value) {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
-
-function expect(what, wanted, found) {
-  if (wanted !== found) throw new Wrong(`${what}: expected ${wanted}, found ${found}`);
+function parseJson(input) {
+  let text2;
+  let value;
+  try {
+    text2 = typeof input === "string" ? input : decoder.decode(input);
+    value = JSON.parse(text2);
+  } catch (cause) {
+    throw new FormatError("the text is not JSON in UTF-8", { cause });
+  }
+  checkTokens(text2);
+  return value;
 }
-
-const HEADER = ["at", "format", "info", "kind", "ledger", "prev", "revision_count", "revision_root", "seq", "tx"];
-const GENESIS = ["codec", "hash_profile", "name"];
-const SEAL = ["state_root", "corrections"];
-const LEAF = ["commitment", "key", "op", "prev_seq", "table", "version"];
-const KNOWN = [...HEADER, ...GENESIS, ...SEAL, ...LEAF, "signed"];
-
-function checkHeader(header, ledgerId, what) {
-  checkMembers(header, `the header of the ${what}`, HEADER, Object.keys(header ?? {}));
-  expect(`ledger of the ${what}`, ledgerId, header.ledger);
-  checkCount(header.seq, `the number of the ${what}`);
-  checkCount(header.revision_count, `the number of revisions of the ${what}`);
-}
-
-// --- Merkle trees -------------------------------------------------------------------------------
-
-const leafHash = (text) => sha256([0], encoder.encode(text));
-const innerHash = (left, right) => sha256([1], left, right);
-
-// RFC 9162, section 2.1.3.2: throws unless the path leads from the leaf to the root.
-export async function checkInclusion(leaf, index, size, path, root, what) {
-  if (!(index >= 0 && index < size)) throw new Wrong(`${what}: no place ${index} in a tree of ${size}`);
-  let node = BigInt(index);
-  let last = BigInt(size) - 1n;
-  let hash = leaf;
-  for (const sibling of path) {
-    if (last === 0n) throw new Wrong(`${what}: the Merkle path is too long`);
-    if (node & 1n || node === last) {
-      hash = await innerHash(sibling, hash);
-      while (!(node & 1n) && node) {
-        node >>= 1n;
-        last >>= 1n;
-      }
-    } else {
-      hash = await innerHash(hash, sibling);
+function checkTokens(text2) {
+  const tokens = /["{}[\]:]|\d[\d.eE+-]*/g;
+  const open = [];
+  let string = "";
+  for (let found = tokens.exec(text2); found; found = tokens.exec(text2)) {
+    const [token] = found;
+    if (token === '"') {
+      let end = tokens.lastIndex;
+      while (text2[end] !== '"') end += text2[end] === "\\" ? 2 : 1;
+      tokens.lastIndex = end + 1;
+      string = wellFormed(JSON.parse(text2.slice(found.index, end + 1)));
+    } else if (token === ":") {
+      if (open.at(-1)?.has(string))
+        throw new FormatError(`member ${JSON.stringify(string.slice(0, 64))} is repeated`);
+      open.at(-1)?.add(string);
+    } else if (token === "{" || token === "[") {
+      if (open.push(/* @__PURE__ */ new Set()) > TEXT_DEPTH_MAX)
+        throw new FormatError(`JSON is nested deeper than ${TEXT_DEPTH_MAX} levels`);
+    } else if (token === "}" || token === "]") {
+      open.pop();
+    } else if (significantDigits(token) !== significantDigits(String(Number(token)))) {
+      throw new FormatError(`the number ${token.slice(0, 64)} would be rounded`);
     }
-    node >>= 1n;
-    last >>= 1n;
   }
-  if (last !== 0n) throw new Wrong(`${what}: the Merkle path is too short`);
-  if (!isSame(hash, root)) throw new Wrong(`${what}: the Merkle path does not lead to the root`);
+}
+function significantDigits(number) {
+  return /[1-9](?:\d*[1-9])?/.exec(number.replace(/\.|e.*/gi, ""))?.[0];
+}
+function canonical(value) {
+  return write(value, 1);
+}
+function write(value, depth) {
+  if (value === null || typeof value === "boolean") return String(value);
+  if (typeof value === "string") return JSON.stringify(wellFormed(value));
+  if (typeof value === "number") {
+    const size = Math.abs(value);
+    if (size <= Number.MAX_SAFE_INTEGER || size >= EXPONENT_FROM && size < Infinity) return String(value);
+    throw new FormatError(`the number ${value} has no exact JSON form; send it as text`);
+  }
+  if (depth > DOCUMENT_DEPTH_MAX)
+    throw new FormatError(`JSON is nested deeper than ${DOCUMENT_DEPTH_MAX} levels`);
+  if (Array.isArray(value)) return `[${Array.from(value, (each) => write(each, depth + 1)).join(",")}]`;
+  if (!isObject(value)) throw new FormatError(`${Object.prototype.toString.call(value)} has no JSON form`);
+  const names = Object.keys(value).sort();
+  return `{${names.map((name) => `${write(name, depth)}:${write(value[name], depth + 1)}`).join(",")}}`;
 }
 
-// RFC 9162, section 2.1.4.2: throws unless the tree `to` begins with the tree `from`.
-export async function checkGrowth(from, to, path) {
-  if (from.size === to.size) {
-    if (!isSame(from.root, to.root)) throw new Wrong(`two roots were signed for ${from.size} blocks`);
+// src/verify/errors.ts
+var VerificationError = class extends Error {
+  constructor(code, message, options) {
+    super(message, options);
+    this.code = code;
+  }
+  code;
+  name = "VerificationError";
+};
+var NewerFormat = class extends VerificationError {
+  name = "NewerFormat";
+  constructor(what) {
+    super(
+      "client-outdated",
+      `upgrade the client: a newer version of Stele wrote this, and nothing was verified (${what})`
+    );
+  }
+};
+var Unsupported = class extends VerificationError {
+  name = "Unsupported";
+  constructor(message, options) {
+    super("unsupported", message, options);
+  }
+};
+function isRefusal(error) {
+  return error instanceof VerificationError && !(error instanceof NewerFormat || error instanceof Unsupported);
+}
+function ensure(holds, code, message) {
+  if (!holds) throw new VerificationError(code, message);
+}
+function expect(what, expected, found, code = "mismatch") {
+  if (expected !== found)
+    throw new VerificationError(code, `${what}: expected ${brief(expected)}, found ${brief(found)}`);
+}
+function brief(value) {
+  return JSON.stringify(String(value).slice(0, 200)).slice(1, -1);
+}
+function decoded(what, decode, code = "malformed") {
+  try {
+    return decode();
+  } catch (cause) {
+    throw cause instanceof FormatError ? new VerificationError(code, `${what}: ${cause.message}`, { cause }) : cause;
+  }
+}
+
+// src/verify/merkle.ts
+var inner = (left, right) => sha256([1], left, right);
+var half = (number) => Math.floor(number / 2);
+function* siblings(what, node, last, path2) {
+  for (const sibling of path2) {
+    ensure(last > 0, "invalid-proof", `${what}: the Merkle path is too long`);
+    while (node === last && node % 2 === 0) [node, last] = [half(node), half(last)];
+    yield [sibling, node % 2 === 1];
+    [node, last] = [half(node), half(last)];
+  }
+  ensure(last === 0, "invalid-proof", `${what}: the Merkle path is too short`);
+}
+async function checkInclusion(what, leaf, index, path2, tree) {
+  ensure(index < tree.size, "invalid-proof", `${what}: a tree of ${tree.size} has no leaf ${index}`);
+  let hash2 = leaf;
+  for (const [sibling, isLeft] of siblings(what, index, tree.size - 1, path2)) {
+    hash2 = await (isLeft ? inner(sibling, hash2) : inner(hash2, sibling));
+  }
+  ensure(toHex(hash2) === tree.root, "invalid-proof", `${what}: the Merkle path does not lead to the root`);
+}
+async function checkConsistency(older, newer, path2) {
+  const failure = `the journal of ${newer.size} blocks does not continue the one of ${older.size}`;
+  ensure(0 < older.size && older.size <= newer.size, "invalid-proof", failure);
+  if (older.size === newer.size) {
+    ensure(path2.length === 0 && older.root === newer.root, "invalid-proof", failure);
     return;
   }
-  if (from.size === 0) return;
-  const isComplete = (BigInt(from.size) & (BigInt(from.size) - 1n)) === 0n;
-  const hashes = isComplete ? [from.root, ...path] : path;
-  if (!path.length) throw new Wrong("growth: the path is empty");
-  let node = BigInt(from.size) - 1n;
-  let last = BigInt(to.size) - 1n;
-  while (node & 1n) {
-    node >>= 1n;
-    last >>= 1n;
+  let [node, last] = [older.size - 1, newer.size - 1];
+  while (node % 2) [node, last] = [half(node), half(last)];
+  const [first, ...rest] = node === 0 ? [fromHex(older.root), ...path2] : path2;
+  ensure(first, "invalid-proof", failure);
+  let [oldRoot, newRoot] = [first, first];
+  for (const [sibling, isLeft] of siblings("consistency", node, last, rest)) {
+    if (isLeft) oldRoot = await inner(sibling, oldRoot);
+    newRoot = await (isLeft ? inner(sibling, newRoot) : inner(newRoot, sibling));
   }
-  let [old, grown] = [hashes[0], hashes[0]];
-  for (const sibling of hashes.slice(1)) {
-    if (last === 0n) throw new Wrong("growth: the path is too long");
-    if (node & 1n || node === last) {
-      old = await innerHash(sibling, old);
-      grown = await innerHash(sibling, grown);
-      while (!(node & 1n) && node) {
-        node >>= 1n;
-        last >>= 1n;
-      }
-    } else {
-      grown = await innerHash(grown, sibling);
+  ensure(toHex(oldRoot) === older.root && toHex(newRoot) === newer.root, "invalid-proof", failure);
+}
+var TreeBuilder = class {
+  size = 0;
+  #levels = [];
+  async append(leaf) {
+    let [hash2, level] = [leaf, 0];
+    for (let left = this.#levels[0]; left; left = this.#levels[level]) {
+      hash2 = await inner(left, hash2);
+      this.#levels[level++] = void 0;
     }
-    node >>= 1n;
-    last >>= 1n;
+    this.#levels[level] = hash2;
+    this.size += 1;
   }
-  if (last !== 0n || !isSame(old, from.root) || !isSame(grown, to.root)) {
-    throw new Wrong(`the journal of ${to.size} blocks does not continue the one of ${from.size} seen before`);
+  async root() {
+    let hash2;
+    for (const left of this.#levels) if (left) hash2 = hash2 ? await inner(left, hash2) : left;
+    return toHex(hash2 ?? await sha256());
   }
-}
+};
 
-// --- signed checkpoints -------------------------------------------------------------------------
-
-// Parses "<name>+<8 hex digits>+<base64 of type and key>" (C2SP signed-note).
-export async function parseKey(text) {
-  const parts = /^([^\s+]+)\+([0-9a-f]{8})\+([A-Za-z0-9+/=]+)$/.exec(text);
-  if (!parts) throw new Wrong(`${text.slice(0, 80)} is no verifier key`);
-  const bytes = fromBase64(parts[3], `the key of ${parts[1]}`);
-  const key = { name: parts[1], type: bytes[0], bytes: bytes.subarray(1) };
-  key.id = await keyId(key.name, key);
-  expect(`id of the key ${key.name}`, key.id, parts[2]);
-  return key;
-}
-
-export async function keyId(name, key) {
-  return hexOf((await sha256(encoder.encode(`${name}\n`), [key.type], key.bytes)).subarray(0, 4));
-}
-
-function splitNote(note) {
-  const middle = note.lastIndexOf("\n\n");
-  if (middle < 0 || !note.endsWith("\n")) throw new Wrong("the checkpoint is no signed note");
-  const signatures = note.slice(middle + 2, -1).split("\n").map((line) => {
-    const parts = /^\u2014 ([^\s+]+) ([A-Za-z0-9+/=]+)$/.exec(line);
-    if (!parts) throw new Wrong("the checkpoint has a line that is no signature");
-    const bytes = fromBase64(parts[2], `the signature of ${parts[1]}`);
-    return { name: parts[1], id: hexOf(bytes.subarray(0, 4)), bytes: bytes.subarray(4) };
-  });
-  return { text: note.slice(0, middle + 1), signatures };
-}
-
-async function isSigned(key, signature, message) {
-  const imported = await crypto.subtle.importKey("raw", key.bytes, "Ed25519", false, ["verify"]);
-  return crypto.subtle.verify("Ed25519", imported, signature, message);
-}
-
-// Verifies a note against the policy; returns its checkpoint with the cosigners and their times.
-export async function openCheckpoint(note, policy, origins) {
-  const { text, signatures } = splitNote(note);
-  const [origin, size, root, ...rest] = text.split("\n");
-  if (!rest.length || !/^(0|[1-9][0-9]{0,15})$/.test(size)) throw new Wrong("the note is no checkpoint");
-  if (!origins.includes(origin)) throw new Wrong(`the checkpoint is of ${origin}, not of ${origins[0]}`);
-  const message = encoder.encode(text);
-  const signed = (name, id) => signatures.find((each) => each.name === name && each.id === id);
-
-  let log;
-  for (const key of policy.logs) {
-    // One key signs for all ledgers of a cluster, under the name of each.
-    const id = await keyId(origin, key);
-    const signature = signed(origin, id);
-    if (!signature) continue;
-    if (!(await isSigned(key, signature.bytes, message))) throw new Wrong(`the signature of ${origin} does not hold`);
-    log = { name: origin, id };
-    break;
-  }
-  if (!log) {
-    const found = signatures.map((each) => `${each.name}+${each.id}`).join(", ");
-    throw new Wrong(`the log key that this browser trusts did not sign the checkpoint; signed by ${found}`);
-  }
-
-  const cosigners = new Map();
-  for (const [name, key] of policy.witnesses) {
-    const signature = key.type === COSIGNATURE && signed(key.name, key.id);
-    if (!signature) continue;
-    const time = numberOf(signature.bytes.subarray(0, 8));
-    const cosigned = joined(encoder.encode(`cosignature/v1\ntime ${time}\n`), message);
-    if (!(await isSigned(key, signature.bytes.subarray(8), cosigned))) {
-      throw new Wrong(`the cosignature of ${key.name} does not hold`);
+// src/format/der.ts
+var INTEGER = 2;
+var SEQUENCE = 48;
+var LONG_FORM = 128;
+function elements(bytes) {
+  const found = [];
+  for (let rest = bytes; rest.length; ) {
+    const [tag = 0, first = 0, second] = rest;
+    const isLong = first >= LONG_FORM;
+    const start = 2 + (isLong ? first - LONG_FORM : 0);
+    const size = isLong ? Number(toBigInt(rest.subarray(2, start))) : first;
+    if (start + size > rest.length || isLong && (size < LONG_FORM || second === 0)) {
+      throw new FormatError("an element of DER has a wrong length");
     }
-    cosigners.set(name, time);
+    found.push({ tag, content: rest.subarray(start, start + size) });
+    rest = rest.subarray(start + size);
   }
-  return { origin, size: Number(size), root: fromBase64(root, "the root"), log, cosigners };
-}
-
-// --- the state map ------------------------------------------------------------------------------
-
-async function checkState(proof, ledgerId, table, key, stateRoot) {
-  checkMembers(proof, "the state proof", ["bucket_depth", "rows", "siblings"], ["empty"]);
-  const depth = proof.bucket_depth;
-  if (!Number.isInteger(depth) || depth < 0 || depth > 256 || depth % 2) throw new Wrong("state map: depth");
-  const rows = fromBase64(proof.rows, "the rows of the state map");
-  if (rows.length % ROW_SIZE_BYTES || rows.length > BUCKET_ROWS_MAX * ROW_SIZE_BYTES) {
-    throw new Wrong("state map: the bucket has no whole rows, or too many");
-  }
-  const named = encoder.encode(table);
-  const ledger = Uint8Array.from(ledgerId.match(/../g), (pair) => parseInt(pair, 16));
-  const place = await sha256([4], ledger, bigEndian(named.length, 4), named, encoder.encode(key));
-
-  let found = null;
-  let before = "";
-  for (let at = 0; at < rows.length; at += ROW_SIZE_BYTES) {
-    const row = rows.subarray(at, at + ROW_SIZE_BYTES);
-    const hash = hexOf(row.subarray(0, 32));
-    if (hash <= before) throw new Wrong("state map: rows are not in order");
-    for (let bits = 0; bits < depth; bits += 2) {
-      if (childAt(row, bits) !== childAt(place, bits)) throw new Wrong("state map: a row of another bucket");
-    }
-    if (hash === hexOf(place)) {
-      found = { version: numberOf(row.subarray(32, 40)), seq: numberOf(row.subarray(40, 48)), leaf: row.subarray(48) };
-    }
-    before = hash;
-  }
-
-  const siblings = siblingsOf(proof, depth);
-  const empty = new Uint8Array(32);
-  if (depth && siblings.slice(0, 3).every((each) => isSame(each, empty))) {
-    throw new Wrong("state map: a bucket that should not have been divided");
-  }
-  let node = rows.length ? await sha256([2, depth / 2], rows) : empty;
-  for (let level = 0; level < depth / 2; level++) {
-    const children = siblings.slice(3 * level, 3 * level + 3);
-    children.splice(childAt(place, depth - 2 * level - 2), 0, node);
-    node = await sha256([3], ...children);
-  }
-  if (!isSame(node, stateRoot)) throw new Wrong("the state map does not lead to the root in the seal");
   return found;
 }
+function contentAt(bytes, index, tag) {
+  const element = elements(bytes)[index];
+  if (element?.tag !== tag) throw new FormatError(`element ${index} of DER lacks the tag ${tag}`);
+  return element.content;
+}
 
-// The index of the child that the two bits of a hash at `bits` select.
-const childAt = (hash, bits) => (hash[bits >> 3] >> (6 - (bits & 7))) & 3;
-
-function siblingsOf(proof, depth) {
-  const shown = hashesOf(proof.siblings, "the siblings of the state map");
-  const count = (3 * depth) / 2;
-  const bits = proof.empty === undefined ? new Uint8Array(Math.ceil(count / 8)) : fromBase64(proof.empty, "empty");
-  if (bits.length !== Math.ceil(count / 8)) throw new Wrong("state map: marks of empty siblings");
-  const all = [];
-  for (let index = 0; index < count; index++) {
-    const isEmpty = (bits[index >> 3] >> (7 - (index & 7))) & 1;
-    all.push(isEmpty ? new Uint8Array(32) : shown.shift());
+// src/verify/webcrypto.ts
+var SCALAR_SIZE_BYTES = 32;
+var ES256 = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
+function requireWebCrypto() {
+  if (!globalThis.crypto?.subtle) {
+    throw new Unsupported("verification needs WebCrypto: use Node.js 20, or a page from HTTPS or localhost");
   }
-  if (shown.length || all.includes(undefined)) throw new Wrong("state map: number of siblings");
+}
+async function verifies(algorithm, key, signature, message) {
+  if (signature.length !== 2 * SCALAR_SIZE_BYTES) return false;
+  try {
+    const imported = await crypto.subtle.importKey("raw", key, algorithm, false, ["verify"]);
+    return await crypto.subtle.verify(algorithm, imported, signature, message);
+  } catch (cause) {
+    if (cause.name === "DataError") return false;
+    throw new Unsupported(`this runtime cannot check ${algorithm.name} signatures: upgrade it`, { cause });
+  }
+}
+function verifiesEd25519(key, signature, message) {
+  return verifies({ name: "Ed25519" }, key, signature, message);
+}
+async function verifiesEs256(point, signature, message) {
+  const numbers = decoded(
+    "signature",
+    () => elements(contentAt(signature, 0, SEQUENCE)),
+    "invalid-signature"
+  );
+  const scalars = [];
+  for (const { tag, content: content2 } of numbers) {
+    const digits = content2.subarray(content2[0] === 0 ? 1 : 0);
+    const needsZero = (digits[0] ?? 0) >= 128;
+    if (tag !== INTEGER || needsZero !== (content2[0] === 0) || digits.length > SCALAR_SIZE_BYTES)
+      return false;
+    scalars.push(concat(new Uint8Array(SCALAR_SIZE_BYTES - digits.length), digits));
+  }
+  return elements(signature).length === 1 && verifies(ES256, point, concat(...scalars), message);
+}
+
+// src/verify/note.ts
+var ED25519 = 1;
+var COSIGNATURE = 4;
+var ML_DSA_44 = 6;
+var KEY_SIZES_BYTES = { [ED25519]: 32, [COSIGNATURE]: 32, [ML_DSA_44]: 1312 };
+var KEY_ID_SIZE_BYTES = 4;
+var TIMESTAMP_SIZE_BYTES = 8;
+var NOTE_SIZE_BYTES_MAX = 1e6;
+var NOTE_SIGNATURES_MAX = 100;
+var NOT_A_NAME = /^$|[\p{White_Space}\p{Surrogate}\x1c-\x1f+]/u;
+async function makeKey(name, type, publicKey) {
+  requireWebCrypto();
+  ensure(!NOT_A_NAME.test(name), "malformed", `the key name "${brief(name)}" is empty, or has spaces or "+"`);
+  const material = concat([type], publicKey);
+  const id2 = toHex((await sha256(utf8(`${name}
+`), material)).subarray(0, KEY_ID_SIZE_BYTES));
+  return { name, id: id2, type, publicKey, text: `${name}+${id2}+${toBase64(material)}` };
+}
+async function parseKey(text2) {
+  ensure(!text2.startsWith("PRIVATE+KEY+"), "malformed", "this is a private key: pass its verifier key");
+  const [, name, id2, encoded] = /^([^+]+)\+([0-9a-f]{8})\+(.+)$/.exec(text2) ?? [];
+  ensure(name && id2 && encoded, "malformed", `${brief(text2)} is no verifier key`);
+  const material = decoded(`the key of ${brief(name)}`, () => fromBase64(encoded));
+  const key = await makeKey(name, material[0] ?? 0, material.subarray(1));
+  expect(`id of the key ${brief(name)}`, key.id, id2, "malformed");
+  return key;
+}
+async function parseNoteKey(text2) {
+  const key = await parseKey(text2);
+  ensure(
+    key.publicKey.length === KEY_SIZES_BYTES[key.type],
+    "malformed",
+    `the key of ${brief(key.name)} is not of type 01, 04 or 06`
+  );
+  return key;
+}
+function labelOf(key) {
+  return `${key.name}+${key.id}`;
+}
+function includesKey(keys, key) {
+  return keys.some((each) => each.text === key.text);
+}
+function splitNote(note) {
+  ensure(
+    decoded("note", () => utf8(note)).length <= NOTE_SIZE_BYTES_MAX,
+    "malformed",
+    `a note has at most ${NOTE_SIZE_BYTES_MAX} bytes`
+  );
+  const middle = note.lastIndexOf("\n\n");
+  ensure(
+    middle >= 0 && note.endsWith("\n") && !/[\0-\t\v-\x1f]/.test(note),
+    "malformed",
+    "the text is no signed note"
+  );
+  const lines = note.slice(middle + 2, -1).split("\n");
+  ensure(
+    lines.length <= NOTE_SIGNATURES_MAX,
+    "malformed",
+    `a note has at most ${NOTE_SIGNATURES_MAX} signatures`
+  );
+  return { text: note.slice(0, middle + 1), lines };
+}
+async function noteSigners(text2, lines, trusted) {
+  const awaited = new Map(trusted.map((key) => [labelOf(key), key]));
+  ensure(awaited.size === trusted.length, "invalid-policy", "two trusted keys have the same name and id");
+  const signers = [];
+  for (const { label, signature } of lines.map(parseSignature)) {
+    const key = awaited.get(label);
+    if (!key) continue;
+    awaited.delete(label);
+    ensure(
+      await hasSigned(key, text2, signature),
+      "invalid-signature",
+      `the signature of ${key.name} does not fit the text`
+    );
+    signers.push(key);
+  }
+  return signers;
+}
+function parseSignature(line) {
+  const [, name = "", encoded = ""] = /^\u2014 ([^ ]+) ([^ ]+)$/.exec(line) ?? [];
+  const bytes = decoded(`the signature of ${brief(name)}`, () => fromBase64(encoded));
+  ensure(
+    !NOT_A_NAME.test(name) && bytes.length > KEY_ID_SIZE_BYTES,
+    "malformed",
+    "the note has a line that is no signature"
+  );
+  return {
+    label: `${name}+${toHex(bytes.subarray(0, KEY_ID_SIZE_BYTES))}`,
+    signature: bytes.subarray(KEY_ID_SIZE_BYTES)
+  };
+}
+async function hasSigned(key, text2, signature) {
+  if (key.type === ED25519) return verifiesEd25519(key.publicKey, signature, utf8(text2));
+  const timeS = toBigInt(signature.subarray(0, TIMESTAMP_SIZE_BYTES));
+  const message = utf8(`cosignature/v1
+time ${timeS}
+${text2}`);
+  return timeS < 2n ** 63n && verifiesEd25519(key.publicKey, signature.subarray(TIMESTAMP_SIZE_BYTES), message);
+}
+
+// src/verify/origin.ts
+function clusterOf(origin) {
+  return origin.slice(0, Math.max(0, origin.lastIndexOf("/")));
+}
+function ledgerOf(origin) {
+  return origin.slice(origin.lastIndexOf("/") + 1).replace(/^([^.]+)\.[0-9a-f]{32}$/, "$1");
+}
+
+// src/verify/policy.ts
+var NO_QUORUM = "none";
+var POLICY_LENGTH_MAX = 1 << 18;
+var POLICY_ENTRIES_MAX = 256;
+var TrustPolicy = class _TrustPolicy {
+  constructor(logs, witnesses, groups, quorum) {
+    this.logs = logs;
+    this.witnesses = witnesses;
+    this.groups = groups;
+    this.quorum = quorum;
+    demand(logs.length, "the policy names no log");
+    if ([...witnesses.values()].some((key) => key.type === ML_DSA_44)) {
+      throw new Unsupported("this verifier cannot check ML-DSA keys; make a policy without --ml-dsa");
+    }
+    checkKeys(logs, ED25519, "log");
+    checkKeys([...witnesses.values()], COSIGNATURE, "witness");
+    const unused = new Set(witnesses.keys());
+    for (const [name, { required, members }] of groups) {
+      demand(
+        1 <= required && required <= members.length,
+        `the threshold of group ${name} must be 1 to ${members.length}`
+      );
+      for (const member of members) demand(unused.delete(member), `${member} is a member twice`);
+      unused.add(name);
+    }
+  }
+  logs;
+  witnesses;
+  groups;
+  quorum;
+  /** Reads a policy file, as `stele policy make` writes it, also one saved on Windows. */
+  static async parse(text2) {
+    demand(
+      typeof text2 === "string" && text2.length <= POLICY_LENGTH_MAX,
+      `a policy is a string of at most ${POLICY_LENGTH_MAX} characters`
+    );
+    const lines = text2.replace(/^\ufeff/, "").split(/\r?\n/);
+    demand(lines.pop() === "", "each line of a policy ends in a newline; the file may be cut off");
+    const reader = new Reader();
+    for (const [index, line] of lines.entries())
+      await asPolicy(`policy, line ${index + 1}`, reader.read(line));
+    demand(reader.quorum, "the policy has no quorum line");
+    return new _TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum);
+  }
+  /** Trusts these keys of logs, without cosigners. Every node of a cluster can sign with its log key. */
+  static async ofKeys(...verifierKeys) {
+    const logs = await asPolicy(
+      "log key",
+      Promise.all(verifierKeys.map((each) => parseNoteKey(String(each).trim())))
+    );
+    return new _TrustPolicy(logs, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Map(), NO_QUORUM);
+  }
+  /** The origin of a ledger's log. The untrusted `shownOrigin` only tells whether a deleted ledger had the name. */
+  originOf(ledger, shownOrigin = "") {
+    const named = this.logs.find((key) => ledgerOf(key.name) === ledger);
+    if (named) return named.name;
+    const [cluster, ...others] = new Set(this.logs.map((key) => clusterOf(key.name)));
+    demand(
+      others.length === 0,
+      `no trusted key names ledger ${ledger}, and the keys are of several clusters`
+    );
+    return clusterOf(shownOrigin) === cluster && ledgerOf(shownOrigin) === ledger ? shownOrigin : `${cluster}/${ledger}`;
+  }
+  /** The keys that may sign for a log. A cluster has one key, so that of one ledger covers its others. */
+  async logKeys(origin) {
+    const exact = this.logs.filter((key) => key.name === origin);
+    if (exact.length) return exact;
+    const [cluster, ledger] = [clusterOf(origin), ledgerOf(origin)];
+    const keys = this.logs.filter((key) => clusterOf(key.name) === cluster);
+    ensure(cluster && ledger && keys.length, "unsigned", `no log of the policy covers ${brief(origin)}`);
+    ensure(
+      keys.every((key) => ledgerOf(key.name) !== ledger),
+      "mismatch",
+      `the policy is for another ledger named ${brief(ledger)}; one was deleted, and one created again`
+    );
+    return Promise.all(keys.map((key) => makeKey(origin, key.type, key.publicKey)));
+  }
+  /** The names of the witnesses among these verified signers. Throws unless they meet the quorum. */
+  checkQuorum(signers) {
+    const names = [...this.witnesses].filter(([, key]) => includesKey(signers, key)).map(([name]) => name);
+    const met = /* @__PURE__ */ new Set([NO_QUORUM, ...names]);
+    for (const [name, { required, members }] of this.groups) {
+      if (members.filter((member) => met.has(member)).length >= required) met.add(name);
+    }
+    ensure(
+      met.has(this.quorum),
+      "unsigned",
+      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}`
+    );
+    return names;
+  }
+  describeQuorum() {
+    const group = this.groups.get(this.quorum);
+    return group ? `${group.required} of ${group.members.join(", ")}` : this.quorum;
+  }
+  /** The quorum as the API's parameter `cosigners`, such as "2(0d3f9a11,77aa03c2,c01b55d9)". Empty for none. */
+  cosigners() {
+    const encode = (name) => {
+      const group = this.groups.get(name);
+      return group ? `${group.required}(${group.members.map(encode).join(",")})` : this.witnesses.get(name)?.id ?? "";
+    };
+    return encode(this.quorum);
+  }
+  /** The text of a policy file, without URLs. */
+  toString() {
+    return [
+      ...this.logs.map((key) => `log ${key.text}`),
+      ...Array.from(this.witnesses, ([name, key]) => `witness ${name} ${key.text}`),
+      ...Array.from(
+        this.groups,
+        ([name, group]) => `group ${name} ${group.required} ${group.members.join(" ")}`
+      ),
+      `quorum ${this.quorum}
+`
+    ].join("\n");
+  }
+};
+var Reader = class {
+  logs = [];
+  witnesses = /* @__PURE__ */ new Map();
+  groups = /* @__PURE__ */ new Map();
+  quorum;
+  #entries = 0;
+  async read(line) {
+    demand(!/[\0-\x08\v-\x1f\x7f]/.test(line), "the line has a control character");
+    const [kind, name, value, ...rest] = line.match(/[^ \t]+/g) ?? [];
+    if (!kind || kind.startsWith("#")) return;
+    demand(++this.#entries <= POLICY_ENTRIES_MAX, `a policy has at most ${POLICY_ENTRIES_MAX} entries`);
+    if (kind === "log" && name && rest.length === 0) {
+      this.logs.push(await parseNoteKey(name));
+    } else if (kind === "witness" && name && value && rest.length <= 1) {
+      this.witnesses.set(this.#unused(name), await parseNoteKey(value));
+    } else if (kind === "group" && name && value) {
+      demand(/^(all|any|[1-9]\d{0,3})$/.test(value), "a threshold is all, any or a number");
+      const required = { all: rest.length, any: 1 }[value] ?? Number(value);
+      this.groups.set(this.#unused(name), { required, members: rest.map((each) => this.#defined(each)) });
+    } else {
+      demand(kind === "quorum" && name && !value, "this is no log, witness, group or quorum line");
+      demand(!this.quorum, "there are two quorum lines");
+      this.quorum = name === NO_QUORUM ? name : this.#defined(name);
+    }
+  }
+  #unused(name) {
+    demand(
+      name !== NO_QUORUM && !this.witnesses.has(name) && !this.groups.has(name),
+      `the name ${name} is taken`
+    );
+    return name;
+  }
+  #defined(name) {
+    demand(this.witnesses.has(name) || this.groups.has(name), `${name} is not defined above`);
+    return name;
+  }
+};
+function demand(holds, message) {
+  ensure(holds, "invalid-policy", message);
+}
+function checkKeys(keys, type, what) {
+  demand(
+    keys.every((key) => key.type === type),
+    `the key of a ${what} must be of type 0${type}`
+  );
+  demand(
+    new Set(keys.map((key) => toHex(key.publicKey))).size === keys.length,
+    `two ${what} lines share one public key`
+  );
+}
+async function asPolicy(where, parsing) {
+  try {
+    return await parsing;
+  } catch (cause) {
+    throw isRefusal(cause) ? new VerificationError("invalid-policy", `${cause.message} (${where})`, { cause }) : cause;
+  }
+}
+function checkPolicy(policy) {
+  demand(policy instanceof TrustPolicy, "expected a TrustPolicy: pass `await TrustPolicy.parse(text)`");
+}
+
+// src/verify/shape.ts
+var UnknownForm = class extends VerificationError {
+};
+function readProved(shape, value, where) {
+  try {
+    return shape(value, where);
+  } catch (error) {
+    throw error instanceof UnknownForm ? new NewerFormat(error.message) : error;
+  }
+}
+var text = (value, where) => {
+  ensure(typeof value === "string", "malformed", `${where} must be text`);
+  return decoded(where, () => wellFormed(value));
+};
+var count = (value, where) => {
+  ensure(
+    typeof value === "number" && Number.isSafeInteger(value) && value >= 0,
+    "malformed",
+    `${where} must be a whole number`
+  );
+  return value;
+};
+var flag = (value, where) => {
+  ensure(typeof value === "boolean", "malformed", `${where} must be true or false`);
+  return value;
+};
+var object = (value, where) => {
+  ensure(isObject(value), "malformed", `${where} must be an object`);
+  return value;
+};
+function matching(holds, expected) {
+  return (value, where) => {
+    const found = text(value, where);
+    ensure(holds(found), "malformed", `${where} must be ${expected}`);
+    return found;
+  };
+}
+var time = matching((found) => {
+  const toMs = `${found.slice(0, 23)}Z`;
+  return /^(?!0000)\d{4}.{19}\d{3}Z$/.test(found) && new Date(toMs).toJSON() === toMs;
+}, "a time such as 2026-11-23T13:35:31.123456Z");
+function hex(sizeBytes) {
+  return (value, where) => {
+    const found = text(value, where);
+    decoded(where, () => fromHex(found, sizeBytes));
+    return found;
+  };
+}
+var ID_SIZE_BYTES = 16;
+var id = hex(ID_SIZE_BYTES);
+var hash = hex(HASH_SIZE_BYTES);
+function base64(sizeBytesMax) {
+  const bounded = matching(
+    (found) => found.length <= 4 * Math.ceil(sizeBytesMax / 3),
+    `at most ${sizeBytesMax} bytes`
+  );
+  return (value, where) => decoded(where, () => fromBase64(bounded(value, where)));
+}
+function oneOf(...known) {
+  return (value, where) => {
+    const found = known.find((each) => each === value);
+    if (found !== void 0) return found;
+    const message = `${where} must be one of ${known.join(", ")}`;
+    throw new (typeof value === typeof known[0] ? UnknownForm : VerificationError)("malformed", message);
+  };
+}
+function optional(shape) {
+  return (value, where) => value === void 0 ? void 0 : shape(value, where);
+}
+function nullable(shape) {
+  return (value, where) => value === null ? null : shape(value, where);
+}
+function list(shape, lengthMax = Infinity) {
+  return (value, where) => {
+    ensure(Array.isArray(value), "malformed", `${where} must be an array`);
+    ensure(value.length <= lengthMax, "malformed", `${where} has more than ${lengthMax} elements`);
+    return Array.from(value, (each, index) => shape(each, `${where}[${index}]`));
+  };
+}
+function pair(first, second) {
+  return (value, where) => {
+    ensure(Array.isArray(value) && value.length === 2, "malformed", `${where} must be a pair`);
+    return [first(value[0], where), second(value[1], where)];
+  };
+}
+function openStruct(members) {
+  const shapes = Object.entries(members);
+  return (value, where) => {
+    const given = object(value, where);
+    const result = {};
+    for (const [name, shape] of shapes) {
+      const member = shape(Object.hasOwn(given, name) ? given[name] : void 0, `${where}.${name}`);
+      if (member !== void 0) result[name] = member;
+    }
+    return result;
+  };
+}
+function struct(members) {
+  const read = openStruct(members);
+  return (value, where) => {
+    const unknown = Object.keys(object(value, where)).find((name) => !Object.hasOwn(members, name));
+    if (unknown !== void 0)
+      throw new UnknownForm("malformed", `${where} has an unknown member, ${brief(unknown)}`);
+    return read(value, where);
+  };
+}
+
+// src/verify/proof-shape.ts
+var PATH_LENGTH_MAX = 64;
+var HISTORY_REVISIONS_MAX = 1e4;
+var ROW_SIZE_BYTES = 80;
+var BUCKET_ROWS_MAX = 12;
+var STATE_SIBLINGS_MAX = 384;
+function packed(sizeBytes, lengthMax) {
+  const bytes = base64(sizeBytes * lengthMax);
+  return (value, where) => decoded(where, () => split(bytes(value, where), sizeBytes));
+}
+var path = packed(HASH_SIZE_BYTES, PATH_LENGTH_MAX);
+var StateProof = struct({
+  bucket_depth: count,
+  rows: packed(ROW_SIZE_BYTES, BUCKET_ROWS_MAX),
+  siblings: packed(HASH_SIZE_BYTES, STATE_SIBLINGS_MAX),
+  empty: optional(base64(STATE_SIBLINGS_MAX / 8))
+});
+var ShownHeader = struct({ header: object, path });
+var Place = struct({ header: object, path, index: optional(count), leaf_path: optional(path) });
+var ShownErasure = struct({ header: object, info: object, path });
+var content = { leaf: object, salt: optional(hash), data: optional(object) };
+var ShownRevision = struct({ ...content, place: optional(Place), erasure: optional(ShownErasure) });
+var Entry = struct({
+  revision: optional(ShownRevision),
+  successor: optional(struct({ leaf: object, place: Place })),
+  state: optional(StateProof),
+  older: optional(list(ShownRevision, HISTORY_REVISIONS_MAX))
+});
+var DocumentProof = struct({
+  checkpoint: text,
+  document: Entry,
+  table: Entry,
+  seal: optional(ShownHeader)
+});
+var BlockProof = struct({ checkpoint: text, path });
+var ShownBlock = struct({
+  header: object,
+  info: object,
+  revisions: list(struct({ ...content, erased: optional(count) }))
+});
+
+// src/verify/checkpoint.ts
+var treeHead = openStruct({ origin: text, size: count, root: hash });
+function parseTreeHead(text2) {
+  const [origin, size = "", encoded, ...extensions] = text2.slice(0, -1).split("\n");
+  ensure(
+    origin && /^(0|[1-9]\d{0,15})$/.test(size) && extensions.every(Boolean),
+    "malformed",
+    "the note is no checkpoint"
+  );
+  const root = toHex(base64(HASH_SIZE_BYTES)(encoded, "checkpoint.root"));
+  return treeHead({ origin, size: Number(size), root }, "checkpoint");
+}
+async function verifyCheckpoint(note, policy, origin) {
+  checkPolicy(policy);
+  const logs = await policy.logKeys(text(origin, "origin"));
+  const { text: text2, lines } = splitNote(text(note, "checkpoint"));
+  const signers = await noteSigners(text2, lines, [...logs, ...policy.witnesses.values()]);
+  const head = parseTreeHead(text2);
+  expect("origin of the checkpoint", origin, head.origin);
+  const log = logs.find((key) => signers.includes(key));
+  ensure(
+    log,
+    "unsigned",
+    `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint; an older one needs the policy of its time`
+  );
+  return Object.freeze({ ...head, note, log: labelOf(log), cosigners: policy.checkQuorum(signers) });
+}
+async function verifyGrowth(older, newer, path2) {
+  const [from, to] = [treeHead(older, "older"), treeHead(newer, "newer")];
+  const hashes = list(hash, PATH_LENGTH_MAX)(path2, "path").map((each) => fromHex(each));
+  expect("origin of the later checkpoint", from.origin, to.origin);
+  if (from.size === 0 && to.size > 0 && hashes.length === 0) return;
+  await checkConsistency(from, to, hashes);
+}
+
+// src/verify/records.ts
+var Header = struct({
+  format: oneOf(1),
+  kind: oneOf("tx", "genesis", "seal", "erasure", "correction"),
+  at: time,
+  info: hash,
+  ledger: id,
+  prev: text,
+  revision_count: count,
+  revision_root: hash,
+  seq: count,
+  tx: id,
+  codec: optional(text),
+  hash_profile: optional(text),
+  name: optional(text),
+  corrections: optional(list(pair(count, time))),
+  state_root: optional(hash)
+});
+var Signature = struct({
+  key: text,
+  signature: text,
+  authenticator_data: optional(text),
+  client_data: optional(text)
+});
+var Signed = struct({ signatures: list(Signature), expires: optional(time), nonce: optional(text) });
+var Information = struct({
+  by: text,
+  correction: optional(struct({ previous_at: text, reason: text })),
+  erasure: optional(struct({ key: text, reason: text, table: text, versions: list(pair(count, count)) })),
+  idempotency_key: optional(text),
+  qldb: optional(text),
+  signed: optional(Signed),
+  statements: optional(list(struct({ digest: text, text })))
+});
+var Leaf = struct({
+  op: oneOf("put", "delete"),
+  commitment: hash,
+  key: text,
+  prev_seq: nullable(count),
+  table: text,
+  version: count,
+  signed: optional(Signed)
+});
+function tableName(tableId) {
+  return tableId.replace(/@.*/s, "");
+}
+function canonicalBytes(value) {
+  return decoded("hashed JSON", () => utf8(canonical(value)));
+}
+function leafHash(record) {
+  return sha256([0], canonicalBytes(record));
+}
+async function commitmentOf(salt, data) {
+  return toHex(await sha256(fromHex(salt), data === void 0 ? [] : canonicalBytes(data)));
+}
+async function checkContent(leaf, salt, data) {
+  if (salt === void 0) {
+    ensure(data === void 0, "malformed", "data lacks the salt of its commitment");
+    return;
+  }
+  ensure(
+    leaf.op === "put" === (data !== void 0),
+    "malformed",
+    "data belongs to a put, and to nothing else"
+  );
+  ensure(
+    await commitmentOf(salt, data) === leaf.commitment,
+    "mismatch",
+    "the content was changed: it does not hash to the commitment in the revision's leaf"
+  );
+}
+async function provedInformation(header, info) {
+  expect(`information of block ${header.seq}`, header.info, toHex(await sha256(canonicalBytes(info))));
+  return readProved(Information, info, "info");
+}
+
+// src/verify/responses.ts
+var metadata = { version: count, seq: count, tx: text, at: text, signers: optional(list(text)) };
+var DocumentResponse = openStruct({ ...metadata, key: text, data: object, proof: object });
+var Revisions = openStruct({ revision: optional(object), older: optional(list(object)) });
+async function verifyBlock(response, verifier) {
+  const { proof, header, info, revisions } = object(response, "response");
+  return verifier.block(proof, { header, info, revisions });
+}
+function foundIn({ revision, tableState }) {
+  if (!revision)
+    return { active: "not-found", dropped: "table-dropped", absent: "table-unknown" }[tableState];
+  if (revision.op === "delete") return "gone";
+  checkNotWithheld(revision);
+  return revision.opened ? "document" : "erased";
+}
+function checkNotWithheld({ op, opened, erasedBy, version }) {
+  ensure(
+    op === "delete" || opened || erasedBy !== null,
+    "incomplete",
+    `the content of version ${version} is withheld`
+  );
+}
+function checkMetadata(stated, revision) {
+  for (const name of ["version", "seq", "tx", "at"])
+    expect(name, revision[name], stated[name]);
+  expect("signers", JSON.stringify(revision.signers), JSON.stringify(stated.signers ?? []));
+}
+function shownRevisions(proof) {
+  const { revision, older = [] } = Revisions(proof.document, "proof.document");
+  return revision ? [revision, ...older] : older;
+}
+function withContents(proof, contents) {
+  const filled = shownRevisions(proof).map((revision, index) => {
+    const data = contents[index];
+    ensure(!("data" in revision), "malformed", "a document belongs in the response, not in its proof");
+    return data ? { ...revision, data } : revision;
+  });
+  expect("revisions with proofs", contents.length, filled.length, "incomplete");
+  const document = { ...object(proof.document, "proof.document") };
+  if (document.revision) document.revision = filled.shift() ?? null;
+  if (document.older) document.older = filled;
+  return { ...proof, document };
+}
+
+// src/verify/history.ts
+var CONTEXTS_TABLE = "_stele_contexts";
+var ContextProof = struct({ table: text, salt: hash, index: count, leaf_path: path });
+var Listed = openStruct({
+  ...metadata,
+  op: text,
+  data: optional(object),
+  erased: optional(count),
+  principal: optional(text),
+  context: optional(object),
+  author_proof: optional(openStruct({ info: optional(object), context: optional(ContextProof) }))
+});
+var HistoryResponse = openStruct({ proof: object, revisions: list(Listed, HISTORY_REVISIONS_MAX) });
+var Placed = openStruct({ place: openStruct({ header: Header }) });
+function readHistory(response) {
+  const { proof, revisions } = HistoryResponse(response, "response");
+  return {
+    listed: revisions,
+    proof: withContents(
+      proof,
+      revisions.map((each) => each.data)
+    )
+  };
+}
+async function verifyHistory(response, verifier, question) {
+  const { listed, proof } = readHistory(response);
+  const later = laterRevision(question);
+  const { checkpoint, table, declaration, revision, older } = await verifier.history(
+    proof,
+    question.table,
+    question.key,
+    later
+  );
+  ensure(
+    revision || !later?.version,
+    "incomplete",
+    `the history ends at version ${later?.version}, not at 0`
+  );
+  const [proven, shown] = [[revision, ...older], shownRevisions(proof)];
+  const revisions = [];
+  for (const [index, stated] of listed.entries()) {
+    const each = proven[index];
+    ensure(each, "incomplete", `version ${stated.version} lacks its proof`);
+    checkNotWithheld(each);
+    checkMetadata(stated, each);
+    expect("op", each.op, stated.op);
+    expect("erasure block", each.erasedBy, stated.erased ?? null);
+    revisions.push({
+      ...each,
+      ...await provedAuthor(Placed(shown[index], "revision").place.header, stated)
+    });
+  }
+  return {
+    checkpoint,
+    table,
+    declaration: question.previous ? question.previous.declaration : declaration,
+    revisions
+  };
+}
+function laterRevision({ previous, before }) {
+  if (!previous) return before === void 0 ? void 0 : { version: count(before, "before") };
+  const last = previous.revisions.at(-1);
+  ensure(last && previous.table, "broken-chain", "an empty history has no further page");
+  return { version: last.version, prevSeq: last.prevSeq, tableId: previous.table };
+}
+async function provedAuthor(header, stated) {
+  const { author_proof: proof, context = null } = stated;
+  const principal = proof?.info ? (await provedInformation(header, proof.info)).by : null;
+  if (principal !== null) expect(`principal of block ${header.seq}`, principal, stated.principal ?? null);
+  if (context) {
+    const what = `the context of block ${header.seq}`;
+    ensure(
+      proof?.context && tableName(proof.context.table) === CONTEXTS_TABLE,
+      "malformed",
+      `${what} lacks its proof`
+    );
+    const { table, salt, index, leaf_path } = proof.context;
+    const commitment = await commitmentOf(salt, context);
+    const leaf = await leafHash({ commitment, key: header.tx, op: "put", prev_seq: null, table, version: 0 });
+    await checkInclusion(what, leaf, index, leaf_path, {
+      size: header.revision_count,
+      root: header.revision_root
+    });
+  }
+  return { principal, context };
+}
+
+// src/format/names.ts
+var DOCUMENT_KEY_SIZE_BYTES_MAX = 512;
+function isName(text2) {
+  return /^\w[\w-]{0,127}$/.test(text2);
+}
+function isLedgerName(text2) {
+  return isName(text2) || ["$system", "$access", "$timestamps"].includes(text2);
+}
+function isDocumentKey(text2) {
+  return !/^\.{0,2}$|[\p{Control}\p{Surrogate}/]/u.test(text2) && utf8(text2).length <= DOCUMENT_KEY_SIZE_BYTES_MAX;
+}
+
+// src/verify/signatures.ts
+var PASSKEY = concat([255], utf8("stele-webauthn-es256"));
+var POINT_SIZE_BYTES = 65;
+var ED25519_KEY_SIZE_BYTES = 32;
+var PASSKEY_SIZE_BYTES = HASH_SIZE_BYTES + POINT_SIZE_BYTES;
+var KEY_LENGTH_MAX = 512;
+var SIGNATURES_MAX = 16;
+var SIGNATURE_PART_SIZE_BYTES_MAX = 1536;
+var USER_PRESENT_AND_VERIFIED = 5;
+var INVISIBLE = /[\0- \x7f-\xa0\xad\u061c\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\ufeff\u{e0000}-\u{e0fff}]/u;
+var signaturePart = base64(SIGNATURE_PART_SIZE_BYTES_MAX);
+async function parseSigner(text2) {
+  const key = await parseKey(text2);
+  const material = concat([key.type], key.publicKey);
+  const fits = key.type === ED25519 ? key.publicKey.length === ED25519_KEY_SIZE_BYTES : startsWith(material, PASSKEY) && material.length === PASSKEY.length + PASSKEY_SIZE_BYTES;
+  ensure(
+    fits && [...text2].length <= KEY_LENGTH_MAX && !INVISIBLE.test(key.name),
+    "invalid-signature",
+    `${brief(text2)} is not the verifier key of an Ed25519 key or a passkey`
+  );
+  return key;
+}
+async function identitiesOf(verifierKeys) {
+  const keys = await Promise.all(verifierKeys.map(parseSigner));
+  return new Set(keys.map((key) => toHex(key.publicKey.subarray(-POINT_SIZE_BYTES))));
+}
+async function signersOfLeaf(ledger, leaf, at) {
+  const { commitment, key, op, table, version, signed } = leaf;
+  return signed ? signersOf({ commitment, key, ledger, op, table, version }, signed, at) : [];
+}
+async function checkErasureSignatures(ledger, { erasure, signed }, at) {
+  if (!signed) return;
+  ensure(erasure, "malformed", "signatures belong to the information of an erasure alone");
+  await signersOf({ ...erasure, ledger, op: "erase" }, signed, at);
+}
+async function signersOf(members, { signatures, ...limits }, at) {
+  ensure(
+    !at || !limits.expires || at <= limits.expires,
+    "invalid-signature",
+    `the signatures expired at ${limits.expires}, and it was ${at}`
+  );
+  const keys = signatures.map((each) => each.key);
+  ensure(
+    0 < keys.length && keys.length <= SIGNATURES_MAX && (await identitiesOf(keys)).size === keys.length,
+    "invalid-signature",
+    `a signed write has 1 to ${SIGNATURES_MAX} signatures of different keys`
+  );
+  const statement = concat(
+    canonicalBytes({ ...members, ...limits, statement: "stele.write/v1" }),
+    utf8("\n")
+  );
+  for (const signature of signatures) {
+    const key = await parseSigner(signature.key);
+    ensure(
+      await hasSigned2(key, statement, signature),
+      "invalid-signature",
+      `the signature of ${key.name} is not of this write`
+    );
+  }
+  return keys;
+}
+async function hasSigned2(key, statement, shown) {
+  const signature = signaturePart(shown.signature, "signature");
+  if (key.type === ED25519) {
+    return !shown.authenticator_data && !shown.client_data && verifiesEd25519(key.publicKey, signature, statement);
+  }
+  const authenticatorData = signaturePart(shown.authenticator_data, "authenticator_data");
+  const clientData = signaturePart(shown.client_data, "client_data");
+  const client = object(
+    decoded("client_data", () => parseJson(clientData)),
+    "client_data"
+  );
+  const challenge = toBase64(await sha256(statement)).replaceAll("+", "-").replaceAll("/", "_").replace("=", "");
+  return client.type === "webauthn.get" && client.challenge === challenge && startsWith(authenticatorData, key.publicKey.subarray(-PASSKEY_SIZE_BYTES, -POINT_SIZE_BYTES)) && ((authenticatorData[HASH_SIZE_BYTES] ?? 0) & USER_PRESENT_AND_VERIFIED) === USER_PRESENT_AND_VERIFIED && verifiesEs256(
+    key.publicKey.subarray(-POINT_SIZE_BYTES),
+    signature,
+    concat(authenticatorData, await sha256(clientData))
+  );
+}
+
+// src/verify/approvals.ts
+var requiredSigners = struct({
+  table: matching(isName, "the name of a table"),
+  keys: list(text),
+  required: optional(count),
+  ledger: optional(matching(isLedgerName, "the name of a ledger")),
+  sinceSeq: optional(count)
+});
+var Approvals = struct({
+  since: count,
+  rules: optional(
+    list(struct({ operation: oneOf("put", "delete", "erase"), required: count, approvers: list(text) }))
+  ),
+  signed: optional(Signed)
+});
+async function demandsOn(ledger, signers) {
+  const demands = list(requiredSigners)(signers, "signers");
+  for (const { keys, required = 1 } of demands) {
+    const { size } = await identitiesOf(keys);
+    ensure(0 < required && required <= size, "invalid-policy", `cannot require ${required} of ${size} keys`);
+  }
+  return demands.filter((each) => (each.ledger ?? ledger) === ledger);
+}
+async function checkDemands(demands, table, revision) {
+  for (const { table: name, keys, required = 1, sinceSeq = 0 } of demands) {
+    if (name.toLowerCase() === table.toLowerCase() && revision.seq >= sinceSeq)
+      await checkSigned(required, keys, revision);
+  }
+}
+async function checkApproved(approvals, revision) {
+  if (!approvals || revision.seq < approvals.since) return;
+  const rule = approvals.rules?.find((each) => each.operation === revision.op);
+  if (rule) await checkSigned(rule.required, rule.approvers, revision);
+}
+async function checkSigned(required, keys, { seq, signers }) {
+  const signed = await identitiesOf(signers);
+  const found = [...await identitiesOf(keys)].filter((each) => signed.has(each)).length;
+  const names = keys.map((each) => each.split("+")[0]).join(", ");
+  ensure(
+    found >= required,
+    "unapproved",
+    `the revision of block ${seq} has ${found} of the ${required} signatures needed from ${names}`
+  );
+}
+
+// src/verify/block.ts
+async function provedContents(header, shown) {
+  expect(`revisions of block ${header.seq}`, header.revision_count, shown.revisions.length);
+  const tree = new TreeBuilder();
+  for (const { leaf } of shown.revisions) await tree.append(await leafHash(leaf));
+  expect(`root over the revisions of block ${header.seq}`, header.revision_root, await tree.root());
+  const info = await provedInformation(header, shown.info);
+  await checkErasureSignatures(header.ledger, info, header.at);
+  const revisions = [];
+  for (const revision of shown.revisions) {
+    const leaf = readProved(Leaf, revision.leaf, "leaf");
+    await checkContent(leaf, revision.salt, revision.data);
+    revisions.push({ ...revision, leaf, signers: await signersOfLeaf(header.ledger, leaf, header.at) });
+  }
+  return { header, info, revisions };
+}
+
+// src/verify/entry.ts
+function checkOnly(entry, ...allowed) {
+  const other = Object.keys(entry).find((name) => !allowed.some((each) => each === name));
+  ensure(!other, "malformed", `the member ${other} does not belong to this claim`);
+}
+var EntryVerifier = class {
+  constructor(journal, entry, tableId, key) {
+    this.journal = journal;
+    this.entry = entry;
+    this.tableId = tableId;
+    this.key = key;
+  }
+  journal;
+  entry;
+  tableId;
+  key;
+  /** The last erasure shown. A history shows each only with the first of its revisions. */
+  #erasure;
+  /** The newest revision at a moment, or as of the checkpoint. A later time means the checkpoint. */
+  async newest(moment) {
+    const { journal, entry } = this;
+    if (moment && "seq" in moment) {
+      ensure(
+        moment.seq < journal.checkpoint.size,
+        "invalid-proof",
+        `the checkpoint does not cover block ${moment.seq}`
+      );
+    }
+    if (!moment || !entry.successor) {
+      checkOnly(entry, "revision", "state");
+      return this.#notAfter(moment, await this.#inStateMap());
+    }
+    checkOnly(entry, "revision", "successor");
+    const later = await this.#successor(entry.successor, moment);
+    const found = entry.revision ? await this.#revision(entry.revision) : null;
+    if (found) checkFollows(later, found);
+    else ensure(later.version === 0, "invalid-proof", `version ${later.version} has one before it`);
+    return this.#notAfter(moment, found);
+  }
+  async version(version, moment) {
+    const { entry } = this;
+    if (entry.revision) {
+      checkOnly(entry, "revision");
+      const found = await this.#revision(entry.revision);
+      expect("version", version, found.version);
+      return this.#notAfter(moment, found);
+    }
+    if (entry.successor && moment) {
+      checkOnly(entry, "successor");
+      const later = await this.#successor(entry.successor, moment);
+      ensure(
+        later.version <= version,
+        "invalid-proof",
+        `version ${later.version} does not show version ${version} missing`
+      );
+    } else {
+      checkOnly(entry, "state");
+      const row = await this.journal.stateRow(this.tableId, this.key, entry.state);
+      ensure(!row || row.version < version, "invalid-proof", `version ${version} exists, and is not shown`);
+    }
+    return null;
+  }
+  /** Revisions without gaps, newest first: from the newest one on, or those just before `later`. */
+  async history(later) {
+    if (later) {
+      checkOnly(this.entry, "older");
+      return this.#older(later);
+    }
+    checkOnly(this.entry, "revision", "state", "older");
+    const newest = await this.#inStateMap();
+    return newest ? [newest, ...await this.#older(newest)] : [];
+  }
+  async #older(later) {
+    const found = [];
+    for (const shown of this.entry.older ?? []) {
+      const revision = await this.#revision(shown);
+      checkFollows(found.at(-1) ?? later, revision);
+      found.push(revision);
+    }
+    return found;
+  }
+  #notAfter(moment, found) {
+    ensure(
+      !moment || !found || this.journal.isBy(moment, found),
+      "invalid-proof",
+      "the revision was written after the moment in question"
+    );
+    return found;
+  }
+  async #successor(shown, moment) {
+    const { leaf, seq, at } = await this.#leaf(shown.leaf, shown.place);
+    ensure(
+      !this.journal.isBy(moment, { seq, at }),
+      "invalid-proof",
+      "the successor was written by the moment in question"
+    );
+    return { version: leaf.version, prevSeq: leaf.prev_seq };
+  }
+  async #inStateMap() {
+    const row = await this.journal.stateRow(this.tableId, this.key, this.entry.state);
+    if (!row) {
+      checkOnly(this.entry, "state");
+      return null;
+    }
+    ensure(this.entry.revision, "incomplete", `version ${row.version} exists, and is not shown`);
+    return this.#revision(this.entry.revision, row);
+  }
+  async #revision(shown, row) {
+    const { leaf, seq, tx, at } = await this.#leaf(shown.leaf, shown.place, row);
+    const opened = shown.salt !== void 0;
+    await checkContent(leaf, shown.salt, shown.data);
+    ensure(!opened || !shown.erasure, "malformed", "content is shown together with its erasure");
+    return {
+      version: leaf.version,
+      seq,
+      op: leaf.op,
+      prevSeq: leaf.prev_seq,
+      tx,
+      at,
+      data: shown.data ?? null,
+      opened,
+      erasedBy: opened ? null : await this.#erasedBy(leaf.version, seq, shown.erasure),
+      signers: await signersOfLeaf(this.journal.ledgerId, leaf, at)
+    };
+  }
+  /** Proves a leaf by its row in the state map, its inclusion path, or both. */
+  async #leaf(shown, place, row) {
+    const hash2 = await leafHash(shown);
+    ensure(
+      !row || equal(hash2, row.leafHash) && shown.version === row.version,
+      "mismatch",
+      "the revision is not the one that the state map names"
+    );
+    let header;
+    if (place) {
+      header = await this.journal.header(place, "tx");
+      if (row) expect("block of the newest revision", row.seq, header.seq);
+      if (!row || place.index !== void 0 || place.leaf_path) {
+        ensure(
+          place.index !== void 0 && place.leaf_path,
+          "incomplete",
+          "the revision lacks its path within the block"
+        );
+        await checkInclusion("revision", hash2, place.index, place.leaf_path, {
+          size: header.revision_count,
+          root: header.revision_root
+        });
+      }
+    }
+    const seq = (header ?? row)?.seq;
+    ensure(seq !== void 0, "incomplete", "the revision lacks its inclusion path");
+    const leaf = readProved(Leaf, shown, "leaf");
+    expect("table of the leaf", this.tableId, leaf.table);
+    expect("key of the leaf", this.key, leaf.key);
+    ensure(
+      leaf.prev_seq === null === (leaf.version === 0) && (leaf.prev_seq ?? 0) <= seq,
+      "broken-chain",
+      `version ${leaf.version} of block ${seq} cannot have prev_seq ${leaf.prev_seq}`
+    );
+    return { leaf, seq, tx: header?.tx ?? null, at: header?.at ?? null };
+  }
+  async #erasedBy(version, seq, shown) {
+    if (shown) {
+      const header = await this.journal.header(shown, "erasure");
+      const info = await provedInformation(header, shown.info);
+      await checkErasureSignatures(this.journal.ledgerId, info, header.at);
+      ensure(
+        info.erasure?.table === this.tableId && info.erasure.key === this.key,
+        "mismatch",
+        "the erasure does not name this document"
+      );
+      this.#erasure = { seq: header.seq, versions: info.erasure.versions };
+    }
+    if (!this.#erasure?.versions.some(([first, last]) => first <= version && version <= last)) {
+      ensure(!shown, "mismatch", `the erasure does not name version ${version}`);
+      return null;
+    }
+    ensure(this.#erasure.seq > seq, "broken-chain", `the erasure precedes version ${version}`);
+    return this.#erasure.seq;
+  }
+};
+function checkFollows(later, before) {
+  expect(`version before ${later.version}`, later.version - 1, before.version, "broken-chain");
+  if (later.prevSeq !== void 0)
+    expect(`block of version ${before.version}`, later.prevSeq, before.seq, "broken-chain");
+}
+
+// src/verify/catalogue.ts
+var CATALOGUE = "$tables@0";
+var nestedField = (value, where) => Field(value, where);
+var Field = struct({
+  type: oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"),
+  name: optional(text),
+  not_null: optional(flag),
+  precision: optional(count),
+  scale: optional(count),
+  fields: optional(list(nestedField)),
+  items: optional(nestedField)
+});
+var Declaration = struct({
+  fields: optional(list(Field)),
+  checks: optional(list(object)),
+  closed: optional(flag)
+});
+var TableEntry = openStruct({
+  state: oneOf("active", "dropped"),
+  created_seq: optional(count),
+  approvals: optional(Approvals),
+  declaration: optional(object)
+});
+async function provedTable(journal, entry, name, moment) {
+  const found = await new EntryVerifier(journal, entry, CATALOGUE, name).newest(moment);
+  if (!found) return null;
+  ensure(found.data?.name === name, "malformed", `the proof lacks the entry of table ${name}`);
+  const { state, created_seq, approvals, declaration } = readProved(TableEntry, found.data, `table ${name}`);
+  readProved(optional(Declaration), declaration, `declaration of ${name}`);
+  ensure(
+    state === "active" || !approvals?.rules?.length,
+    "unapproved",
+    `table ${name} cannot be dropped with its approval rules`
+  );
+  const isCreation = state === "active" && created_seq === void 0;
+  const createdSeq = isCreation ? found.seq : created_seq ?? found.prevSeq ?? 0;
+  if (isCreation) ensure(!approvals, "malformed", `the new table ${name} must have no rules`);
+  else
+    ensure(
+      0 < createdSeq && createdSeq <= (found.prevSeq ?? 0),
+      "malformed",
+      `no earlier revision has created table ${name}`
+    );
+  return { id: `${name}@${createdSeq}`, state, approvals, declaration };
+}
+
+// src/verify/state-map.ts
+var HASH_BITS = 256;
+var EMPTY = new Uint8Array(HASH_SIZE_BYTES);
+async function keyHash(ledgerId, tableId, key) {
+  const table = utf8(tableId);
+  const length = new Uint8Array(4);
+  new DataView(length.buffer).setUint32(0, table.length);
+  return toBigInt(await sha256([4], fromHex(ledgerId, ID_SIZE_BYTES), length, table, utf8(key)));
+}
+async function provedRow(proof, key, root) {
+  const { bucket_depth: depth, rows } = proof;
+  ensure(
+    depth <= HASH_BITS && depth % 2 === 0,
+    "malformed",
+    `state map: the depth must be even, and at most ${HASH_BITS}`
+  );
+  const siblings2 = allSiblings(proof);
+  ensure(
+    depth === 0 || siblings2.slice(0, 3).some((each) => each !== EMPTY),
+    "invalid-proof",
+    "state map: the node above the bucket has too few rows to be divided"
+  );
+  const shift = BigInt(HASH_BITS - depth);
+  const found = findRow(rows, key, shift);
+  let node = rows.length ? await sha256([2, depth / 2], ...rows) : EMPTY;
+  for (let path2 = key >> shift; siblings2.length; path2 >>= 2n) {
+    const children = siblings2.splice(0, 3);
+    children.splice(Number(path2 & 3n), 0, node);
+    node = await sha256([3], ...children);
+  }
+  ensure(toHex(node) === root, "invalid-proof", "the state map does not lead to the root in the seal");
+  return found;
+}
+function findRow(rows, key, shift) {
+  let found = null;
+  let before = -1n;
+  for (const row of rows) {
+    const field = (start, end) => toBigInt(row.subarray(start, end));
+    const hash2 = field(0, 32);
+    ensure(hash2 > before, "malformed", "state map: rows are not in order");
+    ensure(hash2 >> shift === key >> shift, "invalid-proof", "state map: a row is of another bucket");
+    if (hash2 === key)
+      found = { version: Number(field(32, 40)), seq: Number(field(40, 48)), leafHash: row.subarray(48) };
+    before = hash2;
+  }
+  return found;
+}
+function allSiblings({ bucket_depth: depth, siblings: siblings2, empty }) {
+  const length = 3 * depth / 2;
+  const marks = Array.from(empty ?? [], (byte) => byte.toString(2).padStart(8, "0")).join("");
+  ensure(
+    !empty || empty.length === Math.ceil(length / 8) && marks.includes("1") && !marks.includes("1", length),
+    "malformed",
+    `state map: empty must be ${length} bits, not all of them 0`
+  );
+  const shown = [...siblings2];
+  const all = Array.from({ length }, (_, index) => {
+    if (marks[index] === "1") return EMPTY;
+    const sibling = shown.shift();
+    ensure(sibling && !equal(sibling, EMPTY), "malformed", "state map: a sibling is missing");
+    return sibling;
+  });
+  ensure(shown.length === 0, "malformed", "state map: there are too many siblings");
   return all;
 }
 
-// --- claims -------------------------------------------------------------------------------------
-
-// Checks proofs about one ledger. `accept` verifies a signed note and returns its checkpoint (trust.js).
-export class Verifier {
-  constructor(ledgerId, accept) {
+// src/verify/journal.ts
+var Journal = class _Journal {
+  constructor(checkpoint, ledgerId) {
+    this.checkpoint = checkpoint;
     this.ledgerId = ledgerId;
-    this.accept = accept;
   }
+  checkpoint;
+  ledgerId;
+  #seal;
+  static async open(checkpoint, ledgerId, shownSeal) {
+    const journal = new _Journal(checkpoint, ledgerId);
+    if (!shownSeal) return journal;
+    const seal = await journal.header(shownSeal, "seal");
+    expect("block of the seal", checkpoint.size - 1, seal.seq);
+    ensure(
+      seal.state_root && seal.corrections?.length !== 0,
+      "malformed",
+      "the seal lacks its state root or corrections"
+    );
+    let before = { seq: 0, at: "" };
+    for (const [seq, at] of seal.corrections ?? []) {
+      ensure(
+        before.seq < seq && seq < seal.seq && before.at < at,
+        "malformed",
+        "corrections must ascend, and precede the seal"
+      );
+      before = { seq, at };
+    }
+    journal.#seal = seal;
+    return journal;
+  }
+  /** Proves that a header is in the journal, and of this kind, if one is given. */
+  async header(shown, kind) {
+    const seq = count(shown.header.seq, "header.seq");
+    await checkInclusion(`block ${seq}`, await leafHash(shown.header), seq, shown.path, this.checkpoint);
+    const header = readProved(Header, shown.header, "header");
+    expect("ledger id", this.ledgerId, header.ledger);
+    if (kind) {
+      expect(`kind of block ${seq}`, kind, header.kind);
+      const foreign = [
+        "codec",
+        "hash_profile",
+        "name",
+        ...kind === "seal" ? [] : ["state_root", "corrections"]
+      ];
+      ensure(
+        !foreign.some((name) => name in header),
+        "malformed",
+        `block ${seq} has members of another kind of block`
+      );
+    }
+    return header;
+  }
+  async stateRow(tableId, key, proof) {
+    ensure(
+      proof && this.#seal?.state_root,
+      "incomplete",
+      "the proof lacks the state map, or the seal that commits to it"
+    );
+    return provedRow(proof, await keyHash(this.ledgerId, tableId, key), this.#seal.state_root);
+  }
+  /** Whether a block is at or before a moment. A correction of the ledger's time moves earlier blocks back. */
+  isBy(moment, { seq, at }) {
+    if ("seq" in moment) return seq <= moment.seq;
+    ensure(
+      at && this.#seal,
+      "incomplete",
+      `a proof as of a time needs the seal, and the header of block ${seq}`
+    );
+    return at <= moment.at || (this.#seal.corrections ?? []).some(([corrected, then]) => seq < corrected && then <= moment.at);
+  }
+};
 
-  // Verifies the newest revision under a key, or number `version`. `data` is the content in the answer.
-  // `told` is called with a message for each check.
-  async document({ proof, data, table, key, version }, told) {
-    checkMembers(proof, "the proof", ["checkpoint", "document", "table"], ["seal"]);
-    const evidence = { checkpoint: await this.accept(proof.checkpoint, told) };
-    await this.#checkSeal(evidence, proof.seal);
-    const named = await this.#table(evidence, proof.table, table);
-    if (named.id === null || (named.state === "dropped" && version === undefined)) {
-      checkMembers(proof.document, "the proof of nothing", []);
-      told(named.id === null ? `There is no table ${table}.` : `Table ${table} is dropped.`);
-      return { state: "missing" };
-    }
-    const entry = proof.document;
-    if (version === undefined || entry.revision === undefined) {
-      return this.#newest(evidence, entry, { table: named.id, key, data, version, approvals: named.approvals }, told);
-    }
-    checkMembers(entry, "the proof of the revision", ["revision"]);
-    const found = await this.#revision(evidence, entry.revision, { table: named.id, key, data, approvals: named.approvals }, null, told);
-    expect("version", version, found.version);
-    told(`Version ${version} stands in block ${found.seq}: its Merkle path leads to the checkpoint.`);
-    tellContent(found, told);
-    return found;
+// src/verify/proof.ts
+var CHECKPOINTS_CACHED_MAX = 16;
+var readMoment = (value, where) => ("seq" in object(value, where) ? struct({ seq: count }) : struct({ at: time }))(value, where);
+var readQuestion = openStruct({
+  table: text,
+  key: text,
+  version: optional(count),
+  moment: optional(readMoment)
+});
+var ProofVerifier = class _ProofVerifier {
+  constructor(policy, origin, ledgerId, demands) {
+    this.policy = policy;
+    this.origin = origin;
+    this.ledgerId = ledgerId;
+    this.demands = demands;
   }
+  policy;
+  origin;
+  ledgerId;
+  demands;
+  #checkpoints = /* @__PURE__ */ new Map();
+  static async create({ policy, origin, ledgerId, signers = [] }) {
+    checkPolicy(policy);
+    const demands = await asPolicy("required signers", demandsOn(ledgerOf(text(origin, "origin")), signers));
+    return new _ProofVerifier(policy, origin, id(ledgerId, "ledger id"), demands);
+  }
+  async checkpoint(note) {
+    let checkpoint = this.#checkpoints.get(note);
+    if (!checkpoint) {
+      checkpoint = await verifyCheckpoint(note, this.policy, this.origin);
+      if (this.#checkpoints.size >= CHECKPOINTS_CACHED_MAX) this.#checkpoints.clear();
+      this.#checkpoints.set(note, checkpoint);
+    }
+    return checkpoint;
+  }
+  /** A revision, a delete, or nothing. A dropped table shows only revisions asked for by version. */
+  async document(proof, question) {
+    const { table: name, key, version, moment } = readQuestion(question, "question");
+    const { journal, table, entry } = await this.#open(proof, name, moment);
+    if (!table || table.state === "dropped" && version === void 0) {
+      checkOnly(entry);
+      return this.#proven(journal, table);
+    }
+    const verifier = new EntryVerifier(journal, entry, table.id, key);
+    const found = await (version === void 0 ? verifier.newest(moment) : verifier.version(version, moment));
+    return this.#proven(journal, table, found ? [found] : []);
+  }
+  /**
+   * Revisions without gaps, from the newest one on. The history is complete if the last one is version 0.
+   *
+   * With `later`, they are those just before it, in the table that an earlier page proved.
+   */
+  async history(proof, name, key, later) {
+    const { journal, table: named, entry } = await this.#open(proof, name);
+    const table = later?.tableId && later.tableId !== named?.id ? { id: later.tableId, state: "dropped", approvals: void 0, declaration: void 0 } : named;
+    if (!table) {
+      checkOnly(entry);
+      return this.#proven(journal, table);
+    }
+    return this.#proven(
+      journal,
+      table,
+      await new EntryVerifier(journal, entry, table.id, text(key, "key")).history(later)
+    );
+  }
+  /** The table that has the name. Covers none of its documents. */
+  async table(proof, name) {
+    const { journal, table, entry } = await this.#open(proof, name);
+    checkOnly(entry);
+    return this.#proven(journal, table);
+  }
+  /** A block of the journal, with all that its header commits to. */
+  async block(proof, served) {
+    const [{ checkpoint, path: path2 }, shown] = [BlockProof(proof, "proof"), ShownBlock(served, "block")];
+    const journal = await Journal.open(await this.checkpoint(checkpoint), this.ledgerId);
+    const block = await provedContents(await journal.header({ header: shown.header, path: path2 }), shown);
+    for (const { leaf, signers } of block.revisions) {
+      await checkDemands(this.demands, tableName(leaf.table), {
+        op: leaf.op,
+        seq: block.header.seq,
+        signers
+      });
+    }
+    return { checkpoint: journal.checkpoint, block };
+  }
+  async #open(proof, name, moment) {
+    const { checkpoint, seal, table, document } = DocumentProof(proof, "proof");
+    const journal = await Journal.open(await this.checkpoint(checkpoint), this.ledgerId, seal);
+    return {
+      journal,
+      table: await provedTable(journal, table, text(name, "table"), moment),
+      entry: document
+    };
+  }
+  async #proven({ checkpoint }, table, revisions = []) {
+    if (!table)
+      return { checkpoint, table, tableState: "absent", revision: null, older: [], declaration: null };
+    for (const each of revisions) {
+      await checkApproved(table.approvals, each);
+      await checkDemands(this.demands, tableName(table.id), each);
+    }
+    const [revision = null, ...older] = revisions;
+    return {
+      checkpoint,
+      table: table.id,
+      tableState: table.state,
+      revision,
+      older,
+      declaration: table.declaration ?? null
+    };
+  }
+};
 
-  // Verifies consecutive revisions of a key, newest first: from the newest one on, or those before version `before`.
-  // `revisions` are those of the answer, which have the contents, principals and contexts.
-  async history({ proof, revisions, table, key, before }, told) {
-    checkMembers(proof, "the proof", ["checkpoint", "document", "table"], ["seal"]);
-    const evidence = { checkpoint: await this.accept(proof.checkpoint, told) };
-    await this.#checkSeal(evidence, proof.seal);
-    const { id, approvals } = await this.#table(evidence, proof.table, table);
-    if (id === null || !Array.isArray(revisions)) throw new Wrong("the node proves no history of this document");
-    checkMembers(proof.document, "the proof of the history", before === undefined ? ["state", "revision"] : ["older"], ["older"]);
-    const { older = [], ...newest } = proof.document;
-    const shown = before === undefined ? [newest.revision, ...older] : older;
-    expect("revisions with proofs", revisions.length, shown.length);
-    const facts = [];
-    let erasure;
-    for (const [index, revision] of shown.entries()) {
-      const subject = { table: id, key, data: revisions[index].data, approvals };
-      const later = facts.at(-1);
-      // An erasure is shown only with the first of its revisions.
-      erasure = revision.erasure ?? erasure;
-      const found = later === undefined && before === undefined
-        ? await this.#newest(evidence, newest, subject, () => {})
-        : await this.#revision(evidence, { ...revision, erasure }, subject, null, () => {});
-      if (revision.place === undefined) throw new Wrong("a revision has no place in the journal");
-      const following = later?.version ?? before;
-      if (following !== undefined) expect(`version before ${following}`, following - 1, found.version);
-      if (later !== undefined) expect(`block of version ${found.version}`, later.prev_seq, found.seq);
-      facts.push({ ...found, ...(await provedAuthor(revision.place.header, revisions[index])) });
-    }
-    if (!facts.length) throw new Wrong("the node proves no history of this document");
-    if (before === undefined) told(`The state map in block ${evidence.checkpoint.size - 1} names version ${facts[0].version} as the newest.`);
-    return facts;
-  }
-
-  // Verifies a block: that its header is in the journal, and all that the header commits to.
-  async block({ header, info, revisions, proof }, told) {
-    checkMembers(proof, "the proof", ["checkpoint", "path"]);
-    const evidence = { checkpoint: await this.accept(proof.checkpoint, told) };
-    await this.#checkIncluded(evidence, header, proof.path, "block");
-    told(`The header of block ${header.seq} is in the journal: its Merkle path leads to the checkpoint.`);
-    expect("information of the block", header.info, hexOf(await sha256(encoder.encode(canonical(info)))));
-    expect("revisions of the block", header.revision_count, revisions.length);
-    const leaves = [];
-    let opened = 0;
-    for (const revision of revisions) {
-      checkMembers(revision, "a revision", ["leaf"], ["salt", "data", "erased"]);
-      checkMembers(revision.leaf, "a revision leaf", LEAF, Object.keys(revision.leaf ?? {}));
-      await checkSignatures(this.ledgerId, revision.leaf, header.at, told);
-      if (revision.salt !== undefined) {
-        await checkCommitment(revision.leaf, revision.salt, revision.data);
-        opened += 1;
-      }
-      leaves.push(await leafHash(canonical(revision.leaf)));
-    }
-    expect("root over the revisions", header.revision_root, hexOf(await rootOf(leaves)));
-    for (const { leaf } of revisions) checkRecord(leaf, "a revision leaf", LEAF, ["signed"]);
-    told(`Its revisions (${revisions.length}) hash to the root in the header.`);
-    if (opened) told(`Salts and contents (${opened}) hash to the commitments in the revisions' leaves.`);
-    return { seq: header.seq };
-  }
-
-  async #checkSeal(evidence, seal) {
-    if (seal === undefined) return;
-    checkMembers(seal, "the seal", ["header", "path"]);
-    expect("kind of the last block", "seal", seal.header?.kind);
-    expect("number of the seal", evidence.checkpoint.size - 1, seal.header.seq);
-    await this.#checkIncluded(evidence, seal.header, seal.path, "seal");
-    evidence.stateRoot = Uint8Array.from(seal.header.state_root.match(/../g), (pair) => parseInt(pair, 16));
-  }
-
-  async #checkIncluded(evidence, header, path, what) {
-    checkHeader(header, this.ledgerId, what);
-    const { size, root } = evidence.checkpoint;
-    const leaf = await leafHash(canonical(header));
-    await checkInclusion(leaf, header.seq, size, hashesOf(path, `the path of the ${what}`), root, what);
-    checkRecord(header, `the header of the ${what}`, HEADER, { genesis: GENESIS, seal: SEAL }[header.kind]);
-    expect(`format of the ${what}`, 1, header.format);
-  }
-
-  // A table is a document of the catalogue. Its id has its name and the block that created it. Without
-  // `created_seq`, that is the block of this revision, or of the previous one if the table is dropped.
-  async #table(evidence, entry, name) {
-    const found = await this.#newest(evidence, entry, { table: CATALOGUE, key: name, inProof: true }, () => {});
-    if (found.state === "missing") return { id: null };
-    const { data, seq, prev_seq } = found;
-    expect("name of the table", name, data?.name);
-    const { state, created_seq = state === "active" ? seq : prev_seq } = data;
-    if (state !== "active" && state !== "dropped") throw new Wrong(`table ${name} is neither active nor dropped`);
-    checkCount(created_seq, `the block that created table ${name}`);
-    if (created_seq > seq) throw new Wrong(`table ${name} is said to be created after block ${seq}`);
-    return { id: `${name}@${created_seq}`, state, approvals: data.approvals };
-  }
-
-  async #newest(evidence, entry, subject, told) {
-    checkMembers(entry, "the proof of the newest revision", ["state"], ["revision"]);
-    if (!evidence.stateRoot) throw new Wrong("the proof lacks the seal that commits to the state map");
-    const row = await checkState(entry.state, this.ledgerId, subject.table, subject.key, evidence.stateRoot);
-    const seal = evidence.checkpoint.size - 1;
-    if (row === null) {
-      if (entry.revision !== undefined) throw new Wrong("a revision of a key that the state map does not have");
-      told(`The state map in block ${seal} has no row for this key: there never was such a document.`);
-      return { state: "missing" };
-    }
-    if (subject.version !== undefined) {
-      if (row.version >= subject.version) throw new Wrong(`version ${subject.version} exists, and is not shown`);
-      told(`The state map in block ${seal} says that version ${row.version} is the newest.`);
-      return { state: "missing" };
-    }
-    if (entry.revision === undefined) throw new Wrong(`version ${row.version} exists, and is not shown`);
-    const found = await this.#revision(evidence, entry.revision, subject, row, told);
-    told(`It is the newest revision: the state map in block ${seal} names version ${row.version} of block ${row.seq}.`);
-    tellContent(found, told);
-    return found;
-  }
-
-  // `row` is the revision's row in the state map, if that was checked.
-  async #revision(evidence, revision, subject, row, told) {
-    checkMembers(revision, "the revision", ["leaf"], ["salt", "data", "place", "erasure"]);
-    const { leaf, place, salt, erasure } = revision;
-    checkMembers(leaf, "the revision leaf", LEAF, Object.keys(leaf ?? {}));
-    expect("table of the leaf", subject.table, leaf.table);
-    expect("key of the leaf", subject.key, leaf.key);
-    const hash = await leafHash(canonical(leaf));
-    if (row !== null && (!isSame(hash, row.leaf) || leaf.version !== row.version)) {
-      throw new Wrong("the revision is not the one that the state map names");
-    }
-    let seq = row?.seq;
-    if (place !== undefined) {
-      seq = await this.#checkPlace(evidence, place, hash, row);
-    } else if (row === null) {
-      throw new Wrong("the revision has no place in the journal");
-    }
-    checkRecord(leaf, "the revision leaf", LEAF, ["signed"]);
-    const signers = await checkSignatures(this.ledgerId, leaf, place?.header.at, told);
-    checkApproved(subject.approvals, leaf, seq, signers);
-    const data = subject.inProof ? revision.data : subject.data;
-    if (!subject.inProof && revision.data !== undefined) throw new Wrong("the answer has the document twice");
-    const found = { version: leaf.version, seq, prev_seq: leaf.prev_seq, at: place?.header.at, data };
-    if (salt !== undefined) {
-      await checkCommitment(leaf, salt, data);
-      return { ...found, state: leaf.op === "put" ? "document" : "deleted" };
-    }
-    if (erasure === undefined) throw new Wrong("the content is withheld: its salt is missing");
-    const erasedBy = await this.#checkErasure(evidence, erasure, leaf, seq);
-    return { ...found, state: leaf.op === "put" ? "erased" : "deleted", erasedBy };
-  }
-
-  async #checkPlace(evidence, place, hash, row) {
-    checkMembers(place, "the place of the revision", ["header", "path"], ["index", "leaf_path"]);
-    await this.#checkIncluded(evidence, place.header, place.path, "block");
-    expect("kind of the block", "tx", place.header.kind);
-    if (row !== null) expect("block of the revision", row.seq, place.header.seq);
-    // The path within the block may be omitted if the state map names leaf and block.
-    if (row === null || place.index !== undefined || place.leaf_path !== undefined) {
-      const root = Uint8Array.from(place.header.revision_root.match(/../g), (pair) => parseInt(pair, 16));
-      const path = hashesOf(place.leaf_path ?? "", "the path of the leaf");
-      await checkInclusion(hash, place.index, place.header.revision_count, path, root, "revision");
-    }
-    return place.header.seq;
-  }
-
-  async #checkErasure(evidence, shown, leaf, seq) {
-    checkMembers(shown, "the erasure", ["header", "info", "path"]);
-    const { header, info, path } = shown;
-    await this.#checkIncluded(evidence, header, path, "erasure");
-    expect("kind of the erasure's block", "erasure", header.kind);
-    expect("information of the erasure", header.info, hexOf(await sha256(encoder.encode(canonical(info)))));
-    const { table, key, versions } = info.erasure;
-    const isNamed = versions.some(([first, last]) => first <= leaf.version && leaf.version <= last);
-    if (table !== leaf.table || key !== leaf.key || !isNamed || header.seq <= seq) {
-      throw new Wrong("the erasure does not name this revision");
-    }
-    return header.seq;
-  }
+// src/verify/receipt.ts
+var RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+var Receipt = struct({
+  receipt: oneOf(1),
+  kind: oneOf("revision", "current", "absence", "as-of", "history", "block"),
+  ledger: text,
+  ledger_id: id,
+  table: optional(matching(isName, "the name of a table")),
+  key: optional(matching(isDocumentKey, "the key of a document")),
+  version: optional(count),
+  as_of_seq: optional(count),
+  as_of: optional(time),
+  block: optional(object),
+  proof: object,
+  timestamp: optional(object)
+});
+function kindOf({ version, moment }, { revision }) {
+  if (version === void 0) return moment ? "as-of" : revision?.op === "put" ? "current" : "absence";
+  ensure(!moment, "malformed", "a receipt names a version or a moment, not both");
+  ensure(revision, "mismatch", `the proof shows no version ${version}`);
+  return "revision";
 }
-
-// The principal and the context of a revision, each only if it is proved, as in stele/verify/authors.py.
-async function provedAuthor(header, { context, author_proof: proof = {} }) {
-  if (proof.info !== undefined) {
-    expect(`information of block ${header.seq}`, header.info, hexOf(await sha256(encoder.encode(canonical(proof.info)))));
-  }
-  if (context !== undefined) {
-    const what = `the context of block ${header.seq}`;
-    checkMembers(proof.context, `the proof of ${what}`, ["table", "salt", "index", "leaf_path"]);
-    const { table, salt, index, leaf_path } = proof.context;
-    expect(`table of ${what}`, CONTEXTS, table.split("@")[0]);
-    const leaf = { commitment: await commitmentOf(salt, context), key: header.tx, op: "put", prev_seq: null, table, version: 0 };
-    const root = Uint8Array.from(header.revision_root.match(/../g), (pair) => parseInt(pair, 16));
-    await checkInclusion(await leafHash(canonical(leaf)), index, header.revision_count, hashesOf(leaf_path, what), root, what);
-  }
-  return { principal: proof.info?.by, context };
+function receiptOf(verifier, kind, members) {
+  return { receipt: 1, kind, ledger: verifier.origin, ledger_id: verifier.ledgerId, ...members };
 }
-
-function tellContent(found, told) {
-  if (found.state === "document") told("Salt and content hash to the commitment in the revision's leaf.");
-  if (found.state === "deleted") told("The revision is a deletion.");
-  if (found.state === "erased") told(`Block ${found.erasedBy} erased the content.`);
+function documentReceipt(verifier, response, question, proven) {
+  const { proof, data } = openStruct({ proof: object, data: optional(object) })(response, "response");
+  const { table, key, version, moment } = question;
+  return receiptOf(verifier, kindOf(question, proven), {
+    table,
+    key,
+    ...version !== void 0 && { version },
+    ...moment && ("seq" in moment ? { as_of_seq: moment.seq } : { as_of: moment.at }),
+    proof: data ? withContents(proof, [data]) : proof
+  });
 }
-
-async function checkCommitment(leaf, salt, data) {
-  if ((leaf.op === "put") !== (data !== undefined)) throw new Wrong("a document without content, or a deletion with some");
-  if ((await commitmentOf(salt, data)) !== leaf.commitment) {
-    throw new Wrong("the content was changed: it does not hash to the commitment in the revision's leaf");
-  }
+function historyReceipt(verifier, response, { table, key }) {
+  return receiptOf(verifier, "history", { table, key, proof: readHistory(response).proof });
 }
-
-async function commitmentOf(salt, data) {
-  if (!/^[0-9a-f]{64}$/.test(salt)) throw new Wrong("the salt is not 32 bytes");
-  const salted = Uint8Array.from(salt.match(/../g), (pair) => parseInt(pair, 16));
-  return hexOf(await sha256(salted, data === undefined ? new Uint8Array() : encoder.encode(canonical(data))));
+function blockReceipt(verifier, response) {
+  const { proof, ...block } = openStruct({
+    proof: object,
+    header: object,
+    info: object,
+    revisions: list(object)
+  })(response, "response");
+  return receiptOf(verifier, "block", { block, proof });
 }
-
-// The Merkle root of a block's revisions; for none, the hash of the empty string.
-async function rootOf(leaves) {
-  if (!leaves.length) return sha256();
-  let level = leaves;
-  while (level.length > 1) {
-    const above = [];
-    for (let index = 0; index < level.length; index += 2) {
-      const isPair = index + 1 < level.length;
-      above.push(isPair ? await innerHash(level[index], level[index + 1]) : level[index]);
-    }
-    level = above;
-  }
-  return level[0];
-}
+export {
+  NewerFormat,
+  PASSKEY,
+  POINT_SIZE_BYTES,
+  ProofVerifier,
+  TrustPolicy,
+  VerificationError,
+  blockReceipt,
+  canonical,
+  commitmentOf,
+  concat,
+  documentReceipt,
+  foundIn,
+  fromBase64,
+  fromHex,
+  historyReceipt,
+  isRefusal,
+  makeKey,
+  sha256,
+  startsWith,
+  toBase64,
+  toHex,
+  utf8,
+  verifiesEs256,
+  verifyBlock,
+  verifyGrowth,
+  verifyHistory,
+  withContents
+};

@@ -124,32 +124,6 @@ async def test_two_people_approve_a_write(node: ServedNode, approvers: tuple[Wat
     assert ada.complaints == []
 
 
-async def test_the_browser_refuses_what_lacks_approvals(
-    node: ServedNode, approvers: tuple[Watched, Watched]
-) -> None:
-    rules = node.ask("GET", "/v1/ledgers/deeds/tables/parcels/approval-rules").json
-    ada, _ = approvers
-    await ada.open("/console")
-    refused = await ada.page.evaluate(
-        """async (rules) => {
-            const { checkApproved } = await import("/console/assets/signatures.js");
-            const keys = rules.rules[0].approvers;
-            const why = (seq, signers) => {
-                try {
-                    checkApproved(rules, { op: "put" }, seq, signers);
-                } catch (error) {
-                    return error.message;
-                }
-            };
-            const late = rules.since + 1;
-            return [why(rules.since - 1, []), why(late, keys), why(late, [keys[0], keys[0]]), why(late, [])];
-        }""",
-        rules,
-    )
-    assert refused[:2] == [None, None]
-    assert ["1 of the 2" in refused[2], "0 of the 2" in refused[3]] == [True, True]
-
-
 async def test_what_the_page_does_not_show_is_not_signed(
     node: ServedNode, approvers: tuple[Watched, Watched]
 ) -> None:

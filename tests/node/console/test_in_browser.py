@@ -179,24 +179,23 @@ async def history_badge(watched: Watched, path: str, page: str, proof: str = "")
             f"""async (path) => {{
                 const section = document.querySelector("#history").cloneNode(true);
                 const items = section.querySelectorAll(".history > li");
-                const {{ Verifier }} = await import("/console/assets/verify.js");
+                const {{ Checker }} = await import("/console/assets/checker.js");
                 const {{ compareHistory }} = await import("/console/assets/history.js");
-                const {{ Wrong }} = await import("/console/assets/encoding.js");
-                const {{ acceptor, trustedPolicy }} = await import("/console/assets/trust.js");
+                const {{ isRefusal }} = await import("/console/assets/verify.js");
+                const {{ trustedPolicy }} = await import("/console/assets/trust.js");
                 const {{ ledgerId: id, ledgerPath }} = document.querySelector("[data-ledger]").dataset;
                 const answer = await (await fetch(`${{path}}/history`)).json();
                 const [listed, older] = [answer.revisions, answer.proof.document.older];
                 {page}; {proof};
                 const policy = await trustedPolicy();
-                const accept = acceptor({{ name: "shop", id, path: ledgerPath, policy }});
+                const checker = new Checker({{ name: "shop", id, path: ledgerPath, policy }});
                 try {{
                     const subject = {{ table: "records", key: path.split("/").at(-1) }};
-                    const verifier = new Verifier(id, accept);
-                    const facts = await verifier.history({{ ...answer, ...subject }}, () => {{}});
+                    const {{ facts }} = await checker.history({{ ...answer, ...subject }}, () => {{}});
                     compareHistory(section, facts, () => {{}});
                     return ["proved", Array.from(section.querySelectorAll(".unproved")).length];
                 }} catch (error) {{
-                    return [error instanceof Wrong ? "wrong" : "unknown", error.message];
+                    return [isRefusal(error) ? "wrong" : "unknown", error.message];
                 }}
             }}""",
             path,
@@ -394,14 +393,14 @@ async def test_no_value_of_a_proof_can_be_altered(watched: Watched) -> None:
     await watched.badges()
     accepted = await watched.page.evaluate(
         """async ([page, key]) => {
-            const { Verifier } = await import("/console/assets/verify.js");
-            const { acceptor, trustedPolicy } = await import("/console/assets/trust.js");
+            const { Checker } = await import("/console/assets/checker.js");
+            const { trustedPolicy } = await import("/console/assets/trust.js");
             const { ledgerId: id, ledgerPath: path } = document.querySelector("[data-ledger]").dataset;
             const answer = await (await fetch(`${page}/proof`)).json();
             const policy = await trustedPolicy();
             const check = async (proof) => {
-                const verifier = new Verifier(id, acceptor({ name: "shop", id, path, policy }));
-                await verifier.document({ proof, data: answer.data, table: "cars", key }, () => {});
+                const checker = new Checker({ name: "shop", id, path, policy });
+                await checker.document({ proof, data: answer.data, table: "cars", key }, () => {});
             };
             await check(answer.proof);
             const accepted = [];
