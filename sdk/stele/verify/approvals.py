@@ -50,17 +50,18 @@ class RequiredSigners:
 
     def __post_init__(self) -> None:
         """Raises InvalidSignature for a malformed name or key, or an impossible `required`."""
-        object.__setattr__(self, "_rule", ApprovalRule("put", self.required, tuple(self.keys)))
         try:
             # Another text, such as a table's id, would match nothing, and so demand nothing.
             check_table_name(self.table)
             if self.ledger is not None:
                 check_ledger_name(self.ledger)
-            found = {SignerKey.parse(key).identity for key in self.keys}
+            found = {SignerKey.parse(key).identity: key for key in self.keys}
         except (InvalidName, InvalidSignedWrite) as error:
             raise InvalidSignature(str(error)) from None
         if not 0 < self.required <= len(found):
             raise InvalidSignature("signatures required", expected=f"1 to {len(found)}", found=self.required)
+        # A key that is listed twice counts once.
+        object.__setattr__(self, "_rule", ApprovalRule("put", self.required, tuple(found.values())))
 
     def check(self, table: str, key: str, version: int, seq: int, signers: Iterable[str]) -> None:
         """Check one revision. Raises Unapproved."""
