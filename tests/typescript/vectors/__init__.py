@@ -1,0 +1,1 @@
+"""Valid and forged inputs that the verifiers in Python and TypeScript must judge alike."""

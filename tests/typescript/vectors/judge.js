@@ -1,0 +1,61 @@
+// The verdicts of the installed package on vectors, in Node.js and in a browser. judge.py is its twin.
+
+import * as verify from "stele-ledger/verify";
+
+const AT_ONCE = 32;
+
+const policies = new Map();
+
+function policyOf(text) {
+  if (!policies.has(text)) policies.set(text, verify.TrustPolicy.parse(text));
+  return policies.get(text);
+}
+
+function summary({ table, tableState, revision, older }) {
+  const row = (e) => [e.version, e.seq, e.op, e.prevSeq, e.tx, e.at, e.data, e.opened, e.erasedBy, e.signers];
+  return [table, tableState, [revision, ...older].filter(Boolean).map(row)];
+}
+
+const CHECKS = {
+  json: ({ text }) => verify.canonical(verify.parseJson(new TextEncoder().encode(text))),
+  policy: async ({ text }) => (await policyOf(text)).cosigners(),
+  growth: ({ older, newer, path }) => verify.verifyGrowth(older, newer, path),
+
+  async receipt({ text, policy, signers }) {
+    const demand = ([table, keys, required, ledger, sinceSeq]) => ({ table, keys, required, ledger, sinceSeq });
+    const report = await verify.verifyReceipt(text, await policyOf(policy), { signers: signers.map(demand) });
+    const proved = report.block ? report.block.header.tx : summary(report.proven);
+    return [report.checkpoint.size, report.checkpoint.root, report.provedUntil, proved];
+  },
+
+  async response({ text, policy, origin, ledger_id: ledgerId, question, is_absence }) {
+    const verifier = await verify.ProofVerifier.create({ policy: await policyOf(policy), origin, ledgerId });
+    const check = is_absence ? verify.verifyAbsence : verify.verifyDocument;
+    return summary(await check(JSON.parse(text), verifier, question));
+  },
+
+  async succession({ policy, exported, notes }) {
+    const given = await policyOf(policy);
+    const found = await verify.followKeys(given, exported, notes);
+    if (found && (await verify.followKeys(given, exported, notes, found))) throw new Error("it stopped early");
+    return found && [String(found.policy), found.size, found.root];
+  },
+};
+
+async function judge([, , check, inputs]) {
+  try {
+    return ["valid", await CHECKS[check](inputs)];
+  } catch (error) {
+    if (error instanceof verify.NewerFormat) return ["newer", null];
+    if (error instanceof verify.Unsupported) return ["unsupported", null];
+    const isTyped = error instanceof (check === "json" ? verify.FormatError : verify.VerificationError);
+    return isTyped ? ["refused", null] : ["crashed", error.stack];
+  }
+}
+
+// From JSON text to JSON text.
+export async function judgeAll(text) {
+  const [vectors, verdicts] = [JSON.parse(text), []];
+  while (vectors.length) verdicts.push(...(await Promise.all(vectors.splice(0, AT_ONCE).map(judge))));
+  return JSON.stringify(verdicts);
+}

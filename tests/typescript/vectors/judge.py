@@ -1,0 +1,79 @@
+"""Vectors, and the verdicts of Python's verifier on them. judge.js is its twin."""
+
+import json
+from typing import NamedTuple
+
+from stele import verify
+from stele.format.canonical import parse
+from stele.format.errors import CanonicalError
+from stele.verify.approvals import RequiredSigners
+from stele.verify.entry import Moment
+from stele.verify.succession import KeyReplay, carry_over
+
+VALID, REFUSED, NEWER = "valid", "refused", "newer"
+
+
+class Vector(NamedTuple):
+    """The inputs of a check. `expected` is None for a mutation that may leave a true statement."""
+
+    name: str
+    expected: str | None
+    check: str
+    inputs: dict
+
+
+def judge(vector):
+    """The verdict, and what a valid vector proves."""
+    try:
+        return [VALID, CHECKS[vector.check](**vector.inputs)]
+    except verify.NewerFormat:
+        return [NEWER, None]
+    except (verify.VerificationError, CanonicalError):
+        return [REFUSED, None]
+
+
+def _proven(proven):
+    revisions = [
+        [e.version, e.seq, e.op, e.prev_seq, e.tx, e.at, e.data, e.opened, e.erased_by, list(e.signers)]
+        for e in filter(None, [proven.revision, *proven.older])
+    ]
+    return [proven.table, proven.table_state, revisions]
+
+
+def _receipt(text, policy, signers):
+    demands = [RequiredSigners(*each) for each in signers]
+    report = verify.verify_receipt(text.encode(), verify.TrustPolicy.parse(policy), signers=demands)
+    proved = report.block.header.tx if report.block else _proven(report.proven)
+    return [report.checkpoint.size, report.checkpoint.root.hex(), report.proved_until, proved]
+
+
+def _response(text, policy, origin, ledger_id, question, is_absence):
+    verifier = verify.ProofVerifier(verify.TrustPolicy.parse(policy), ledger_id, origin=origin)
+    moment = Moment(**question["moment"]) if "moment" in question else None
+    check = verify.verify_absence if is_absence else verify.verify_document
+    return _proven(check(json.loads(text), verifier, **question | {"moment": moment}))
+
+
+def _growth(older, newer, path):
+    heads = [verify.Checkpoint(**each | {"root": bytes.fromhex(each["root"])}) for each in (older, newer)]
+    verify.verify_growth(*heads, [bytes.fromhex(each) for each in path])
+
+
+def _succession(policy, exported, notes):
+    start, *lines = exported.encode().splitlines()
+    replay = KeyReplay(json.loads(start)["ledger"])
+    for line in lines:
+        replay.feed(line)
+    notes = [json.loads(start)["checkpoint"], *notes, *replay.notes]
+    found = carry_over(verify.TrustPolicy.parse(policy), replay.standings, notes)
+    return found and [str(found.policy), found.size, found.root.hex()]
+
+
+CHECKS = {
+    "json": lambda text: parse(text.encode())[1].decode(),
+    "policy": lambda text: verify.TrustPolicy.parse(text).cosigners(),
+    "receipt": _receipt,
+    "response": _response,
+    "growth": _growth,
+    "succession": _succession,
+}
