@@ -76,6 +76,8 @@ class Transaction:
     def __init__(self, view: View, *, queues: bool = False) -> None:
         """`queues`: it takes turns, and its snapshot may advance while all that it has read is unchanged."""
         self.party = Party() if queues else None
+        self.step = -1
+        """The number that the client gave its last request, if it numbers them."""
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
-from node.api.edge.route import Call, Routes
+from node.api.edge.route import Call, Header, Routes
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
@@ -48,6 +49,14 @@ from storage.store import Store
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
 
 _DOCUMENT = "/{tx}/tables/{table}/documents/{key}"
+
+_STEP = Header(
+    "Stele-Step",
+    "A number that grows with each request of the transaction. A request that repeats one ends the "
+    "transaction instead of writing twice: browsers resend requests whose connection breaks.",
+    "^[0-9]{1,15}$",
+    "1",
+)
 
 
 class SessionDocument(msgspec.Struct, kw_only=True, frozen=True):
@@ -138,7 +147,20 @@ class OpenTransactions:
         async with self.sessions.using(self.id_of(call), ledger, call.principal.name) as transaction:
             store.check_identity(ledger, transaction.view.ledger_id)
             await self.gate.check(call)  # The transaction's earlier requests may have taken long.
+            self._check_step(call, transaction)
             yield transaction
+
+    def _check_step(self, call: Call, transaction: Transaction) -> None:
+        """End the transaction if the request is a repeated one. Raises SessionUnknown, Problem."""
+        step = call.header(_STEP.name)
+        if step is None or _STEP not in call.route.headers:
+            return
+        if not re.fullmatch(_STEP.pattern, step):
+            raise Problem("invalid-header", f"{_STEP.name} must have 1 to 15 digits", field=_STEP.name)
+        if int(step) <= transaction.step:
+            self.sessions.end(self.id_of(call))
+            raise SessionUnknown(self.id_of(call))
+        transaction.step = int(step)
 
     async def document(self, call: Call, transaction: Transaction, table: str, key: str) -> Document:
         """Read a document in the transaction's turn. Raises Problem (not-found)."""
@@ -285,6 +307,7 @@ async def list_session_documents(
     _DOCUMENT,
     {204: "The transaction has written the document."},
     permission="write",
+    headers=(_STEP,),
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     problems=("session-unknown", "session-expired", "transaction-too-large"),
@@ -305,6 +328,7 @@ async def put_session_document(
     _DOCUMENT,
     "The document as the transaction has updated it.",
     permission="write",
+    headers=(_STEP,),
     body=schemas.ChangeBody,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     problems=(
@@ -341,6 +365,7 @@ async def patch_session_document(
     _DOCUMENT,
     {204: "The transaction has deleted the document."},
     permission="write",
+    headers=(_STEP,),
     problems=("session-unknown", "session-expired", "transaction-too-large", "not-found"),
 )
 async def delete_session_document(
@@ -435,6 +460,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     "All rows.",
     permission="verify",
     by_table=True,
+    headers=(_STEP,),
     body=QueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,

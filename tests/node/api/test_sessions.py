@@ -227,3 +227,20 @@ def test_it_belongs_to_its_principal_who_needs_each_table(guarded: Guarded) -> N
     assert guarded.send(ben, "GET", path.replace("/sessions/", "/transactions/")).slug == "session-unknown"
     committed = guarded.send(anna, "POST", f"{path}/commit")
     assert committed.json["revisions"] == [{"table": "cars", "key": "a", "version": 0}]
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("PATCH", "/tables/cars/documents/a", {"add": {"n": 1}}),
+        ("POST", "/query", {"statement": "UPDATE cars SET n = n + 1"}),
+    ],
+)
+def test_a_repeated_step_ends_the_transaction(node, ledger, method, path, body):
+    put(node, ledger, "a", 0)
+    opened = Open(node, ledger)
+    steps = ["1", "x", "10", "10"]
+    responses = [node.ask(method, opened.path + path, body, headers={"Stele-Step": each}) for each in steps]
+    assert [each.status for each in responses] == [200, 400, 200, 404]
+    assert opened.commit().slug == "session-unknown"
+    assert get(node, ledger, "a").json["data"] == {"n": 0}
