@@ -1,0 +1,57 @@
+/** Reading the body of a response, with bounds on size and silence. */
+
+import { malformed, Unavailable } from "./errors.js";
+import type { Deadline } from "./waiting.js";
+
+const TEXT_LENGTH_MAX = 64 * 1024 * 1024;
+
+/** The deadline runs only while the reader waits, if `silenceMs` is given. */
+async function* pieces(response: Response, deadline: Deadline, silenceMs?: number): AsyncGenerator<string> {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
+  while (reader) {
+    if (silenceMs) deadline.restart(silenceMs);
+    const { done, value } = await reader.read().catch((cause: unknown) => {
+      deadline.signal.throwIfAborted();
+      throw connectionLost(cause);
+    });
+    if (silenceMs) deadline.pause();
+    if (done) return;
+    yield decoder.decode(value, { stream: true });
+  }
+}
+
+export async function textOf(response: Response, deadline: Deadline): Promise<string> {
+  let text = "";
+  for await (const piece of pieces(response, deadline)) text = bounded(text + piece);
+  return text;
+}
+
+/** The complete lines of a stream. Its last line tells the caller to stop, so its end is an error. */
+export async function* linesOf(
+  response: Response,
+  deadline: Deadline,
+  silenceMs: number,
+): AsyncGenerator<string> {
+  let rest = "";
+  for await (const piece of pieces(response, deadline, silenceMs)) {
+    const lines = piece.split("\n");
+    lines[0] = bounded(rest + lines[0]);
+    rest = lines.pop() ?? "";
+    for (const line of lines) {
+      deadline.signal.throwIfAborted();
+      yield line;
+    }
+  }
+  throw connectionLost();
+}
+
+function bounded(text: string): string {
+  if (text.length > TEXT_LENGTH_MAX)
+    throw malformed(`a response or line has over ${TEXT_LENGTH_MAX} characters`);
+  return text;
+}
+
+function connectionLost(cause?: unknown): Unavailable {
+  return new Unavailable("connection-lost", "the connection broke before the end of the response", { cause });
+}

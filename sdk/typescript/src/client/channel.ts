@@ -1,0 +1,79 @@
+import { Forbidden, NotFound } from "./errors.js";
+import type { CallOptions } from "./options.js";
+import type { Request, Stream, Transport } from "./transport.js";
+
+/** What the channels of one Ledger and of its `withContext` copies share. */
+export interface Binding {
+  readonly name: string;
+  /** The newest block that was acknowledged to the client, by ledger. */
+  readonly writtenSeqs: Map<string, number>;
+  readonly warn: (warning: string) => void;
+  /** From the first response, so that no request reaches a later ledger of the same name. */
+  id?: string | undefined;
+}
+
+/** Sends requests about one ledger. Their paths are relative to it. */
+export class Channel {
+  readonly transport: Transport;
+  readonly binding: Binding;
+  readonly #context: string | undefined;
+
+  constructor(transport: Transport, binding: Binding, context?: string) {
+    this.transport = transport;
+    this.binding = binding;
+    this.#context = context;
+  }
+
+  /** -1 before the client's first write. */
+  get writtenSeq(): number {
+    return this.binding.writtenSeqs.get(this.binding.name) ?? -1;
+  }
+
+  call<T = object>(request: Request, options: CallOptions, parse?: (text: string) => T): Promise<T> {
+    return this.transport.call(this.#bound(request), options, parse);
+  }
+
+  /** Read the ledger `$system` of this ledger's cluster. A proxy routes by the header. */
+  callSystem<T>(request: Request, options: CallOptions, parse?: (text: string) => T): Promise<T> {
+    const headers = { "Stele-Ledger": this.binding.name };
+    return this.transport.call(
+      { ...request, path: `/v1/ledgers/$system${request.path}`, headers },
+      options,
+      parse,
+    );
+  }
+
+  /** Send a write. Later proofs must cover its block. */
+  async write<T = object>(request: Request, options: CallOptions): Promise<T> {
+    type Acknowledged = T & { seq?: number; read_seq?: number; created_seq?: number };
+    const headers = { ...request.headers, ...(this.#context && { "Stele-Context": this.#context }) };
+    const response = await this.call<Acknowledged>({ ...request, headers, writes: true }, options);
+    const seq = response.seq ?? response.read_seq ?? response.created_seq ?? -1;
+    if (seq > this.writtenSeq) this.binding.writtenSeqs.set(this.binding.name, seq);
+    return response;
+  }
+
+  /** Send a write whose second execution could undo what others have done since the first. */
+  async writeAtMostOnce<T = object>(request: Request, options: CallOptions): Promise<T> {
+    // Find a live endpoint first: a browser cannot tell a refused connection from a lost response.
+    await this.call({ path: "" }, options).catch((error: unknown) => {
+      if (!(error instanceof NotFound || error instanceof Forbidden)) throw error;
+    });
+    return this.write({ ...request, repeats: (_, mayHaveHappened) => !mayHaveHappened }, options);
+  }
+
+  open(request: Request, options: CallOptions, silenceMs: number): Promise<Stream> {
+    return this.transport.open(this.#bound(request), options, silenceMs);
+  }
+
+  #bound(request: Request): Request {
+    return {
+      ...request,
+      path: `/v1/ledgers/${this.binding.name}${request.path}`,
+      query: { ...request.query, ledger_id: this.binding.id },
+      onHeaders: (headers) => {
+        this.binding.id ??= headers.get("Stele-Ledger-Id") ?? undefined;
+      },
+    };
+  }
+}

@@ -1,0 +1,137 @@
+/** Requests with proofs. A response counts only if it is signed, recent, and of the known journal. */
+
+import { FormatError } from "../format/errors.js";
+import { type Json, parseJson } from "../format/json.js";
+import {
+  type Checkpoint,
+  isRefusal,
+  type ProofVerifier,
+  type TrustPolicy,
+  VerificationError,
+} from "../verify/index.js";
+import type { Channel } from "./channel.js";
+import { hasCode, NotFound, SteleError, VerificationFailed } from "./errors.js";
+import { contradiction, type Guard, type Remembered } from "./guard.js";
+import type { ReadOptions } from "./options.js";
+import type { Request } from "./transport.js";
+import { sleep } from "./waiting.js";
+
+const FOLLOW_KEYS_PAUSE_MS = 1_000;
+/** The time that a change of keys has to be cosigned. */
+const FOLLOW_KEYS_TIMEOUT_MS = 10_000;
+
+/** Verifies a response's body, or a NotFound that has a proof. */
+type Verify<T> = (response: Json | NotFound, verifier: ProofVerifier) => Promise<T>;
+
+export class Prover {
+  readonly #channel: Channel;
+  readonly #guard: Guard;
+
+  constructor(channel: Channel, guard: Guard) {
+    this.#channel = channel;
+    this.#guard = guard;
+  }
+
+  async read<T extends { checkpoint: Checkpoint }>(
+    request: Request,
+    options: ReadOptions,
+    verify: Verify<T>,
+  ): Promise<T> {
+    try {
+      return await this.#withCurrentKeys(options, (policy) => this.#read(policy, request, options, verify));
+    } catch (cause) {
+      if (cause instanceof FormatError) throw new VerificationFailed("malformed", cause.message, { cause });
+      if (!(cause instanceof VerificationError)) throw cause;
+      const kind = isRefusal(cause) ? VerificationFailed : SteleError;
+      throw new kind(cause.code, `the response is not proved: ${cause.message}`, { cause });
+    }
+  }
+
+  /** Missing signatures may mean that keys were replaced. An invalid proof is never retried. */
+  async #withCurrentKeys<T>(options: ReadOptions, read: (policy: TrustPolicy) => Promise<T>): Promise<T> {
+    const { transport } = this.#channel;
+    const { keys } = this.#guard;
+    const begunMs = performance.now();
+    for (let isFirst = true; ; isFirst = false) {
+      const policy = await keys.policy();
+      try {
+        return await read(policy);
+      } catch (error) {
+        const isUnknown = hasCode(error, "cosigners-unknown");
+        const isUnsigned = error instanceof VerificationError && error.code === "unsigned";
+        if (!(isUnknown || hasCode(error, "not-cosigned") || (isUnsigned && isFirst))) throw error;
+        const refusal = isUnknown
+          ? new VerificationError("unsigned", `the policy's keys do not sign here: ${error}`)
+          : error;
+        const patienceMs = Math.min(
+          transport.timeoutMs(options),
+          isUnknown ? FOLLOW_KEYS_TIMEOUT_MS : Infinity,
+        );
+        if (performance.now() - begunMs > patienceMs) throw refusal;
+        if (!isFirst) await sleep(FOLLOW_KEYS_PAUSE_MS, options.signal);
+        await keys.follow(policy, this.#channel, options).catch((failure: unknown) => {
+          // A NotFound about the ledger of keys would look like the absence of the document.
+          throw failure instanceof NotFound ? refusal : failure;
+        });
+      }
+    }
+  }
+
+  async #read<T extends { checkpoint: Checkpoint }>(
+    policy: TrustPolicy,
+    request: Request,
+    options: ReadOptions,
+    verify: Verify<T>,
+  ): Promise<T> {
+    const channel = this.#channel;
+    const known = await this.#guard.newest();
+    const isStrong = options.consistency !== "snapshot";
+    const minSeq = Math.max(options.minSeq ?? -1, isStrong ? channel.writtenSeq : -1);
+    const knownSeq = Math.max((known?.size ?? 0) - 1, channel.writtenSeq);
+    const refuse = (error: unknown): never => {
+      throw error instanceof NotFound ? unprovedAbsence(error, options, knownSeq, known) : error;
+    };
+    const verifier = await this.#guard.verifier(policy, known, channel, options).catch(refuse);
+    const query = {
+      ...request.query,
+      proof: "true",
+      cosigners: policy.cosigners() || undefined,
+      min_seq: minSeq < 0 ? undefined : minSeq,
+    };
+    const repeats = (error: SteleError) => !hasCode(error, "not-cosigned");
+    const response = await channel
+      .call({ ...request, query, repeats }, options, parseJson)
+      .catch((error: unknown) => (error instanceof NotFound && error.problem?.proof ? error : refuse(error)));
+    const result = await verify(response, verifier);
+    const { origin, size, root, note } = result.checkpoint;
+    const floorSeq = Math.max(minSeq, isStrong ? knownSeq : -1);
+    if (size <= floorSeq) {
+      throw contradiction("rollback", `the response is from before block ${floorSeq}`, known, { note });
+    }
+    await this.#guard.admit({ origin, size, root, note, ledgerId: verifier.ledgerId }, channel, options);
+    return result;
+  }
+}
+
+/** A server may deny a ledger, or a block that the caller named, unless the client knows of it. */
+function unprovedAbsence(
+  error: NotFound,
+  options: ReadOptions,
+  knownSeq: number,
+  known: Remembered | undefined,
+): SteleError {
+  if (!hasCode(error, "ledger-unknown", "block-unknown")) {
+    return new VerificationFailed(
+      "incomplete",
+      `the server responds with ${error.code}, and does not prove it`,
+    );
+  }
+  const deniedSeq =
+    error.code === "ledger-unknown" ? 0 : Math.max(options.asOfSeq ?? -1, options.minSeq ?? -1);
+  if (deniedSeq > knownSeq) return error;
+  return contradiction(
+    "rollback",
+    `the server denies what it has shown or acknowledged: ${error.message}`,
+    known,
+  );
+}

@@ -1,0 +1,134 @@
+/** PartiQL statements, with their rows in one list or streamed. */
+
+import type { Channel } from "./channel.js";
+import { Decimal } from "./decimal.js";
+import { decode, listOf, type Types, withTypes } from "./decoding.js";
+import { encode, encodeBody, idempotencyKeyOf } from "./encoding.js";
+import { errorOf, invalid, malformed } from "./errors.js";
+import type { QueryOptions } from "./options.js";
+import { viewQuery } from "./reads.js";
+import type { QueryResult } from "./results.js";
+import type { Request } from "./transport.js";
+
+const QUERY_TIMEOUT_MS = 40_000;
+const TOKEN = /--[^\r\n]*|\/\*.*?(?:\*\/|$)|('[^']*'|"[^"]*"|`[^`]*`|[\p{L}\p{N}_$]+|\S)/gsu;
+
+interface ServedRows {
+  rows: unknown;
+  read_seq: number;
+  /** The types of the rows from each index on. */
+  types?: Record<number, Types>;
+  warnings?: string[];
+}
+
+interface Line {
+  row?: unknown;
+  types?: Types;
+  rows?: number;
+  warnings?: string[];
+  problem?: unknown;
+}
+
+/** What a statement changes, which decides how it can be repeated. */
+function effectOf(statement: string): "nothing" | "documents" | "tables" {
+  const verb = verbOf(statement);
+  if (["CREATE", "ALTER", "DROP", "UNDROP"].includes(verb)) return "tables";
+  return ["INSERT", "UPDATE", "FROM", "DELETE"].includes(verb) ? "documents" : "nothing";
+}
+
+/** The first word, or the first one after the queries of a WITH. */
+function verbOf(statement: string): string {
+  let depth = 0;
+  let previous = "";
+  for (const [, token] of statement.matchAll(TOKEN)) {
+    if (token === undefined) continue;
+    const word = token.toUpperCase();
+    if (previous === "" ? word !== "WITH" : depth === 0 && previous === ")" && word !== ",") return word;
+    depth += Number(word === "(") - Number(word === ")");
+    previous = word;
+  }
+  return "";
+}
+
+export function statementRequest(
+  statement: string,
+  parameters: readonly unknown[],
+  strict?: boolean,
+): Request {
+  if (typeof statement !== "string" || !Array.isArray(parameters)) {
+    throw invalid("give a statement as a string, and its parameters as an array");
+  }
+  encode(parameters, "parameters"); // Refuses a cycle, which decimalsIn would follow.
+  const body = encodeBody({ statement, parameters, types: decimalsIn(parameters), strict });
+  return { method: "POST", path: "/query", body, attemptTimeoutMs: QUERY_TIMEOUT_MS };
+}
+
+/** A Decimal is a number alone or in an array. In an object, it is a string, as in `put`. */
+function decimalsIn(value: unknown): Types {
+  if (value instanceof Decimal) return "decimal";
+  if (!Array.isArray(value)) return undefined;
+  const found = Object.entries(value.map(decimalsIn)).filter(([, types]) => types);
+  return found.length ? Object.fromEntries(found) : undefined;
+}
+
+export function queryResult<T>(channel: Channel, served: ServedRows): QueryResult<T> {
+  const { types = {}, warnings = [] } = served;
+  let current: Types;
+  const rows = listOf(served.rows).map((row, index) => {
+    if (index in types) current = types[index];
+    return withTypes(row, current) as T;
+  });
+  for (const warning of warnings) channel.binding.warn(warning);
+  return { rows, warnings, readSeq: served.read_seq };
+}
+
+export async function query<T>(
+  channel: Channel,
+  statement: string,
+  parameters: readonly unknown[],
+  options: QueryOptions,
+): Promise<QueryResult<T>> {
+  const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
+  const effect = effectOf(statement);
+  if (effect === "documents") {
+    const idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
+    return queryResult(channel, await channel.write({ ...request, idempotencyKey }, options));
+  }
+  if (options.idempotencyKey !== undefined)
+    throw invalid("idempotencyKey is only for statements that write documents");
+  if (effect === "nothing") return queryResult(channel, await channel.call(request, options));
+  return queryResult(channel, await channel.writeAtMostOnce(request, options));
+}
+
+export async function* rows<T>(
+  channel: Channel,
+  statement: string,
+  parameters: readonly unknown[],
+  options: QueryOptions,
+): AsyncGenerator<T> {
+  const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
+  if (effectOf(statement) !== "nothing") {
+    yield* (await query<T>(channel, statement, parameters, options)).rows;
+    return;
+  }
+  const headers = { Accept: "application/x-ndjson" };
+  const stream = await channel.open({ ...request, headers }, options, QUERY_TIMEOUT_MS);
+  try {
+    let count = 0;
+    let types: Types;
+    for await (const text of stream.lines) {
+      const line = decode<Line>(text);
+      if (line.problem) throw errorOf(line.problem);
+      if (line.row === undefined) {
+        if (line.rows !== count) throw malformed(`the response has ${count} rows of ${line.rows}`);
+        for (const warning of line.warnings ?? []) channel.binding.warn(warning);
+        return;
+      }
+      if (line.types !== undefined) types = line.types;
+      count++;
+      yield withTypes(line.row, types) as T;
+    }
+  } finally {
+    stream.close();
+  }
+}

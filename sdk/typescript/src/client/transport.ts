@@ -1,0 +1,274 @@
+/** HTTP requests with failover, retries and deadlines. They go only to the given endpoints. */
+
+import { linesOf, textOf } from "./body.js";
+import { decode } from "./decoding.js";
+import { wellFormed } from "./encoding.js";
+import {
+  Conflict,
+  ConstraintViolation,
+  errorOf,
+  hasCode,
+  invalid,
+  NotFound,
+  OutcomeUnknown,
+  ServerFailed,
+  SteleError,
+  Unavailable,
+} from "./errors.js";
+import type { CallOptions, ClientOptions } from "./options.js";
+import { abortable, backoffMs, Deadline, Semaphore, sleep } from "./waiting.js";
+
+const TIMEOUT_MS_DEFAULT = 45_000;
+const TIMEOUT_MS_MAX = 2 ** 31 - 1;
+const ATTEMPT_TIMEOUT_MS = 12_000;
+const RETRY_AFTER_MS_MAX = 10_000;
+const REQUESTS_AT_ONCE = 128;
+const TRANSACTIONS_AT_ONCE = 64;
+
+/** Node.js's causes for a request of which nothing was sent. Browsers name no cause. */
+const NEVER_CONNECTED =
+  /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|_LEAF_|WRONG_VERSION/;
+
+/** A browser resends a request whose connection broke, so a refusal may be that of the second copy. */
+const FETCH_RESENDS = "XMLHttpRequest" in globalThis || "WorkerGlobalScope" in globalThis;
+
+export type Query = Record<string, string | number | undefined>;
+
+export interface Request {
+  method?: "PUT" | "POST" | "PATCH" | "DELETE";
+  path: string;
+  query?: Query;
+  headers?: Record<string, string>;
+  body?: string;
+  /** Whether a lost response leaves the ledger's state unknown. */
+  writes?: boolean;
+  idempotencyKey?: string | undefined;
+  /** Whether to repeat after a temporary error; by default, always. */
+  repeats?: (error: SteleError, mayHaveHappened: boolean) => boolean;
+  attemptTimeoutMs?: number;
+  onHeaders?: (headers: Headers) => void;
+}
+
+export interface Stream {
+  lines: AsyncIterable<string>;
+  /** Prefer other endpoints from now on. */
+  failOver(): void;
+  close(): void;
+}
+
+/** On success, it must close the deadline or pass it on. */
+type Reader<T> = (response: Response, deadline: Deadline, endpoint: string) => Promise<T>;
+
+/** The state of one call across its attempts. */
+interface Call {
+  readonly request: Request;
+  readonly signal: AbortSignal | undefined;
+  readonly deadline: Deadline;
+  readonly untilMs: number;
+  mayHaveHappened: boolean;
+  retryAfterMs: number;
+}
+
+export class Transport {
+  /** Without this limit, requests that begin transactions would delay the open ones until they expire. */
+  readonly transactions = new Semaphore(TRANSACTIONS_AT_ONCE);
+  readonly #requests = new Semaphore(REQUESTS_AT_ONCE);
+  /** Best first. A follower forwards to the leader. */
+  readonly #endpoints: Set<string>;
+  readonly #options: ClientOptions;
+
+  constructor(endpoints: string | readonly string[], options: ClientOptions) {
+    const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+    if (!given?.length) throw invalid("give at least one endpoint");
+    this.#endpoints = new Set(given.map(parseEndpoint));
+    this.#options = options;
+  }
+
+  get renewsToken(): boolean {
+    return typeof this.#options.token === "function";
+  }
+
+  timeoutMs(options: CallOptions): number {
+    const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
+    if (typeof timeoutMs !== "number" || !(timeoutMs > 0))
+      throw invalid(`timeoutMs must be a positive number, not ${timeoutMs}`);
+    return Math.min(timeoutMs, TIMEOUT_MS_MAX);
+  }
+
+  call<T>(request: Request, options: CallOptions, parse: (text: string) => T = decode): Promise<T> {
+    return this.#send(request, options, async (response, deadline) => {
+      const text = await textOf(response, deadline);
+      deadline.close();
+      return parse(text);
+    });
+  }
+
+  /** Open a stream, which the caller must close. It fails after `silenceMs` without data. */
+  open(request: Request, options: CallOptions, silenceMs: number): Promise<Stream> {
+    return this.#send(request, options, async (response, deadline, endpoint) => ({
+      lines: linesOf(response, deadline, silenceMs),
+      failOver: () => this.#demote(endpoint),
+      close: () => deadline.close(),
+    }));
+  }
+
+  async #send<T>(request: Request, options: CallOptions, read: Reader<T>): Promise<T> {
+    const { signal } = options;
+    const timeoutMs = this.timeoutMs(options);
+    const deadline = new Deadline(timeoutMs, signal);
+    const untilMs = performance.now() + timeoutMs;
+    const call = { request, signal, deadline, untilMs, mayHaveHappened: false, retryAfterMs: 0 };
+    try {
+      return await this.#requests.run(() => this.#retry(call, read), deadline.signal);
+    } catch (error) {
+      throw finalError(error, call);
+    } finally {
+      deadline.close();
+    }
+  }
+
+  async #retry<T>(call: Call, read: Reader<T>): Promise<T> {
+    for (let failures = 0; ; failures++) {
+      try {
+        return await this.#attempt(call, read);
+      } catch (error) {
+        call.signal?.throwIfAborted();
+        const waitMs = call.retryAfterMs + backoffMs(failures);
+        if (!mayRepeat(error, call) || performance.now() + waitMs >= call.untilMs) throw error;
+        await sleep(waitMs, call.deadline.signal);
+      }
+    }
+  }
+
+  async #attempt<T>(call: Call, read: Reader<T>): Promise<T> {
+    const { request } = call;
+    const headers = await abortable(this.#headers(request), call.deadline.signal);
+    const [endpoint = ""] = this.#endpoints;
+    const url = endpoint + request.path + queryText(request.query ?? {});
+    const leftMs = Math.max(0, call.untilMs - performance.now());
+    const deadline = new Deadline(
+      Math.min(request.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs),
+      call.signal,
+    );
+    call.retryAfterMs = 0;
+    try {
+      const response = await (this.#options.fetch ?? fetch)(url, {
+        method: request.method ?? "GET",
+        headers,
+        body: request.body ?? null,
+        signal: deadline.signal,
+        redirect: "manual",
+        cache: "no-store",
+      }).catch((cause: unknown) => {
+        deadline.signal.throwIfAborted();
+        throw connectionError(endpoint, cause);
+      });
+      request.onHeaders?.(response.headers);
+      if (response.ok) return await read(response, deadline, endpoint);
+      const text = await textOf(response, deadline);
+      const isProblem = response.headers.get("Content-Type")?.startsWith("application/problem+json");
+      const error = errorOf(isProblem ? decode(text) : null, response.status);
+      // Other problems end with an election or on another node, sooner than Retry-After can say.
+      if (response.status === 429 || error.code === "overloaded") {
+        call.retryAfterMs = Math.min(
+          RETRY_AFTER_MS_MAX,
+          1_000 * Number(response.headers.get("Retry-After")) || 0,
+        );
+      }
+      throw error;
+    } catch (error) {
+      deadline.close();
+      call.mayHaveHappened ||= !isRefusal(error);
+      if (isTemporary(error) && !call.retryAfterMs) this.#demote(endpoint);
+      throw error;
+    }
+  }
+
+  async #headers(request: Request): Promise<Record<string, string>> {
+    const headers = new Map(Object.entries(request.headers ?? {}));
+    if (request.body !== undefined) headers.set("Content-Type", "application/json");
+    if (request.idempotencyKey) headers.set("Idempotency-Key", request.idempotencyKey);
+    const source = this.#options.token;
+    if (source !== undefined) {
+      const token = typeof source === "function" ? await source() : source;
+      // The error of fetch for a bad header would quote the token.
+      if (typeof token !== "string" || !/^[!-~]+$/.test(token.trim()))
+        throw invalid("a token is a string of visible ASCII characters");
+      headers.set("Authorization", `Bearer ${token.trim()}`);
+    }
+    return Object.fromEntries(headers);
+  }
+
+  #demote(endpoint: string): void {
+    this.#endpoints.delete(endpoint);
+    this.#endpoints.add(endpoint);
+  }
+}
+
+function parseEndpoint(text: string): string {
+  if (typeof text !== "string") throw invalid(`an endpoint is a string, not ${typeof text}`);
+  const full = text.includes("://") ? text : `http://${text.trim()}`;
+  const url = URL.canParse(full) ? new URL(full) : undefined;
+  if (!url || !/^https?:$/.test(url.protocol) || url.href !== `${url.origin}/`) {
+    throw invalid("an endpoint is http://host:port or https://host:port, without a path or password");
+  }
+  return url.origin;
+}
+
+function queryText(query: Query): string {
+  const pairs = Object.entries(query)
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name}=${encodeURIComponent(wellFormed(String(value), name))}`);
+  return pairs.length ? `?${pairs.join("&")}` : "";
+}
+
+function connectionError(endpoint: string, cause: unknown): Unavailable {
+  const reason = (cause as { cause?: { code?: string } } | undefined)?.cause?.code;
+  const code = NEVER_CONNECTED.test(reason ?? "") ? "unreachable" : "connection-lost";
+  const detail = reason ?? `${cause}. For a web page, the node's cors_origins must list the page's origin`;
+  return new Unavailable(code, `no response from ${endpoint}: ${detail}`, { cause });
+}
+
+/** Whether the attempt was certainly not carried out. A proxy's 5xx leaves that open. */
+function isRefusal(error: unknown): boolean {
+  if (!(error instanceof SteleError)) return false;
+  if (error.problem === undefined) return error.code === "unreachable" || error.code.startsWith("http-4");
+  return !(
+    error instanceof OutcomeUnknown ||
+    (error instanceof ServerFailed && error.problem.status === 500)
+  );
+}
+
+function hasEnded(error: unknown): boolean {
+  return hasCode(error, "session-unknown", "session-expired");
+}
+
+function isTemporary(error: unknown): error is SteleError {
+  return (error instanceof Unavailable || error instanceof OutcomeUnknown) && !hasEnded(error);
+}
+
+function mayRepeat(error: unknown, call: Call): boolean {
+  return isTemporary(error) && (call.request.repeats?.(error, call.mayHaveHappened) ?? true);
+}
+
+/** After a lost response, only the ledger's own verdict settles a write; an expired token does not. */
+function isVerdict(error: unknown): boolean {
+  if (hasCode(error, "idempotency-key-expired", "ledger-read-only")) return false;
+  return hasEnded(error) || [Conflict, NotFound, ConstraintViolation].some((kind) => error instanceof kind);
+}
+
+function finalError(cause: unknown, { request, mayHaveHappened }: Call): unknown {
+  mayHaveHappened ||= FETCH_RESENDS && isTemporary(cause);
+  const details = { cause, problem: cause instanceof SteleError ? cause.problem : undefined };
+  let error = cause;
+  if (request.writes && mayHaveHappened && !isVerdict(cause)) {
+    error = new OutcomeUnknown("outcome-unknown", `the write may have happened: ${cause}`, details);
+  } else if (cause instanceof OutcomeUnknown) {
+    error = new Unavailable("connection-lost", "the node lost the leader's response", details);
+  }
+  if (error instanceof SteleError && request.writes) {
+    error.idempotencyKey = request.idempotencyKey;
+    error.mayHaveHappened = mayHaveHappened;
+  }
+  return error;
+}

@@ -1,0 +1,34 @@
+/** The client of Stele, for Node.js and browsers. "stele-ledger/verify" has the whole verifier. */
+
+export { Client } from "./client/client.js";
+export { Decimal, type DecimalLike } from "./client/decimal.js";
+export {
+  ConditionFailed,
+  Conflict,
+  ConstraintViolation,
+  Forbidden,
+  Gone,
+  Invalid,
+  NotFound,
+  OutcomeUnknown,
+  type Problem,
+  ServerFailed,
+  SteleError,
+  Unauthenticated,
+  Unavailable,
+  VerificationFailed,
+  VersionMismatch,
+} from "./client/errors.js";
+export type { Ledger } from "./client/ledger.js";
+export type { Memory } from "./client/memory.js";
+export type * from "./client/options.js";
+export type * from "./client/results.js";
+export type { Transaction } from "./client/transaction.js";
+export {
+  NewerFormat,
+  type RequiredSigners,
+  TrustPolicy,
+  Unsupported,
+  VerificationError,
+  verifyReceipt,
+} from "./verify/index.js";

@@ -1,0 +1,139 @@
+"""The installed TypeScript client against one node. The tests in client/ run in Node.js."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from stele.client import BlockingClient, TrustPolicy
+from stele.format.api_token import key_id_of, new_token, token_hash
+from tests.cluster.members import Members
+from tests.commands import stele, steled
+from tests.house.tree import ROOT
+from tests.node.served import ServedNode
+from tests.typescript.package import SOURCE, TOOLS, run
+from tests.waiting import eventually
+
+SCRIPTS = Path(__file__).parent / "client"
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def application(installed, tmp_path):
+    shutil.copytree(SCRIPTS, tmp_path, dirs_exist_ok=True)
+    shutil.copy(installed / "package.json", tmp_path)
+    (tmp_path / "node_modules").symlink_to(installed / "node_modules")
+    return tmp_path
+
+
+def prepare(application, endpoint, token=None):
+    """Create the ledger `bank`, and write the files that the scripts read. Returns the policy's path."""
+    variables = {"STELE_ENDPOINTS": endpoint} | ({"STELE_TOKEN": token} if token else {})
+    policy = application / "trust.policy"
+    assert stele("ledger", "create", "bank", **variables).code == 0
+    assert stele("policy", "make", "bank", "-o", policy, **variables).code == 0
+    settings = {"endpoint": endpoint, "policy": policy.read_text()} | ({"token": token} if token else {})
+    (application / "node.json").write_text(json.dumps(settings))
+    return policy
+
+
+def evaluate(application, script):
+    return run("node", "--input-type=module", "-e", script, cwd=application)
+
+
+def test_suites_pass_in_nodejs(application):
+    token = new_token()
+    settings = {"access_control": True, "first_token": f"{key_id_of(token)}:{token_hash(token)}"}
+    with Members(application, ["n0"], **settings).running() as members:
+        url, headers = members.url("n0"), {"Authorization": f"Bearer {token}"}
+
+        def has_keys():
+            status, keys = members.ask("n0", "GET", "/v1/cluster/keys", headers=headers)
+            return status == 200 and keys["replicas"]
+
+        eventually(has_keys)
+        prepare(application, url, token)
+        suites = ["values.js", "operations.js", "failures.js", "proofs.js"]
+        run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
+
+
+def test_receipts_are_those_of_python(application):
+    asked = [
+        ("k", {}, {}),
+        ("k", {"version": 0}, {"version": 0}),
+        ("k", {"version": 1}, {"version": 1}),
+        ("k", {"asOfSeq": 3}, {"as_of_seq": 3}),
+        ("k", {"history": True}, {"history": True}),
+        ("none", {}, {}),
+    ]
+    with ServedNode(application, {"allow_erasure": True}) as node:
+        policy = prepare(application, node.url)
+        with BlockingClient(node.url, trust=TrustPolicy.parse(policy.read_text())) as client:
+            bank = client.ledger("bank")
+            bank.create_table("t")
+            for number in (1, 1e-7):
+                bank.put("t", "k", {"é": number, "__proto__": {}})
+            bank.erase("t", "k", [0], reason="test")
+            receipts = [[key, options, bank.receipt("t", key, **own).decode()] for key, options, own in asked]
+        script = f"""
+            import {{ verifyReceipt }} from "stele-ledger";
+            import {{ connect, trust }} from "./support.js";
+            const bank = connect({{ trust }}).ledger("bank");
+            for (const [key, options, ofPython] of {json.dumps(receipts)}) {{
+              await verifyReceipt(ofPython, trust);
+              console.log(JSON.stringify(await bank.receipt("t", key, options)));
+            }}"""
+        made = map(json.loads, evaluate(application, script).splitlines())
+    for text, (_, _, expected) in zip(made, receipts, strict=True):
+        assert json.loads(text) == json.loads(expected)
+        (application / "receipt.json").write_text(text)
+        assert stele("verify", application / "receipt.json", "--policy", policy).code == 0
+
+
+@pytest.mark.slow
+def test_an_old_policy_follows_new_keys_and_remembers_them(application):
+    script = """
+        import { FileMemory } from "stele-ledger/node";
+        import { connect, trust } from "./support.js";
+        const routedBy = new Set();
+        const watching = (url, init) => {
+          if (url.includes("$system")) routedBy.add(init.headers["Stele-Ledger"]);
+          return fetch(url, init);
+        };
+        const bank = connect({ trust, memory: new FileMemory("memory"), fetch: watching }).ledger("bank");
+        await bank.createTable("t");
+        console.log((await bank.get("t", (await bank.add("t", {})).key)).verified, ...routedBy);"""
+    with Members(application, ["n0"]).running() as members:
+        members.settled()
+        prepare(application, members.url("n0"))
+        assert evaluate(application, script) == "true\n"
+        for command in ("rotate-replica", "add-log-key", "rotate-log"):
+            steled("keys", command, "--config", application / "n0.toml")
+            assert members.stele("checkpoint", "show", "$system").code == 0
+        steled("keys", "remove-former", "--config", application / "n0.toml")
+        members.stop("n0")
+        members.start()
+        assert evaluate(application, script) == "true bank\n"
+        assert evaluate(application, script) == "true\n"
+
+
+def test_examples_and_generated_types_compile_and_the_examples_run(application):
+    """A comment after `console.log` is a line that the example prints."""
+    pages = {"manual": ROOT / "docs/develop/typescript.md", "readme": SOURCE / "README.md"}
+    with ServedNode(application) as node:
+        prepare(application, node.url)
+        for name, page in pages.items():
+            program = "".join(re.findall(r"^```ts\n(.*?)^```", page.read_text(), re.M | re.S))
+            (application / f"{name}.ts").write_text(program.replace("http://127.0.0.1:7400", node.url))
+        run(TOOLS / "openapi-typescript", f"{node.url}/openapi.json", "-o", "api.ts", cwd=application)
+        strict = ["--strict", "--exactOptionalPropertyTypes", "--module", "nodenext", "--skipDefaultLibCheck"]
+        types = ["--typeRoots", TOOLS.parent / "@types", "--types", "node"]
+        run(TOOLS / "tsc", *strict, *types, *application.glob("*.ts"), cwd=application)
+        for name, page in pages.items():
+            shown = re.findall(r"console\.log.*; // (.+)", page.read_text())
+            printed = run("node", f"{name}.js", cwd=application).splitlines()
+            assert shown
+            assert set(shown) <= set(printed)
