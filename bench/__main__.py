@@ -25,9 +25,11 @@ from bench import (
     flights,
     limits,
     memory,
+    move,
     queries,
     report,
     security,
+    sink,
     statemap,
     throughput,
 )
@@ -212,6 +214,36 @@ def declared_command(
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: declared.run(stele, seconds, documents, _show), data)
+
+
+@app.command(name="move")
+def move_command(*, documents: Documents = limits.MOVE_DOCUMENTS, data: Path | None = None) -> None:
+    """Measure the pause of writes while a ledger moves to another cluster.
+
+    Parameters
+    ----------
+    documents: number of documents in the ledger
+    data: folder for the clusters' data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: move.run(stele, documents, _show), data)
+
+
+@app.command(name="sink")
+def sink_command(
+    *,
+    documents: Documents = limits.SINK_DOCUMENTS,
+    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
+    data: Path | None = None,
+) -> None:
+    """Measure a copy to Delta Lake beside `stele bulk`, and single puts while a destination is down.
+
+    Parameters
+    ----------
+    documents: number of documents to load and copy
+    seconds: duration of each measurement of puts
+    data: folder for the cluster's data and the copy; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: sink.run(stele, documents, seconds, _show), data)
 
 
 @app.command(name="cost")

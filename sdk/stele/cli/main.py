@@ -53,6 +53,7 @@ COMMANDS = {
         "watch:watch",
         "Print each change as it is committed, one block per line of JSON, until Ctrl-C.",
     ),
+    "sink": ("sinks:sink_app", "Copy changes to Delta Lake, Kafka or a webhook as they are committed."),
     "export": ("journal:export", "Export the journal as NDJSON, which `stele verify --file` checks offline."),
     "verify": ("verification:verify", "Verify a whole journal, or a receipt."),
     "audit": ("audit:audit", "Audit a ledger: check every block, version, state root and signed checkpoint."),

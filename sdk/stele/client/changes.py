@@ -7,6 +7,7 @@ import logging
 import re
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing
+from typing import TypeVar
 
 import msgspec
 
@@ -26,6 +27,8 @@ from stele.client.models import Change
 from stele.client.transport import LEDGER_ID, Request
 
 _logger = logging.getLogger("stele.client")
+
+C = TypeVar("C", bound=Change)
 
 Event = dict[str, str]
 """The fields of a server-sent event."""
@@ -57,8 +60,25 @@ class Changes(LedgerBase):
         PositionLost after a recovery of the cluster, NotFound, VerificationFailed, and Unavailable when no
         node answers within the client's `timeout_s`.
         """
-        if after is not None and not _is_position(after):
-            raise Invalid(f"after must be the position of a change, not {after[:80]!r}")
+        async with aclosing(self.changes_as(Change, *tables, from_seq=from_seq, after=after)) as changes:
+            async for change in changes:
+                yield change
+
+    async def check_position(self, position: str) -> None:
+        """Raise PositionLost or LedgerReplaced unless the ledger has the change with this position."""
+        _check_form(position)
+        try:
+            async with aclosing(self._events({}, position)) as events:
+                await anext(events)
+        except (retry.RetryLater, *retry.CONNECTION_ERRORS) as error:
+            raise retry.final_error(error) from error
+
+    async def changes_as(
+        self, kind: type[C], *tables: str, from_seq: int | None = None, after: str | None = None
+    ) -> AsyncGenerator[C, None]:
+        """As `changes`, but decodes them as a subclass of Change, which may leave documents as JSON text."""
+        if after is not None:
+            _check_form(after)
         query = {} if from_seq is None else {"from": str(from_seq)}
         if tables:
             query["tables"] = ",".join(tables)
@@ -73,7 +93,7 @@ class Changes(LedgerBase):
                             continue
                         failures = 0
                         if "data" in event:
-                            change = _change(event)
+                            change = _change(event, kind)
                             if after is not None:
                                 _check_follows(change, after, all_blocks=not tables)
                             after = change.position
@@ -118,13 +138,18 @@ class Changes(LedgerBase):
                 raise
 
 
-def _change(event: Event) -> Change:
+def _check_form(position: str) -> None:
+    if not _is_position(position):
+        raise Invalid(f"after must be the position of a change, not {position[:80]!r}")
+
+
+def _change(event: Event, kind: type[C]) -> C:
     """Raises ServerFailed."""
     position = event.get("id", "")
     if not _is_position(position):
         raise ServerFailed(f"a change has the id {position[:80]!r}")
     try:
-        change = msgspec.json.decode(event["data"], type=Change)
+        change = msgspec.json.decode(event["data"], type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ServerFailed(f"a change cannot be read: {error}") from error
     return msgspec.structs.replace(change, position=position)

@@ -1,0 +1,226 @@
+"""stele sink"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import App, Parameter
+from cyclopts.validators import Number
+
+from stele.cli.connection import CONNECTION, SESSION, Connection, Flag, Session
+from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.client import Client
+from stele.files import NotPrivate, read_private
+from stele.sink.destination import Destination
+from stele.sink.position_file import PositionFile
+from stele.text import NotText, restored
+
+if TYPE_CHECKING:
+    from stele.sink.metrics import Metrics
+
+sink_app = App(name="sink", help="Copy changes to Delta Lake, Kafka or a webhook as they are committed.")
+
+_SECRETS_SIZE_BYTES_MAX = 1 << 20
+
+Interval = Annotated[
+    float, Parameter(validator=Number(gte=0, lte=3600), help="Seconds for which a batch is gathered.")
+]
+Position = Annotated[
+    Path, Parameter(env_var="STELE_SINK_POSITION_FILE", help="The file in which the sink keeps its position.")
+]
+First = Annotated[
+    int,
+    Parameter(name="--from", validator=Number(gte=0), help="The first block, if the position file is new."),
+]
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, kw_only=True)
+class Following:
+    """The options of all sinks."""
+
+    table: Annotated[tuple[str, ...], Parameter(negative="")] = ()
+    """Only this table; may be repeated."""
+
+    once: Flag = False
+    """End when caught up, or after failures for --timeout-s."""
+
+    metrics_listen: Annotated[str | None, Parameter(env_var="STELE_SINK_METRICS_LISTEN")] = None
+    """Serve Prometheus metrics at this HOST:PORT."""
+
+    connection: Connection = CONNECTION
+
+
+FOLLOWING = Following()
+
+
+@sink_app.command
+def delta(ledger: str, location: str, /, *, interval_s: Interval = 5.0, how: Following = FOLLOWING) -> None:
+    """Keep the revisions and the current documents in Delta Lake tables, exactly once.
+
+    Parameters
+    ----------
+    location
+        A directory, or s3://bucket/folder.
+    """
+    with _extra("delta"):
+        from stele.sink.delta.destination import DeltaDestination
+
+        asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, verifies=True))
+
+
+@sink_app.command
+def kafka(
+    ledger: str,
+    topic: str,
+    /,
+    *,
+    brokers: Annotated[str, Parameter(env_var="STELE_KAFKA_BROKERS")],
+    position_file: Position,
+    properties_file: Annotated[Path | None, Parameter(env_var="STELE_KAFKA_PROPERTIES_FILE")] = None,
+    from_seq: First = 0,
+    interval_s: Interval = 0.05,
+    how: Following = FOLLOWING,
+) -> None:
+    """Send each change to a Kafka topic, at least once and in order for each key.
+
+    Parameters
+    ----------
+    brokers
+        HOST:PORT of one or more brokers, separated by commas.
+    properties_file
+        A private file with librdkafka's properties as name=value, such as those for TLS and SASL.
+    """
+    with _extra("kafka"):
+        from stele.sink.kafka import KafkaDestination, parse_properties
+
+        properties = parse_properties(_private_text(properties_file)) if properties_file else {}
+        properties["bootstrap.servers"] = brokers
+        destination = KafkaDestination(topic, properties, PositionFile(position_file, from_seq))
+        asyncio.run(_follow(ledger, destination, how, interval_s))
+
+
+@sink_app.command
+def webhook(
+    ledger: str,
+    url: str,
+    /,
+    *,
+    position_file: Position,
+    secret_file: Annotated[Path | None, Parameter(env_var="STELE_WEBHOOK_SECRET_FILE")] = None,
+    from_seq: First = 0,
+    interval_s: Interval = 0.05,
+    how: Following = FOLLOWING,
+) -> None:
+    """Post each change as a signed webhook, at least once and in order for each key.
+
+    Parameters
+    ----------
+    secret_file
+        A private file with one secret (whsec_…) on each line. STELE_WEBHOOK_SECRET may hold them instead.
+    """
+    secrets = _private_text(secret_file) if secret_file else os.environ.get("STELE_WEBHOOK_SECRET")
+    if secrets is None:
+        raise UsageError("give --secret-file, or set STELE_WEBHOOK_SECRET")
+    with _extra("webhooks"):
+        from stele.sink.webhook import WebhookDestination
+
+        destination = WebhookDestination(url, secrets.split(), PositionFile(position_file, from_seq))
+        asyncio.run(_follow(ledger, destination, how, interval_s))
+
+
+@sink_app.command(name="compare")
+def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -> Exit:
+    """Compare Delta Lake tables with the verified journal. Ends with exit code 6 if they differ.
+
+    Parameters
+    ----------
+    location
+        The directory or s3://bucket/folder of `stele sink delta`.
+    """
+    with _extra("delta"):
+        from stele.sink.delta.compare import Comparison, compare
+
+    async def compared() -> Comparison:
+        async with _verifying(session) as client:
+            return await compare(client.ledger(ledger), location)
+
+    found = asyncio.run(compared())
+    for kind, table, key, version in found.examples:
+        complain(f"{kind}: {table}" + ("" if key is None else f", version {version} of {key!r}"))
+    result = {"result": "differs" if found.examples else "equal", "seq": found.seq, "rows": found.rows}
+    session.printer().item({**result, **found.counts, "unchecked": found.unchecked})
+    return Exit.VERIFICATION_FAILED if found.examples else Exit.OK
+
+
+def _verifying(connection: Connection) -> Client:
+    if not connection.trusts:
+        complain("without --policy or --verifier-key, the first key that the server shows is trusted")
+    return connection.open_async(connection.trust(first_use=True), connection.memory())
+
+
+async def _follow(
+    ledger: str, destination: Destination, how: Following, interval_s: float, *, verifies: bool = False
+) -> None:
+    from stele.sink.consumer import Sink
+
+    if how.connection.trusts and not verifies:
+        complain("events are not proved: the policy or key has no effect on this sink")
+    async with _verifying(how.connection) if verifies else how.connection.open_async() as client:
+        sink = Sink(client.ledger(ledger), destination, how.table, interval_s=interval_s)
+        with ExitStack() as stack:
+            if how.metrics_listen:
+                _serve(sink.metrics, how.metrics_listen, stack)
+            running = asyncio.create_task(
+                sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
+            )
+            if not how.once:
+                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
+            try:
+                await asyncio.wait([running])
+            finally:
+                running.cancel()
+                await asyncio.wait([running])
+        if not running.cancelled():
+            running.result()
+            complain(f"caught up with block {sink.metrics.position_seq}")
+
+
+def _serve(metrics: Metrics, address: str, stack: ExitStack) -> None:
+    from prometheus_client import start_http_server
+
+    host, _, port = address.rpartition(":")
+    if not (host and port.isdecimal() and int(port) < 1 << 16):
+        raise UsageError("--metrics-listen needs HOST:PORT, such as 127.0.0.1:9464")
+    try:
+        server, _thread = start_http_server(int(port), host.strip("[]"), metrics.registry)
+    except OSError as error:
+        raise InputError(f"cannot listen on {address}: {error.strerror or error}") from error
+    stack.callback(server.server_close)
+    stack.callback(server.shutdown)
+
+
+def _private_text(path: Path) -> str:
+    try:
+        return restored(read_private(path, _SECRETS_SIZE_BYTES_MAX))
+    except NotPrivate as error:
+        raise InputError(str(error)) from error
+    except NotText as error:
+        raise InputError(f"{path} is not a text file") from error
+
+
+@contextmanager
+def _extra(name: str) -> Iterator[None]:
+    try:
+        yield
+    except ImportError as error:
+        raise InputError(
+            f"the package {error.name} is missing: in a clone of Stele, run pip install './sdk[{name}]'"
+        ) from error

@@ -1,0 +1,62 @@
+"""Gather the next batch of changes while the previous one is written."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, suppress
+
+from stele.client import Ledger
+from stele.sink.changes import RawChange, selected, seq_of
+from stele.sink.destination import Progress
+
+
+class Batches:
+    """The changes after `progress`, up to block `last_seq` or without an end.
+
+    Reading pauses while a batch is full. A batch consists of whole blocks.
+    """
+
+    def __init__(self, ledger: Ledger, progress: Progress, size_bytes: int, last_seq: int | None) -> None:
+        self._changes: list[RawChange] = []
+        self._room_bytes = self._size_bytes = size_bytes
+        self._has_some, self._is_full, self._is_taken = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._reader = asyncio.create_task(self._read(ledger, progress, last_seq))
+
+    async def _read(self, ledger: Ledger, progress: Progress, last_seq: int | None) -> None:
+        begun_seq = seq_of(progress.begun)
+        try:
+            async with aclosing(ledger.changes_as(RawChange, from_seq=0, after=progress.position)) as changes:
+                async for change in changes:
+                    self._changes.append(selected(change, progress.tables))
+                    self._room_bytes -= change.size_bytes()  # Any part keeps the whole event in memory.
+                    if change.seq < begun_seq:
+                        continue
+                    if last_seq is not None and change.seq >= last_seq:
+                        return
+                    self._has_some.set()
+                    if self._room_bytes <= 0:
+                        self._is_full.set()
+                        self._is_taken.clear()
+                        await self._is_taken.wait()
+        finally:
+            self._has_some.set()
+            self._is_full.set()
+
+    async def take(self, wait_s: float) -> list[RawChange]:
+        """Wait for a change, and up to `wait_s` for more. Raises the errors of the stream."""
+        await self._has_some.wait()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                await self._is_full.wait()
+        if self._reader.done():
+            self._reader.result()
+        taken, self._changes, self._room_bytes = self._changes, [], self._size_bytes
+        self._has_some.clear()
+        self._is_full.clear()
+        self._is_taken.set()
+        return taken
+
+    async def aclose(self) -> None:
+        self._reader.cancel()
+        await asyncio.gather(self._reader, return_exceptions=True)
+        self._changes = []

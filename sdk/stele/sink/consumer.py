@@ -1,0 +1,113 @@
+"""The consumer of the change stream that all destinations share."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Iterable
+from contextlib import aclosing
+from time import monotonic
+
+from stele.client import (
+    Invalid,
+    Ledger,
+    LedgerReplaced,
+    NotFound,
+    PositionLost,
+    ServerFailed,
+    SteleError,
+    Unavailable,
+)
+from stele.format.system_tables import SYSTEM_TABLES
+from stele.sink.batches import Batches
+from stele.sink.changes import RawChange, seq_of
+from stele.sink.destination import Destination
+from stele.sink.errors import DestinationDown
+from stele.sink.metrics import Metrics
+
+RETRY_WAIT_INITIAL_S = 0.25
+RETRY_WAIT_MAX_S = 15.0
+STOP_TIMEOUT_S = 10.0
+"""How long a cancelled sink waits for the batch that is being written."""
+
+_logger = logging.getLogger("stele.sink")
+
+
+class Sink:
+    """Delivers the changes of some `tables`, or of all. It gathers a batch for up to `interval_s`."""
+
+    def __init__(
+        self, ledger: Ledger, destination: Destination, tables: Iterable[str] = (), *, interval_s: float = 1.0
+    ) -> None:
+        self.metrics = Metrics(ledger.name)
+        self._ledger = ledger
+        self._destination = destination
+        self._tables = tuple(sorted(set(tables)))
+        self._interval_s = interval_s
+        if SYSTEM_TABLES.intersection(self._tables):
+            raise Invalid("a sink does not copy system tables; each revision has its context")
+
+    async def run(self, *, once: bool = False, timeout_s: float = float("inf")) -> None:
+        """Deliver until cancelled, or with `once` until caught up.
+
+        Raises Unavailable after failures without progress for `timeout_s`, DestinationRefused, and the
+        lasting errors of `Ledger.changes`.
+        """
+        watcher = asyncio.create_task(self.metrics.watch(self._ledger))
+        try:
+            await self._retry(once, timeout_s)
+        except (PositionLost, LedgerReplaced) as error:
+            error.args = (f"{error}. The sink needs a new folder or position file for this",)
+            raise
+        finally:
+            watcher.cancel()
+            await asyncio.wait([watcher])
+
+    async def _retry(self, once: bool, timeout_s: float) -> None:
+        failed_seq, deadline_s, wait_s = None, 0.0, 0.0
+        while True:
+            try:
+                return await self._follow(once)
+            except SteleError as error:
+                if not (error.retryable or isinstance(error, Unavailable | ServerFailed)):
+                    raise
+                if failed_seq != self.metrics.position_seq:
+                    failed_seq = self.metrics.position_seq
+                    deadline_s, wait_s = monotonic() + timeout_s, RETRY_WAIT_INITIAL_S
+                side, pause_s = "cluster", random.uniform(wait_s / 2, wait_s)
+                if isinstance(error, DestinationDown):
+                    side, pause_s = "destination", max(pause_s, error.after_s)
+                self.metrics.failures[side].inc()
+                if monotonic() + pause_s > deadline_s:
+                    raise
+                _logger.warning("the %s failed, retrying in %.1f s: %s", side, pause_s, error)
+            await asyncio.sleep(pause_s)
+            wait_s = min(2 * wait_s, RETRY_WAIT_MAX_S)
+
+    async def _follow(self, once: bool) -> None:
+        ledger, destination = self._ledger, self._destination
+        size = (await ledger.info()).size
+        last_seq = size - 1 if once else None
+        if self._tables and (unknown := set(self._tables) - {each.name for each in await ledger.tables()}):
+            raise NotFound(f"ledger {ledger.name!r} has no table {min(unknown)!r}")
+        async with (
+            destination.open(ledger, self._tables) as progress,
+            aclosing(Batches(ledger, progress, destination.batch_size_bytes, last_seq)) as batches,
+        ):
+            self.metrics.position_seq = seq_of(progress.position)
+            while last_seq is None or self.metrics.position_seq < last_seq:
+                await self._write(await batches.take(self._interval_s))
+
+    async def _write(self, changes: list[RawChange]) -> None:
+        writing = asyncio.create_task(self._destination.write(self._ledger, changes))
+        try:
+            await asyncio.shield(writing)
+        except asyncio.CancelledError:
+            try:
+                await asyncio.wait_for(writing, STOP_TIMEOUT_S)
+            except (TimeoutError, SteleError) as error:
+                _logger.warning("the next start repeats the unfinished batch: %r", error)
+            raise
+        self.metrics.position_seq = changes[-1].seq
+        self.metrics.revisions.inc(sum(len(each.revisions) for each in changes))

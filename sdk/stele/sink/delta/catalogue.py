@@ -1,0 +1,67 @@
+"""The Delta table `catalogue`, which lists the copied tables. Its commits hold the sink's progress."""
+
+from __future__ import annotations
+
+import msgspec
+import pyarrow as pa
+
+from stele.rules.declaration import Field
+from stele.sink.changes import RawChange
+from stele.sink.delta.table import Table
+from stele.sink.destination import Progress
+from stele.sink.errors import DestinationRefused
+from stele.verify.history import CATALOGUE
+
+FOLDER = "catalogue"
+PROGRESS = "stele.progress"
+WRITER = "stele.writer"
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """A table of the ledger. `fields` are its declared fields as JSON."""
+
+    id: str
+    name: str
+    state: str
+    folder: str
+    fields: str
+
+    def declared(self) -> tuple[Field, ...]:
+        return msgspec.json.decode(self.fields, type=tuple[Field, ...])
+
+
+SCHEMA = pa.schema(dict.fromkeys(Entry.__struct_fields__, pa.string()))
+
+
+def read_progress(table: Table) -> Progress | None:
+    """None if no sink has committed yet. Raises DestinationRefused."""
+    text = table.metadata(PROGRESS)
+    if table.schema.names != SCHEMA.names or (text is None and table.files()):
+        raise DestinationRefused(f"another program has written the table {FOLDER}: use a new folder")
+    return None if text is None else msgspec.json.decode(text, type=Progress)
+
+
+def read_entries(table: Table) -> dict[str, Entry]:
+    return {row["id"]: Entry(**row) for file in table.files() for row in table.open(file).read().to_pylist()}
+
+
+def rows_of(entries: dict[str, Entry]) -> pa.Table:
+    return pa.Table.from_pylist(msgspec.to_builtins(list(entries.values())), SCHEMA)
+
+
+def note_change(entries: dict[str, Entry], change: RawChange) -> Entry | None:
+    """Update the entries if the block changes a table, and return its entry."""
+    if not change.revisions or change.revisions[0].table_id != CATALOGUE:
+        return None
+    table = change.revisions[0].table_entry()
+    number = table.number(change.seq, None)
+    if number is None:
+        table_id = next(
+            each.id for each in entries.values() if (each.name, each.state) == (table.name, "active")
+        )
+    else:
+        table_id = f"{table.name}@{number}"
+    fields = msgspec.json.encode(table.declaration.fields if table.declaration else ()).decode()
+    # In a path, Spark takes @ for time travel.
+    entries[table_id] = Entry(table_id, table.name, table.state, table_id.replace("@", "-"), fields)
+    return entries[table_id]

@@ -1,0 +1,125 @@
+"""Write batches to Delta tables exactly once.
+
+Delta Lake has no transaction over several tables. The catalogue therefore records a batch as begun, then each
+table commits its part with the number of the last block, and then the catalogue records the batch as done.
+After a crash the batch is repeated, and each table skips the blocks that it has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from itertools import product
+from uuid import uuid4
+
+import msgspec
+import pyarrow as pa
+
+from stele.client import Ledger, NotTrusted, VerificationFailed
+from stele.format.canonical import canonicalize
+from stele.sink.changes import RawChange, seq_of
+from stele.sink.delta import catalogue
+from stele.sink.delta.columns import PARTS, REVISIONS, schema_of
+from stele.sink.delta.edits import Edit, Erasures, rows_by_table
+from stele.sink.delta.folders import folder_at, storage_errors
+from stele.sink.delta.table import Stamp, Table
+from stele.sink.destination import Progress
+from stele.sink.errors import DestinationRefused
+from stele.verify.merkle import leaf_hash
+
+OPEN_TABLES_MAX = 128
+
+
+class DeltaDestination:
+    """A directory or s3://bucket/folder. Of two sinks that write to it, one stops."""
+
+    batch_size_bytes = 24 << 20
+    _catalogue: Table
+    _progress: Progress
+
+    def __init__(self, location: str) -> None:
+        """Raises Invalid."""
+        self._root = folder_at(location)
+        self._writer = uuid4().hex
+        self._has_written = False
+        self._entries: dict[str, catalogue.Entry] = {}
+        self._tables: dict[str, Table] = {}
+
+    @asynccontextmanager
+    async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
+        if not ledger.verifies:
+            raise NotTrusted("a Delta sink verifies checkpoints, so its client needs a trust policy")
+        await asyncio.to_thread(self._load, tables)
+        await self._progress.check(ledger, tables)
+        yield self._progress
+
+    async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
+        await asyncio.to_thread(self._write, changes, await _proved_stamp(ledger, changes[-1]))
+
+    @storage_errors()
+    def _load(self, tables: tuple[str, ...]) -> None:
+        self._tables.clear()
+        self._catalogue = Table.ensure(self._root.child(catalogue.FOLDER), catalogue.SCHEMA)
+        self._progress = catalogue.read_progress(self._catalogue) or Progress(tables)
+        self._entries = catalogue.read_entries(self._catalogue)
+        if self._has_written and self._catalogue.metadata(catalogue.WRITER) != self._writer:
+            raise DestinationRefused(f"another sink has taken over {self._root.url}, or it was emptied")
+
+    @storage_errors()
+    def _write(self, changes: Sequence[RawChange], stamp: Stamp) -> None:
+        position, entries = changes[-1].position, dict(self._entries)
+        for change in changes:
+            catalogue.note_change(entries, change)
+        rows = rows_by_table(changes)
+        erasing = [each for each in changes if each.erasure is not None]
+        if rows or erasing:
+            self._record(stamp, msgspec.structs.replace(self._progress, begun=position), self._entries)
+        for entry, (part, own) in product(entries.values(), PARTS.items()):
+            erasures = Erasures(erasing, entry.id, has_contexts=own is REVISIONS)
+            if entry.id in rows or erasures or entry != self._entries.get(entry.id):
+                schema = schema_of(own, entry.declared())
+                table = self._table(entry, part, schema)
+                if table.seq > stamp.seq:
+                    raise DestinationRefused(f"another sink has written later blocks to {entry.folder}")
+                new = rows.get(entry.id, REVISIONS.empty_table())
+                Edit(table, schema, new, erasures, is_current=own is not REVISIONS).commit(stamp)
+        self._record(stamp, Progress(self._progress.tables, position), entries)
+
+    def _table(self, entry: catalogue.Entry, part: str, schema: pa.Schema) -> Table:
+        name = f"{entry.folder}/{part}"
+        if name not in self._tables:
+            folder = self._root.child(name)
+            if entry.id in self._entries and not folder.has_log():
+                raise DestinationRefused(f"{folder.url} was deleted: begin again in a new folder")
+            if len(self._tables) >= OPEN_TABLES_MAX:
+                self._tables.popitem()
+            self._tables[name] = Table.ensure(folder, schema)
+        return self._tables[name]
+
+    def _record(self, stamp: Stamp, progress: Progress, entries: dict[str, catalogue.Entry]) -> None:
+        table = self._catalogue
+        own = {catalogue.PROGRESS: msgspec.json.encode(progress).decode(), catalogue.WRITER: self._writer}
+        stamp = Stamp(seq_of(progress.position), {**stamp.metadata, **own})
+        if entries == self._entries:
+            table.commit(stamp)
+        else:
+            table.commit(stamp, list(table.write([catalogue.rows_of(entries)])), table.files())
+        self._progress, self._entries, self._has_written = progress, entries, True
+
+
+async def _proved_stamp(ledger: Ledger, last: RawChange) -> Stamp:
+    """A verified checkpoint, with the proof that it includes the block. Raises VerificationFailed."""
+    await ledger.check_position(last.position)  # A recovery is not a failed verification.
+    receipt = msgspec.json.decode(await ledger.block_receipt(last.seq))
+    header, proof = receipt["block"]["header"], receipt["proof"]
+    hashed = leaf_hash(canonicalize(header))
+    if header["prev"] != last.prev or not f"{last.seq}-{hashed.hex()}".startswith(last.position):
+        raise VerificationFailed(f"the stream has another block {last.seq} than the checkpoint")
+    metadata = {
+        "stele.position": last.position,
+        "stele.checkpoint": proof["checkpoint"],
+        "stele.block_hash": hashed.hex(),
+        "stele.inclusion": proof.get("path", ""),
+    }
+    return Stamp(last.seq, metadata)

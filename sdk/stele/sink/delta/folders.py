@@ -1,0 +1,120 @@
+"""The data files of a Delta table, in a directory or in S3."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import obstore
+import pyarrow as pa
+from deltalake.exceptions import DeltaError
+from obstore.exceptions import BaseError
+from obstore.store import ObjectStore
+
+from stele.client import Invalid
+from stele.object_store import explain, open_store
+from stele.sink.errors import DestinationDown, DestinationRefused
+
+
+class Directory:
+    """Does not use obstore, which does not sync, and hides the partial files of a killed process."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.url = path.as_uri()
+
+    def child(self, name: str) -> Directory:
+        return Directory(self._path / name)
+
+    def read(self, name: str) -> bytes:
+        return (self._path / name).read_bytes()
+
+    def write(self, name: str, content: bytes) -> None:
+        (self._path / name).write_bytes(content)
+        self.sync(name)
+
+    def sync(self, name: str) -> None:
+        for path in (self._path / name, (self._path / name).parent):
+            descriptor = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+
+    def data_files(self) -> dict[str, float]:
+        """The names of Parquet files, with the times when they were written."""
+        return {each.name: each.stat().st_mtime for each in self._path.glob("*.parquet")}
+
+    def has_log(self) -> bool:
+        return any(self._path.glob("_delta_log/*.json"))
+
+    def delete(self, names: list[str]) -> None:
+        for name in names:
+            (self._path / name).unlink(missing_ok=True)
+        self.sync(".")
+
+
+class S3Folder:
+    """As Directory."""
+
+    def __init__(self, store: ObjectStore, url: str, prefix: str = "") -> None:
+        self._store = store
+        self._prefix = prefix
+        self.url = url
+
+    def child(self, name: str) -> S3Folder:
+        return S3Folder(self._store, f"{self.url}/{name}", f"{self._prefix}{name}/")
+
+    def read(self, name: str) -> bytes:
+        return bytes(obstore.get(self._store, self._prefix + name).bytes())
+
+    def write(self, name: str, content: bytes) -> None:
+        # The parts of an interrupted multipart upload would outlive an erasure.
+        obstore.put(self._store, self._prefix + name, content, use_multipart=False)
+
+    def sync(self, name: str) -> None:
+        """An object is durable once it is written."""
+
+    def data_files(self) -> dict[str, float]:
+        return {
+            each["path"].rpartition("/")[2]: each["last_modified"].timestamp()
+            for each in obstore.list_with_delimiter(self._store, self._prefix)["objects"]
+            if each["path"].endswith(".parquet")
+        }
+
+    def has_log(self) -> bool:
+        return any(obstore.list(self._store, self._prefix + "_delta_log", chunk_size=1))
+
+    def delete(self, names: list[str]) -> None:
+        obstore.delete(self._store, [self._prefix + name for name in names])
+
+
+Folder = Directory | S3Folder
+
+
+def folder_at(location: str) -> Folder:
+    """A directory, or s3://bucket/folder. Raises Invalid."""
+    if location.startswith("s3://"):
+        try:
+            return S3Folder(open_store(location), location.rstrip("/"))
+        except (BaseError, ValueError) as error:
+            raise Invalid(explain(error).text) from error
+    if not location or "://" in location:
+        raise Invalid("the place of Delta tables is the path of a directory, or s3://bucket/folder")
+    path = Path(location).resolve()
+    if path.is_file():
+        raise Invalid(f"{location} is a file, not a directory")
+    return Directory(path)
+
+
+@contextmanager
+def storage_errors() -> Iterator[None]:
+    """Raise the errors of the libraries as DestinationDown or DestinationRefused."""
+    try:
+        yield
+    except (OSError, BaseError, DeltaError) as error:
+        raise DestinationDown(explain(error).text) from error
+    except pa.ArrowInvalid as error:
+        raise DestinationRefused(f"the copy is damaged; begin again in a new folder: {error}") from error

@@ -1,0 +1,46 @@
+"""What a sink needs of a destination."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+import msgspec
+
+from stele.client import Ledger
+from stele.sink.changes import RawChange
+from stele.sink.errors import DestinationRefused
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """What a destination has of the `tables` of a ledger; no tables means all.
+
+    It has every change up to `position`, and may have parts of those up to `begun`.
+    """
+
+    tables: tuple[str, ...]
+    position: str | None = None
+    begun: str | None = None
+
+    async def check(self, ledger: Ledger, tables: tuple[str, ...]) -> None:
+        """Raise DestinationRefused, PositionLost or LedgerReplaced unless a sink can continue from here."""
+        if tables != self.tables:
+            raise DestinationRefused(
+                f"this sink was begun for {', '.join(self.tables) or 'all tables'}: name the same tables, "
+                "or begin another sink with its own folder or position file"
+            )
+        if newest := self.begun or self.position:
+            await ledger.check_position(newest)
+
+
+class Destination(Protocol):
+    """Its methods raise DestinationDown and DestinationRefused. After a failure, it is opened again."""
+
+    batch_size_bytes: int
+
+    def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AbstractAsyncContextManager[Progress]:
+        """Connect, and return the checked progress."""
+
+    async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
+        """Store the next changes, and then their position. The first call reaches at least to `begun`."""

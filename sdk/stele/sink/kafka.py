@@ -1,0 +1,120 @@
+"""A Kafka topic. It needs the extra `kafka`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+
+from confluent_kafka import KafkaError, KafkaException, Producer
+
+from stele.client import Invalid, Ledger, SteleError
+from stele.sink.changes import RawChange
+from stele.sink.destination import Progress
+from stele.sink.errors import DestinationDown, DestinationRefused
+from stele.sink.events import Event, events_of
+from stele.sink.position_file import PositionFile
+
+_DEFAULTS = {
+    "client.id": "stele-sink",
+    "compression.type": "lz4",
+    "message.max.bytes": str(2 << 20),
+    "message.timeout.ms": "30000",
+    "partitioner": "murmur2_random",  # As Java's producer.
+}
+_REQUIRED = {"enable.idempotence": "true", "enable.gapless.guarantee": "true", "acks": "all"}
+"""With these, no message is stored after one that has failed."""
+
+_LASTING = (
+    KafkaError.MSG_SIZE_TOO_LARGE,
+    KafkaError.RECORD_LIST_TOO_LARGE,
+    KafkaError.INVALID_RECORD,
+    KafkaError.TOPIC_AUTHORIZATION_FAILED,
+)
+_FLUSH_S = 0.2
+_is_topic = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}").fullmatch
+
+
+def parse_properties(text: str) -> dict[str, str]:
+    """Read lines of name=value. Raises Invalid."""
+    properties = {}
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        if line and not line.startswith("#"):
+            name, equals, value = line.partition("=")
+            if not equals:
+                raise Invalid(f"line {number} of Kafka's properties is not name=value")
+            properties[name.strip()] = value.strip()
+    return properties
+
+
+class KafkaDestination:
+    """Produces a message for each event. `properties` are librdkafka's, with `bootstrap.servers`."""
+
+    batch_size_bytes = 4 << 20
+    _producer: Producer
+
+    def __init__(self, topic: str, properties: Mapping[str, str], position: PositionFile) -> None:
+        """Raises Invalid."""
+        if not _is_topic(topic):
+            raise Invalid("a topic's name has 1 to 249 letters, digits, dots, underscores and hyphens")
+        if not properties.get("bootstrap.servers"):
+            raise Invalid("name at least one Kafka broker, as HOST:PORT")
+        for name, value in _REQUIRED.items():
+            if properties.get(name, value) != value:
+                raise Invalid(f"the sink needs {name}={value} to keep events complete and in order")
+        self._topic = topic
+        self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
+        self._position = position
+
+    @asynccontextmanager
+    async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
+        async with self._position.open(ledger, tables) as progress:
+            try:
+                self._producer = Producer({**self._properties, "logger": logging.getLogger("stele.sink")})
+            except KafkaException as error:
+                raise Invalid(f"Kafka's properties are invalid: {error.args[0].str()}") from error
+            try:
+                yield progress
+            finally:
+                self._producer.purge(blocking=False)
+                del self._producer
+
+    async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
+        failures: list[SteleError] = []
+
+        def note(event: Event, error: KafkaError | None, _: object = None) -> None:
+            if error is not None and (not failures or error.code() in _LASTING):
+                failures[:] = [self._failure(f"event {event.id} ({len(event.body)} bytes)", error)]
+
+        with self._position.advancing(changes[-1].position):
+            for event in events_of(ledger.name, changes):
+                try:
+                    self._producer.produce(
+                        self._topic,
+                        event.body,
+                        event.key.encode(),
+                        headers={"id": event.id, "type": event.type},
+                        on_delivery=partial(note, event),
+                    )
+                except KafkaException as error:
+                    note(event, error.args[0])
+                    break
+                except BufferError as error:
+                    raise Invalid("Kafka's queue.buffering.max.* are too small for a batch") from error
+            # Delivery reports hold their messages in memory, so all are collected, also after a fatal error.
+            while len(self._producer):
+                try:
+                    await asyncio.to_thread(self._producer.flush, _FLUSH_S)
+                except KafkaException as error:
+                    failures[:] = failures or [self._failure("a batch", error.args[0])]
+            if failures:
+                raise failures[0]
+
+    def _failure(self, what: str, error: KafkaError) -> SteleError:
+        text = f"topic {self._topic} did not accept {what}: {error.str()}"
+        if error.code() in _LASTING:
+            return DestinationRefused(f"{text}. Change Kafka's settings, and start the sink again")
+        return DestinationDown(text)

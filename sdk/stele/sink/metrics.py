@@ -1,0 +1,64 @@
+"""The Prometheus metrics of a sink."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from stele.client import Ledger, SteleError
+from stele.format.times import parse_time
+
+POLL_S = 2.0
+
+_logger = logging.getLogger("stele.sink")
+
+
+class Metrics:
+    """Lag is measured apart from the stream, which stands still while the destination is down."""
+
+    def __init__(self, ledger: str) -> None:
+        self.registry = CollectorRegistry()
+        self.position_seq = -1
+        self._newest_seq = -1
+        self._complete_at_s = time.time()
+        self._timed_seq: int | None = None
+        for name, text, read in (
+            ("position_seq", "The last block delivered.", lambda: self.position_seq),
+            ("lag_blocks", "Blocks not yet delivered.", lambda: max(0, self._newest_seq - self.position_seq)),
+            (
+                "lag_seconds",
+                "Time since the destination is last known to have had every block.",
+                lambda: max(0, time.time() - self._complete_at_s),
+            ),
+        ):
+            gauge = Gauge(f"stele_sink_{name}", text, ["ledger"], registry=self.registry)
+            gauge.labels(ledger).set_function(read)
+        revisions = Counter(
+            "stele_sink_revisions", "Revisions delivered.", ["ledger"], registry=self.registry
+        )
+        failures = Counter(
+            "stele_sink_failures", "Failed attempts.", ["ledger", "side"], registry=self.registry
+        )
+        self.revisions = revisions.labels(ledger)
+        self.failures = {side: failures.labels(ledger, side) for side in ("cluster", "destination")}
+
+    async def watch(self, ledger: Ledger) -> None:
+        """Keep the lag current until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_S)
+            try:
+                await self._measure(ledger)
+            except SteleError as error:
+                _logger.warning("could not measure the lag: %s", error)
+
+    async def _measure(self, ledger: Ledger) -> None:
+        self._newest_seq = (await ledger.info()).size - 1
+        next_seq = self.position_seq + 1
+        if next_seq > self._newest_seq:
+            self._complete_at_s = time.time()
+        elif next_seq != self._timed_seq:
+            block = await ledger.block(next_seq, verify=False)
+            self._complete_at_s, self._timed_seq = parse_time(block["header"]["at"]) / 1e6, next_seq

@@ -1,0 +1,190 @@
+import base64
+import fcntl
+import json
+import socket
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import urlopen
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from prometheus_client.parser import text_string_to_metric_families
+from standardwebhooks.webhooks import Webhook
+
+from stele.files import write_private
+from tests.commands import stele
+from tests.ports import free_port
+from tests.sink.lake import running
+from tests.waiting import HANG_S, eventually
+
+SECRETS = ["whsec_" + base64.b64encode(bytes([each]) * 32).decode() for each in (1, 2)]
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        for secret in SECRETS:
+            event = Webhook(secret).verify(body, dict(self.headers))
+        assert event["id"] == self.headers["webhook-id"]
+        status = self.server.status_of(event)
+        self.server.attempts.append(event["id"])
+        if status == 204:
+            self.server.events.append(event)
+        self.send_response(status)
+        self.send_header("Location", "/elsewhere")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+class Receiver(ThreadingHTTPServer):
+    request_queue_size = 64
+
+
+@pytest.fixture
+def receiver(monkeypatch, books, tmp_path):
+    monkeypatch.setenv("STELE_WEBHOOK_SECRET", " ".join(SECRETS))
+    with Receiver(("127.0.0.1", 0), Handler) as server:
+        server.events, server.attempts, server.status_of = [], [], lambda _: 204
+        url = f"http://127.0.0.1:{server.server_port}/hook?token=hidden"
+        server.arguments = ("webhook", books.name, url, "--position-file", tmp_path / "position")
+        server.sink = lambda *options, **env: stele("sink", *server.arguments, "--once", *options, **env)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+def write_history(books):
+    for amount in range(3):
+        for key in "aüc":
+            books.put("postings", key, {"amount": amount})
+    books.with_context({"by": "eve"}).put("postings", "gone", {})
+    books.delete("postings", "gone")
+    books.erase("postings", "gone", "all", reason="asked")
+
+
+def check_history(events):
+    for key in "aüc":
+        amounts = [each["data"]["document"]["amount"] for each in events if each["data"]["key"] == key]
+        assert amounts == ["0.00", "1.00", "2.00"]
+    gone = [each["type"] for each in events if each["data"]["key"] == "gone"]
+    assert gone == ["document.put", "document.delete", "document.erased"]
+    assert {"table.changed", "context.erased"} < {each["type"] for each in events}
+    assert len({each["id"] for each in events}) == len(events) == 14
+
+
+def test_webhooks_arrive_in_order_despite_failures_and_keep_their_ids(books, receiver, tmp_path):
+    write_history(books)
+    failures = {2: 500, 6: 429, 7: 404}
+    receiver.status_of = lambda event: failures.pop(event["data"]["seq"], 204)
+    for _ in range(2):
+        assert receiver.sink().code == 0
+        check_history(receiver.events)
+    first, receiver.events = {each["id"] for each in receiver.events if each["data"]["seq"] >= 5}, []
+    (tmp_path / "position").unlink()
+    assert receiver.sink("--from", 5).code == 0
+    assert {each["id"] for each in receiver.events} == first
+
+
+@pytest.mark.parametrize("status", [307, 410, 413])
+def test_a_lasting_refusal_stops_the_sink_and_skips_nothing(receiver, status):
+    receiver.status_of = lambda _: status
+    refused = receiver.sink()
+    assert (refused.code, len(receiver.attempts)) == (4, 1)
+    assert "hidden" not in refused.err
+    receiver.status_of = lambda _: 204
+    assert receiver.sink().code == 0
+    assert [each["id"] for each in receiver.events] == receiver.attempts[:1]
+
+
+def test_bad_settings_are_refused_before_anything_is_sent(receiver, tmp_path, monkeypatch):
+    assert receiver.sink(STELE_WEBHOOK_SECRET="whsec_c2hvcnQ=").code == 1
+    assert receiver.sink("--secret-file", tmp_path / "absent").code == 1
+    assert receiver.sink("--metrics-listen", "nowhere").code == 2
+    with (tmp_path / "position.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert receiver.sink().code == 4
+    (tmp_path / "position").write_text("{")
+    assert receiver.sink().code == 4
+    monkeypatch.setitem(sys.modules, "stele.sink.webhook", None)
+    assert "[webhooks]" in receiver.sink().err
+    assert not receiver.attempts
+
+
+@pytest.mark.parametrize(
+    "down_s", [pytest.param(1, marks=pytest.mark.system), pytest.param(60, marks=pytest.mark.slow)]
+)
+def test_lag_grows_while_the_destination_is_down_and_nothing_is_lost(books, receiver, down_s):
+    address = f"127.0.0.1:{free_port()}"
+
+    def metric(name):
+        with urlopen(f"http://{address}/metrics") as response:
+            families = text_string_to_metric_families(response.read().decode())
+        return next(each.samples[0].value for each in families if each.name == f"stele_sink_{name}")
+
+    with running(*receiver.arguments, "--metrics-listen", address) as process:
+        eventually(lambda: receiver.events)
+        receiver.status_of = lambda _: 503
+        write_history(books)
+        eventually(lambda: metric("lag_blocks") >= 13 and metric("lag_seconds") > down_s, within_s=2 * HANG_S)
+        receiver.status_of = lambda _: 204
+        eventually(lambda: metric("lag_blocks") == 0)
+        process.terminate()
+        assert process.wait(HANG_S) == 0
+    check_history(receiver.events)
+
+
+@pytest.fixture
+def brokers():
+    """librdkafka's mock cluster, which lives as long as its producer."""
+    owner = Producer({"test.mock.num.brokers": 3})
+    yield ",".join(
+        f"{each.host}:{each.port}" for each in owner.list_topics("events", HANG_S).brokers.values()
+    )
+    del owner
+
+
+def consumed(brokers):
+    settings = {"group.id": "test", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+    consumer = Consumer({"bootstrap.servers": brokers, **settings})
+    parts = [TopicPartition("events", each, 0) for each in consumer.list_topics().topics["events"].partitions]
+    count = sum(consumer.get_watermark_offsets(each)[1] for each in parts)
+    consumer.assign(parts)
+    messages = consumer.consume(count, HANG_S)
+    consumer.close()
+    return messages
+
+
+def to_kafka(books, brokers, folder, properties="", *options):
+    write_private(folder / "properties", properties.encode())
+    files = "--position-file", folder / "position", "--properties-file", folder / "properties"
+    return stele("sink", "kafka", books.name, "events", "--brokers", brokers, "--once", *files, *options).code
+
+
+def test_kafka_gets_every_event_in_order_after_an_outage(books, brokers, tmp_path):
+    write_history(books)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        down = f"127.0.0.1:{closed.getsockname()[1]}"
+        assert to_kafka(books, down, tmp_path, "message.timeout.ms=50", "--timeout-s", 0.9) == 5
+    assert to_kafka(books, brokers, tmp_path) == 0
+    messages = consumed(brokers)
+    events = [json.loads(each.value()) for each in messages]
+    check_history(events)
+    assert [dict(each.headers())["id"].decode() for each in messages] == [each["id"] for each in events]
+    assert (
+        len({each.partition() for each in messages if each.key() == f"{books.name}/postings/ü".encode()}) == 1
+    )
+
+
+def test_a_message_that_is_too_large_stops_the_sink(books, brokers, tmp_path):
+    books.put("postings", "k", {"note": "x" * 1_040_000})
+    books.put("postings", "k", {})
+    assert to_kafka(books, brokers, tmp_path, "acks=0") == 1
+    assert to_kafka(books, brokers, tmp_path, "no.such.property=1") == 1
+    assert to_kafka(books, brokers, tmp_path, "# Small\nmessage.max.bytes = 2000") == 4
+    assert to_kafka(books, brokers, tmp_path) == 0
+    found = [json.loads(each.value())["data"] for each in consumed(brokers)]
+    assert [each["version"] for each in found if each["key"] == "k"] == [0, 1]
