@@ -11,6 +11,7 @@ from stele.verify.note import ML_DSA_44, VerifierKey
 from tests.node.console.browser import started_browser
 from tests.typescript.package import run, served
 from tests.typescript.vectors import documents, mutations, signatures, texts, trust
+from tests.typescript.vectors.builders import receipt
 from tests.typescript.vectors.judge import VALID, Vector, judge
 
 pytestmark = pytest.mark.system
@@ -95,9 +96,10 @@ async def test_random_changes(folder, named):
     await check_everywhere(folder, list(mutations.at_random(valid, 10_000, seed=1)))
 
 
-def test_a_policy_with_ml_dsa_is_unsupported(folder):
+def test_ml_dsa_and_erasure_lists_are_unsupported(folder):
     text = f"{trust.KEYS}witness w {VerifierKey('w', ML_DSA_44, bytes(1_312))}\nquorum w\n"
-    assert in_node(folder, [Vector("ML-DSA", None, "policy", {"text": text})]) == [["unsupported", None]]
+    vectors = [Vector("ML-DSA", None, "policy", {"text": text}), receipt("list", None, {"erasure_list": 1})]
+    assert in_node(folder, vectors) == [["unsupported", None]] * 2
 
 
 @pytest.mark.parametrize(

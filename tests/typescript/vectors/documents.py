@@ -3,6 +3,8 @@
 import json
 from base64 import b64encode
 
+from stele.format.attachment import FileKeys, owner_part
+from stele.format.system_tables import ATTACHMENTS_TABLE
 from tests.typescript.vectors.builders import (
     CARS,
     REMOVED,
@@ -27,7 +29,7 @@ REVISION = "proof.document.revision"
 def vectors():
     for number, each in enumerate(receipts(Prover(sealed_sample()))):
         yield receipt(f"sample {number}", VALID, each)
-    for group in (_claims, _responses, _times, _erasures, _bad_journals, _newer, _texts, _timestamps):
+    for group in (_claims, _responses, _times, _erasures, _files, _bad_journals, _newer, _texts, _timestamps):
         yield from group()
 
 
@@ -158,6 +160,21 @@ def _erasures():
             yield receipt(
                 f"{name}, {each}", expected, changed(claim(prover, each), f"{REVISION}.erasure", shown)
             )
+
+
+def _files():
+    manifest = {"name": "a", "media_type": "text/plain", "size_bytes": 1, "sha256": "ab" * 32}
+    for name, expected, owner, part in (
+        ("with its document", VALID, Write(CARS, "k", {}), owner_part(1, "k")),
+        ("with another document", REFUSED, Write(CARS, "other", {}), owner_part(1, "k")),
+        ("with a delete", REFUSED, Write(CARS, "k", None), owner_part(1, "k")),
+        ("under another key", REFUSED, Write(CARS, "k", {}), owner_part(1, "other")),
+        ("under another table", REFUSED, Write(CARS, "k", {}), owner_part(2, "k")),
+    ):
+        journal = written({})
+        table, key = journal.create_table(ATTACHMENTS_TABLE), FileKeys(part, "cd" * 16).manifest
+        seq = journal.append([owner, Write(table, key, manifest | {"table": CARS, "key": "k"})])
+        yield receipt(f"a file {name}", expected, block_claim(sealed(journal), seq))
 
 
 def _bad_journals():

@@ -24,7 +24,9 @@ const CHECKS = {
   async receipt({ text, policy, signers }) {
     const demand = ([table, keys, required, ledger, sinceSeq]) => ({ table, keys, required, ledger, sinceSeq });
     const report = await verify.verifyReceipt(text, await policyOf(policy), { signers: signers.map(demand) });
-    const proved = report.block ? report.block.header.tx : summary(report.proven);
+    const file = ({ id, manifest, version }) => [id, manifest.sha256, version];
+    const files = report.block && (await verify.filesIn(report.block)).map(file);
+    const proved = report.block ? [report.block.header.tx, files] : summary(report.proven);
     return [report.checkpoint.size, report.checkpoint.root, report.provedUntil, proved];
   },
 

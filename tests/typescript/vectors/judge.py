@@ -7,6 +7,7 @@ from stele import verify
 from stele.format.canonical import parse
 from stele.format.errors import CanonicalError
 from stele.verify.approvals import RequiredSigners
+from stele.verify.attachment import files_in
 from stele.verify.entry import Moment
 from stele.verify.succession import KeyReplay, carry_over
 
@@ -43,7 +44,8 @@ def _proven(proven):
 def _receipt(text, policy, signers):
     demands = [RequiredSigners(*each) for each in signers]
     report = verify.verify_receipt(text.encode(), verify.TrustPolicy.parse(policy), signers=demands)
-    proved = report.block.header.tx if report.block else _proven(report.proven)
+    files = report.block and [[e.id, e.manifest.sha256, e.version] for e in files_in(report.block)]
+    proved = [report.block.header.tx, files] if report.block else _proven(report.proven)
     return [report.checkpoint.size, report.checkpoint.root.hex(), report.proved_until, proved]
 
 

@@ -3,6 +3,7 @@
 export { FormatError } from "../format/errors.js";
 export { canonical, type Json, type JsonObject, parseJson } from "../format/json.js";
 export type { RequiredSigners } from "./approvals.js";
+export { filesIn, type ProvenFile } from "./attachment.js";
 export type { Block, BlockRevision } from "./block.js";
 export { type Checkpoint, type TreeHead, verifyCheckpoint, verifyGrowth } from "./checkpoint.js";
 export type { ProvenRevision } from "./entry.js";

@@ -100,6 +100,9 @@ function parseReceipt(file: string | Uint8Array): Receipt {
     decoded("receipt", () => parseJson(file)),
     "receipt",
   );
+  if ("erasure_list" in members && !("receipt" in members)) {
+    throw new Unsupported("this is an erasure list, not a receipt: check it with `stele verify`");
+  }
   if (count(members.receipt, "receipt.receipt") > 1)
     throw new NewerFormat(`receipt of format ${members.receipt}`);
   const receipt = Receipt(members, "receipt");
