@@ -66,6 +66,7 @@ class Legacy:
         self.correction_prolongs_days = version < MARKED_REQUEST_VERSION
         self.accepts_nonce_of_any_request = version < OWN_STATEMENT_VERSION
         self.quota_ignores_blocks = version < SHARED_RULES_VERSION
+        self.omits_qldb_definitions = version < SHARED_RULES_VERSION
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:

@@ -127,12 +127,13 @@ class Strand:
             self._append(seq, self._own_entries(seq))
 
     def _is_of_import(self, seq: int) -> bool:
-        """Whether a block is a seal, or changes a table right after the block before, as imports do."""
+        """Whether a block is a seal, or changes a table at the time that an import gives it."""
         block = self._journal.block(seq)
         header = parse_header(block.header)
         if not block.leaves:
             return header.kind == "seal"
-        is_in_step = header.at_us == parse_header(self._journal.header(seq - 1)).at_us + 1
+        imported = parse_header(self._journal.header(self._seqs[-1]))
+        is_in_step = header.at_us - imported.at_us == seq - imported.seq
         return is_in_step and decode_leaf(block.leaves[0]).table.startswith(CATALOGUE_TABLE)
 
     def outline(self, seq: int) -> str | None:

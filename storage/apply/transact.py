@@ -149,7 +149,9 @@ def commit(
         changes = changes_of(state, transition, operations) if state.indexed else ()
     if isinstance(changes, Refused):
         return changes
-    if not operations and not command.system:
+    # A transaction of QLDB's drivers that only defines or redacts gets a block for its statements.
+    is_kept = command.information.startswith(b'{"qldb":') and not transition.legacy.omits_qldb_definitions
+    if not (operations or command.system or is_kept):
         return Committed(
             state.size - 1, state.last_at, command.tx, (), repeated=True, missing=missing, forbidden=forbidden
         )

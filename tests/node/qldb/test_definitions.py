@@ -1,0 +1,62 @@
+"""Definitions of QLDB's drivers, and joins over their documents."""
+
+# ruff: noqa: S608
+
+import pytest
+from botocore.exceptions import ClientError
+
+from stele.client import BlockingClient
+from stele.qldb.export.block import check_block
+from stele.qldb.ion import read_text
+from stele.qldb.ion_hash import ion_hash
+from tests.node.qldb.driver import Driver
+from tests.node.qldb.journals import Ledger
+
+
+def test_the_block_of_a_definition_has_its_statement(node):
+    ledger, table_id = Ledger(node), None
+    for form in ("CREATE TABLE T", "CREATE INDEX ON T (a)", "DROP TABLE T", 'UNDROP TABLE "{}"'):
+        statement = form.format(table_id)
+        table_id = ledger.run(statement)[0]["tableId"]
+        found = ledger.qldb.get_block(Name=ledger.name, BlockAddress={"IonText": ledger.digest()[1]})
+        assert check_block(read_text(found["Block"]["IonText"])).definitions == [statement]
+
+
+def test_a_definition_that_can_never_commit_is_no_conflict(node):
+    ledger = Ledger(node)
+    ids = [ledger.run(each)[0]["tableId"] for each in ("CREATE TABLE T", "DROP TABLE T") * 2]
+    first, second = (f'UNDROP TABLE "{each}"' for each in ids[::2])
+    active = ledger.run("CREATE TABLE U")[0]["tableId"]
+    for *before, last in (
+        [first],
+        [second, second],
+        [second, "CREATE TABLE T"],
+        ["CREATE TABLE T", second],
+        [f'UNDROP TABLE "{active}"'],
+        ["DROP TABLE U"] * 2,
+        ["DROP TABLE U", "CREATE INDEX ON U (a)"],
+        ["CREATE INDEX ON U (a)"] * 2,
+    ):
+        driver = Driver(node.url, ledger.name)
+        transaction = driver.begin()
+        for statement in before:
+            transaction.execute(statement)
+        with pytest.raises(ClientError, match="BadRequestException"):
+            transaction.execute(last)
+        driver.send("AbortTransaction")
+    ledger.run(second)
+    assert ledger.run("SELECT * FROM T") == []
+
+
+def test_a_join_keeps_the_types_of_both_sides(node):
+    ledger = Ledger(node)
+    for table, document in (("A", "{a: 5.00}"), ("B", "{b: 2020T}"), ("C", "{c: [red]}"), ("D", "x::{d: 1}")):
+        ledger.run(f"CREATE TABLE {table}")
+        ledger.run(f"INSERT INTO {table} ?", document)
+    types = {"a": "5.00", "b": "timestamp", "c": {"0": "symbol"}}
+    with BlockingClient(node.url) as client:
+        for columns in ("*", "w.*, x.*, y.*, z.*"):
+            rows = client.ledger(ledger.name).query(f"SELECT {columns} FROM A w, B x, C y, D z")
+            assert list(rows) == [{"a": 5, "b": "2020T", "c": ["red"], "d": 1, "$ion": types}]
+    (row,) = ledger.run("SELECT * FROM A, B, C")
+    assert ion_hash(row) == ion_hash(read_text("{a: 5.00, b: 2020T, c: [red]}"))
