@@ -19,7 +19,7 @@ async def run(source: Stele, documents: int, show: Callable[[str], None]) -> Non
     target.folder.mkdir()
     try:
         await target.start()
-        urls = ["{}:{}".format(*await each.leader()) for each in (source, target)]
+        urls = [f"{each.host}:{each.port}" for each in (await source.leader(), await target.leader())]
         async with Client(urls[0]) as old, Client(urls[1]) as new:
             await new.create_ledger(_NAME, deletion_protection=False)
             await new.delete_ledger(_NAME)
@@ -32,7 +32,7 @@ async def run(source: Stele, documents: int, show: Callable[[str], None]) -> Non
                 moved = await asyncio.to_thread(_move, *urls)
                 took_s = time.monotonic() - began_s
             written = sum(each.result() for each in writers)
-            (table,) = (await new.ledger(_NAME).usage()).tables
+            (table,) = [each for each in (await new.ledger(_NAME).usage()).tables if each.table == _TABLE]
             if table.documents != documents + written:
                 raise BenchmarkError(f"the target has {table.documents} of {documents + written} documents")
         show(f"{documents:,} documents and {written:,} puts moved in {took_s:.1f} s; pause {moved.pause_s} s")

@@ -17,7 +17,6 @@ from pathlib import Path
 import pytest
 
 from node.access.first_token import first_token_of
-from node.cli.main import main
 from stele.client import (
     BlockingClient,
     BulkLine,
@@ -180,9 +179,14 @@ def test_a_verifying_client_reaches_each_ledger_in_its_cluster(site, name, clust
 
 
 def test_a_policy_follows_the_keys_of_its_own_cluster(site):
-    assert main(["keys", "rotate-replica", "--config", str(site.folder / "b" / "n0.toml")]) == 0
-    policy = site.folder / "b.policy"
-    eventually(lambda: site.stele("policy", "update", policy) != policy.read_text(), "the key is replaced")
+    steled("keys", "rotate-replica", "--config", site.folder / "b" / "n0.toml")
+    policy, updated = site.folder / "b.policy", site.folder / "updated.policy"
+
+    def is_replaced():
+        site.stele("policy", "update", policy, "-o", updated)
+        return updated.read_text() != policy.read_text()
+
+    eventually(is_replaced, "the key is replaced")
     with site.client(trust=site.policies[1]) as client:
         created = client.ledger("orders").create_table("later")
         assert client.ledger("orders").block(created.created_seq)["header"]["kind"] == "tx"
@@ -225,4 +229,4 @@ def test_writes_and_streams_outlast_killed_leaders_and_a_killed_move(tmp_path):
             site.stele(*site.move("order"))
         ledger.put("t", "end", {})
         seen += itertools.takewhile(lambda key: key != "end", keys)
-        assert seen == [str(number) for number in range(ledger.usage().tables[0].documents - 1)]
+        assert seen == [str(number) for number in range(ledger.usage().tables[-1].documents - 1)]

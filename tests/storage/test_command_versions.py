@@ -60,6 +60,7 @@ ADDED = {
     "Erase.expiry": 6,
     "Erase.ignores_deletions": 6,
     "Import.copy_nonce": 6,
+    "Import.index": 12,
     "SetRetention.keeps_expiry": 6,
     "CatalogueEntry.declaration": 12,
     "CatalogueEntry.write_once_seq": 12,

@@ -14,7 +14,7 @@ from stele.client import LedgerInfo, TableInfo
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
 TABLE_COLUMNS = ("name", "state", "created_seq", "id")
 
-ledger_app = App(name="ledger", help="Create, list, move and delete ledgers.")
+ledger_app = App(name="ledger", help="Create, list and delete ledgers.")
 ledger_app.command(
     "stele.cli.moves:move", name="move", help="Move a ledger to another cluster while it is in use."
 )

@@ -23,7 +23,6 @@ from stele.client.errors import (
     NotTrusted,
     Rollback,
     ServerFailed,
-    SplitView,
     SteleError,
     Unavailable,
     VerificationFailed,
@@ -60,6 +59,8 @@ _logger = logging.getLogger("stele.client")
 
 
 _idempotency_key = re.compile("[!-~]{1,255}")
+_SWITCH_S = 5.0
+"""How long a proxy may send requests to both clusters of a ledger that moves."""
 _ENTRY_LENGTH_SIZE_BYTES = 2
 """The length before an entry (C2SP tlog-tiles)."""
 
@@ -145,6 +146,7 @@ class LedgerBase:
         self._trust = trust
         self.verifies = trust is not None
         self._may_move = trust is not None and bool(trust.choices)
+        self._switched_by_s = 0.0
         self._signer = signer
         self._typed = typed
         self._memory = memory
@@ -386,18 +388,28 @@ class LedgerBase:
             raise last from last.__cause__
 
     async def _across_move(self, read: Callable[[], Awaitable[T]]) -> T:
-        """Call `read`, and once more with another policy if the ledger has moved to another cluster."""
-        origin = (await self.guard()).origin
-        try:
-            return await read()
-        except SteleError as error:
-            is_unproved = isinstance(error, VerificationFailed) or lacks_signatures(error)
-            if not is_unproved or isinstance(error, Rollback | SplitView):
-                raise
-            if cluster_of((await self._stated()).verifier_key) == cluster_of(origin):
-                raise
-        self._known_guard = None
-        return await read()
+        """Call `read`, and again with another policy if the ledger has moved to another cluster.
+
+        While a proxy changes its route, both clusters answer. A failure counts only if it outlasts that.
+        """
+        has_seen_move = False
+        while True:
+            origin = (await self.guard()).origin
+            try:
+                return await read()
+            except SteleError as error:
+                if not (isinstance(error, VerificationFailed) or lacks_signatures(error)):
+                    raise
+                stated, now_s = await self._stated(), asyncio.get_running_loop().time()
+                is_switching = stated.move is not None and not isinstance(error, Rollback)
+                is_elsewhere = cluster_of(stated.verifier_key) != cluster_of(origin)
+                if (is_switching or is_elsewhere) and not has_seen_move:
+                    has_seen_move, self._switched_by_s = True, now_s + _SWITCH_S
+                if now_s >= self._switched_by_s:
+                    raise
+                _logger.info("reading ledger %s again, because it is moving: %r", self.name, error)
+            await asyncio.sleep(RETRY_WAIT_INITIAL_S)
+            self._known_guard = None
 
     async def _judge(self, refusal: SteleError, *, final: bool) -> SteleError:
         """The error for a cluster in which the policy's cosigners do not sign, by its newest checkpoint.

@@ -314,6 +314,8 @@ class Guard:
         Answers can arrive out of order, so only a checkpoint older than the floor is a rollback.
         Raises Rollback or SplitView with both notes, and SteleError if the server does not answer.
         """
+        if floor is not None and cluster_of(floor.note.partition("\n")[0]) != cluster_of(self.origin):
+            floor = None  # The ledger has moved during the call, so `former` has that checkpoint.
         if floor is not None and seen.size < self._open(floor).size:
             raise Rollback(
                 "the server answers from before a checkpoint it has already shown. "
