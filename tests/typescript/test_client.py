@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from stele.client import BlockingClient, TrustPolicy
 from stele.format.api_token import key_id_of, new_token, token_hash
 from tests.cluster.members import Members
 from tests.commands import stele, steled
+from tests.deploy.test_nginx import NGINX, Site
 from tests.house.tree import ROOT
 from tests.node.served import ServedNode
 from tests.typescript.package import SOURCE, TOOLS, run
@@ -137,3 +139,27 @@ def test_examples_and_generated_types_compile_and_the_examples_run(application):
             printed = run("node", f"{name}.js", cwd=application).splitlines()
             assert shown
             assert set(shown) <= set(printed)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+def test_proofs_and_streams_pass_a_proxy_that_routes_by_ledger(application, monkeypatch):
+    script = """
+        import { readFileSync } from "node:fs";
+        import { Client, TrustPolicy } from "stele-ledger";
+        for (const [cluster, name] of [["a", "order"], ["b", "orders"]]) {
+          const trust = await TrustPolicy.parse(readFileSync(`site/${cluster}.policy`, "utf8"));
+          const ledger = new Client(process.env.PROXY, { trust, token: process.env.TOKEN }).ledger(name);
+          await ledger.createTable("t");
+          await ledger.transact((tx) => tx.put("t", "%2F?é", { cluster }));
+          for await (const { revisions } of ledger.changes({ tables: ["t"], fromSeq: 0 })) {
+            const { data, verified } = await ledger.get("t", revisions[0].key);
+            console.log(data.cluster, verified);
+            break;
+          }
+        }"""
+    with ExitStack() as stack:
+        site = Site(application / "site", stack, ["n0"])
+        for name, value in {"PROXY": site.url, "TOKEN": site.token, "NODE_EXTRA_CA_CERTS": site.ca}.items():
+            monkeypatch.setenv(name, str(value))
+        assert evaluate(application, script) == "a true\nb true\n"

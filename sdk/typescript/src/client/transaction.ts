@@ -116,7 +116,8 @@ class Session {
     try {
       return await this.channel.call(step, this.#options, parse);
     } catch (error) {
-      if (mayRunAgain(error) || error instanceof ServerFailed) this.failure = error;
+      // A request that the abort has overtaken must not replace the error of the function.
+      if (this.#isOpen && (mayRunAgain(error) || error instanceof ServerFailed)) this.failure = error;
       throw error;
     }
   }
