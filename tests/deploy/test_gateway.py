@@ -22,7 +22,7 @@ def test_each_ledger_has_a_route_to_the_nodes(helm):  # noqa: F811
         (rule,) = found["HTTPRoute", name]["spec"]["rules"]
         by_path, *by_header = rule["matches"]
         ledgers.append(by_path["path"]["value"].removeprefix("/v1/ledgers/"))
-        for match in by_header:
+        for match in [each for each in by_header if each.get("method") != "OPTIONS"]:
             assert {each["name"]: each["value"] for each in match["headers"]} == routed_to(ledgers[-1])
         (backend,) = rule["backendRefs"]
         assert found["Service", backend["name"]]["spec"]["ports"][0]["port"] == backend["port"]

@@ -12,6 +12,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
@@ -77,6 +78,8 @@ class Site:
             self.stele("cluster", "status", "--wait", "--wait-s", "90", at=self.direct(name))
             self.stele("ledger", "create", ledger)
             self.stele("policy", "make", ledger, "-o", folder / f"{name}.policy")
+            with self.client(self.direct(name), trust=None) as client:
+                client.ledger("$system").checkpoint(cosignatures=len(node_ids))  # Now a node may fail.
         self.policies = [TrustPolicy.parse((folder / f"{name}.policy").read_text()) for name in "ab"]
 
     def _nginx_command(self):
@@ -110,9 +113,9 @@ class Site:
         return done.out
 
     def client(self, at=None, **options):
-        options = {"trust": TrustPolicy.any_of(*self.policies), "timeout_s": 60} | options
+        options = options if "trust" in options else options | {"trust": TrustPolicy.any_of(*self.policies)}
         tls = ssl.create_default_context(cafile=self.ca)
-        return BlockingClient(at or self.url, token=self.token, tls=tls, **options)
+        return BlockingClient(at or self.url, token=self.token, tls=tls, timeout_s=60, **options)
 
     def move(self, name):
         """The arguments that move a ledger from a to b."""
@@ -176,6 +179,13 @@ def test_a_verifying_client_reaches_each_ledger_in_its_cluster(site, name, clust
             with pytest.raises(ServerFailed):
                 unrouted()
     site.stele("verify", name, "--policy", site.folder / f"{cluster}.policy")
+
+
+def test_a_preflight_without_a_ledger_reaches_a_node(site):
+    tls = ssl.create_default_context(cafile=site.ca)
+    with closing(HTTPSConnection("127.0.0.1", site.port, context=tls, timeout=60)) as connection:
+        connection.request("OPTIONS", "/v1/ledgers/$system/export")
+        assert "X-Request-Id" in connection.getresponse().headers
 
 
 def test_a_policy_follows_the_keys_of_its_own_cluster(site):

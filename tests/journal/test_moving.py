@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from unittest.mock import Mock
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import (
     BlockingClient,
@@ -24,7 +25,10 @@ from stele.client import (
     UniqueViolation,
     VerificationFailed,
 )
+from stele.format.note import SigningKey
+from stele.format.signed_write import ApprovalRule
 from stele.journal import abort_move, move_ledger, moving, verify_journal
+from stele.observer import Observer
 from storage.apply import machine
 from storage.check import fsck
 from tests.node.served import ServedNode
@@ -315,6 +319,18 @@ def test_rules_protect_both_ledgers(pair, slug):
     for node in pair.nodes:
         node.ask("PUT", pair.path, {"deletion_protection": False})
         assert node.ask("DELETE", pair.path).slug == slug
+
+
+def test_a_waiting_request_is_named_and_cannot_be_carried_out(pair):
+    key, warnings = SigningKey("approver", Ed25519PrivateKey.generate()), []
+    pair.old.set_approval_rules("t", [ApprovalRule("put", 1, (key.verifier_key(),))])
+    request = pair.old.request_put("t", "k", {})
+    size = pair.move(keep_source=True, observer=Observer(warn=warnings.append)).size
+    assert request.id in warnings[-1]
+    with pytest.raises(LedgerReadOnly):
+        pair.old.approve(request, key)
+    pair.old.withdraw(request.id)
+    assert (pair.old.info().size, pair.writable()) == (size, [False, False])
 
 
 def test_the_source_stays_read_only_after_a_restart(nodes, tmp_path):

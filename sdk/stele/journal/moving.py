@@ -124,8 +124,9 @@ class _Mover:
         state = "live" if info.move is None else info.move.state
         if info.move is not None and info.move.target != self.destination:
             raise Conflict(f"ledger {self._name!r} is {state}, and has another target, {info.move.target}")
-        self.original.block(0)
-        self._target.ledger(KEY_LEDGER).block(0)  # Replicas do not cosign the copy until it is live.
+        if state in ("live", "paused"):  # Proved reads, which fail with a wrong policy.
+            self.original.block(0)
+            self._target.ledger(KEY_LEDGER).block(0)  # Replicas do not cosign the copy until it is live.
         try:
             copied = self.copy.info()
         except NotFound:

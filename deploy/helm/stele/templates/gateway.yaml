@@ -51,6 +51,9 @@ spec:
         {{- range list "/v1/ledgers/$system" "/v1/cluster" "/v1/access" }}
         - path: {type: PathPrefix, value: {{ . }}}
           headers: [{name: Stele-Ledger, value: {{ quote $ledger }}}]
+        # A browser's preflight has no such header. Any cluster can answer it.
+        - path: {type: PathPrefix, value: {{ . }}}
+          method: OPTIONS
         {{- end }}
       filters:
         - type: ResponseHeaderModifier
