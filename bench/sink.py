@@ -77,7 +77,8 @@ def _count_and_sum(table: Path) -> object:
     import duckdb
     from deltalake import DeltaTable
 
-    return duckdb.read_parquet(DeltaTable(table).file_uris()).aggregate("count(*), sum(amount)").fetchone()
+    files = DeltaTable(table).file_uris()
+    return duckdb.execute("SELECT count(*), sum(amount) FROM read_parquet(?)", [files]).fetchone()
 
 
 async def _outage(stele: Stele, seconds: float) -> float:

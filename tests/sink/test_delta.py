@@ -103,6 +103,24 @@ def test_tables_are_selected_by_name_and_copied_by_id(books, lake):
     assert not differences(books, lake)
 
 
+def test_an_erased_document_is_not_current(books, lake):
+    books.put("postings", "kept", {})
+    books.put("postings", "copied", {"note": "SECRET"})
+    sink(books, lake)
+    books.put("postings", "unseen", {"note": "SECRET"})
+    for key in ("copied", "unseen"):
+        books.erase("postings", key, "all", reason="asked")
+    sink(books, lake)
+    assert len(rows(lake / CURRENT)) == len(books.query("SELECT * FROM postings")) == 1
+    assert not files_with(lake, "SECRET")
+    assert not differences(books, lake)
+
+
+def test_unusable_folders_are_refused(books, tmp_path):
+    for location in ("", "ftp://127.0.0.1/lake", tmp_path / "a%20b", tmp_path / "a\\b", __file__):
+        sink(books, location, code=1)
+
+
 class Crash(Exception):
     pass
 

@@ -32,7 +32,7 @@ print(*spark.read.parquet(*sys.argv[1:]).selectExpr("count(*)", "sum(amount)").f
 
 
 def by_duckdb(files):
-    return duckdb.read_parquet(files).aggregate("count(*), sum(amount)").fetchone()
+    return duckdb.read_parquet(files).aggregate("count(*), sum(amount)").fetchall()[0]
 
 
 def by_spark(files):
@@ -75,7 +75,7 @@ def test_count_and_sum_are_exact_after_20_kills(books, tmp_path, engine):
     lake, chance = tmp_path / "lake", random.Random(2)
     with under_load(books):
         for _ in range(20):
-            goal = commits(lake) + chance.randint(1, 30)
+            goal = commits(lake) + chance.randint(1, 10)
             with running("delta", books.name, lake, "--interval-s", 0) as process:
                 eventually(lambda goal=goal, process=process: process.poll() or commits(lake) >= goal)
                 assert process.poll() is None

@@ -25,11 +25,16 @@ CURRENT = pa.schema(
         "_at": pa.timestamp("us", tz="UTC"),
         "_principal": pa.string(),
         "_data": pa.string(),
-        "_erased": pa.int64(),
     }
 )
 REVISIONS = pa.schema(
-    [*CURRENT, ("_op", pa.string()), ("_context", pa.string()), ("_context_erased", pa.int64())]
+    [
+        *CURRENT,
+        ("_op", pa.string()),
+        ("_erased", pa.int64()),
+        ("_context", pa.string()),
+        ("_context_erased", pa.int64()),
+    ]
 )
 PARTS = {"revisions": REVISIONS, "current": CURRENT}
 """The two Delta tables for each table of a ledger."""

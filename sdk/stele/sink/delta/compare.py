@@ -25,7 +25,8 @@ from stele.verify import shape
 
 EXAMPLES_MAX = 20
 
-# `slot` is the version in a table of revisions, and 0 in a current one. NULL in `ledger` matches anything.
+# `slot` is the version in a table of revisions, and 0 in a current one. NULL in `ledger` matches anything:
+# the content was erased after the copy's position, and the sink may have read it before or after that.
 _TABLES = """
 CREATE TABLE copy (part, key, slot, version, head, data, context);
 CREATE TABLE ledger (part, key, slot, version, head, data, context, PRIMARY KEY (part, key, slot))
@@ -33,7 +34,7 @@ WITHOUT ROWID;
 """
 _DIFFERENCES = """
 SELECT 'missing', part, key, l.version FROM ledger l LEFT JOIN copy c USING (part, key, slot)
-WHERE c.head IS NULL
+WHERE c.head IS NULL AND NOT (l.data IS NULL AND part LIKE '%/current')
 UNION ALL
 SELECT iif(l.head IS NULL, 'extra', 'altered'), part, key, c.version
 FROM copy c LEFT JOIN ledger l USING (part, key, slot)
@@ -158,19 +159,12 @@ class _Sides:
         for each in change.revisions:
             head = _digest(change.seq, change.tx, at, block.info.by, each.version, each.op)
             for part, own, last_seq in self._parts(each.table_id, change.seq):
-                if own is not REVISIONS and each.op == "delete":
+                data = _content(each, last_seq)
+                if own is not REVISIONS and (each.op == "delete" or (data and each.erased)):
                     self._database.execute("DELETE FROM ledger WHERE part = ? AND key = ?", (part, each.key))
                     continue
                 slot, kept = (each.version, context) if own is REVISIONS else (0, None)
-                row = (
-                    part,
-                    each.key,
-                    slot,
-                    each.version,
-                    head,
-                    _content(each, last_seq),
-                    _content(kept, last_seq),
-                )
+                row = part, each.key, slot, each.version, head, data, _content(kept, last_seq)
                 self._database.execute("REPLACE INTO ledger VALUES (?,?,?,?,?,?,?)", row)
 
     def _parts(self, table_id: str, seq: int) -> Iterator[tuple[str, pa.Schema, int]]:
@@ -221,7 +215,7 @@ def _copied(part: str, rows: pa.Table, own: pa.Schema) -> Iterator[tuple[Any, ..
             head = _digest(
                 row["_seq"], row["_tx"], row["_at"], row["_principal"], version, row.get("_op", "put")
             )
-            data = _digest(row["_data"], row["_erased"])
+            data = _digest(row["_data"], row.get("_erased"))
             context = _digest(row.get("_context"), row.get("_context_erased"))
             slot = version if own is REVISIONS else 0
             yield part, row["_key"], slot, version, head if is_consistent else b"", data, context

@@ -34,7 +34,7 @@ OPEN_TABLES_MAX = 128
 class DeltaDestination:
     """A directory or s3://bucket/folder. Of two sinks that write to it, one stops."""
 
-    batch_size_bytes = 24 << 20
+    batch_size_bytes = 16 << 20
     _catalogue: Table
     _progress: Progress
 
@@ -42,7 +42,7 @@ class DeltaDestination:
         """Raises Invalid."""
         self._root = folder_at(location)
         self._writer = uuid4().hex
-        self._has_written = False
+        self._known_version: int | None = None
         self._entries: dict[str, catalogue.Entry] = {}
         self._tables: dict[str, Table] = {}
 
@@ -63,8 +63,10 @@ class DeltaDestination:
         self._catalogue = Table.ensure(self._root.child(catalogue.FOLDER), catalogue.SCHEMA)
         self._progress = catalogue.read_progress(self._catalogue) or Progress(tables)
         self._entries = catalogue.read_entries(self._catalogue)
-        if self._has_written and self._catalogue.metadata(catalogue.WRITER) != self._writer:
-            raise DestinationRefused(f"another sink has taken over {self._root.url}, or it was emptied")
+        is_changed = self._known_version not in (None, self._catalogue.version)
+        if is_changed and self._catalogue.metadata(catalogue.WRITER) != self._writer:
+            raise DestinationRefused(f"another sink writes to {self._root.url}, or it was emptied")
+        self._known_version = self._catalogue.version
 
     @storage_errors()
     def _write(self, changes: Sequence[RawChange], stamp: Stamp) -> None:
@@ -76,7 +78,7 @@ class DeltaDestination:
         if rows or erasing:
             self._record(stamp, msgspec.structs.replace(self._progress, begun=position), self._entries)
         for entry, (part, own) in product(entries.values(), PARTS.items()):
-            erasures = Erasures(erasing, entry.id, has_contexts=own is REVISIONS)
+            erasures = Erasures(erasing, entry.id, is_current=own is not REVISIONS)
             if entry.id in rows or erasures or entry != self._entries.get(entry.id):
                 schema = schema_of(own, entry.declared())
                 table = self._table(entry, part, schema)
@@ -105,7 +107,7 @@ class DeltaDestination:
             table.commit(stamp)
         else:
             table.commit(stamp, list(table.write([catalogue.rows_of(entries)])), table.files())
-        self._progress, self._entries, self._has_written = progress, entries, True
+        self._progress, self._entries, self._known_version = progress, entries, table.version
 
 
 async def _proved_stamp(ledger: Ledger, last: RawChange) -> Stamp:

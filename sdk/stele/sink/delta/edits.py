@@ -52,7 +52,8 @@ def _arrays(**columns: Sequence[object]) -> dict[str, pa.Array]:
 class Erasures:
     """The erasures of a batch that concern one Delta table."""
 
-    def __init__(self, changes: Sequence[RawChange], table_id: str, *, has_contexts: bool) -> None:
+    def __init__(self, changes: Sequence[RawChange], table_id: str, *, is_current: bool) -> None:
+        self._is_current = is_current
         self.documents: dict[str, list[tuple[int, int, int]]] = defaultdict(list)
         """By key: the first and last version, and the erasing block."""
         self.contexts: dict[str, int] = {}
@@ -61,7 +62,7 @@ class Erasures:
                 continue
             if erasure.table_id == table_id:
                 self.documents[erasure.key] += [(*span, change.seq) for span in erasure.versions]
-            elif has_contexts and is_of_context(erasure):
+            elif not is_current and is_of_context(erasure):
                 self.contexts.setdefault(erasure.key, change.seq)
 
     def __bool__(self) -> bool:
@@ -76,16 +77,18 @@ class Erasures:
         for row in changed:
             for first, last, seq in self.documents.get(row["_key"], ()):
                 if first <= row["_version"] <= last:
-                    row.update(_data=None, _erased=row["_erased"] or seq)
+                    row.update(_data=None, _erased=row.get("_erased") or seq)
             if row["_tx"] in self.contexts and row["_context"] is not None:
                 row.update(_context=None, _context_erased=self.contexts[row["_tx"]])
+        if self._is_current:
+            changed = [row for row in changed if row["_data"] is not None]
         yield from with_typed_columns(pa.Table.from_pylist(changed, found.schema), schema)
 
 
 class Edit:
     """One commit: adds the `rows` that the table lacks, erases, changes the schema, and merges small files.
 
-    `is_current`: a row replaces the one with its key, and a delete removes it.
+    `is_current`: a row replaces the one with its key, and a delete or erasure removes it, as in queries.
     """
 
     def __init__(
@@ -103,7 +106,7 @@ class Edit:
         if replaced:
             newest = {key: place for place, key in enumerate(rows["_key"].to_pylist())}
             rows = rows.take(list(newest.values()))
-        self._rows = rows.filter(pc.equal(rows["_op"], "put")) if is_current else rows
+        self._rows = rows.filter(rows["_data"].is_valid()) if is_current else rows
         self._replaced = pa.array(replaced, pa.string())
         self._sought = {"_key": sorted({*replaced, *erasures.documents}), "_tx": sorted(erasures.contexts)}
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import unquote
 
 import obstore
 import pyarrow as pa
@@ -96,6 +98,13 @@ Folder = Directory | S3Folder
 
 def folder_at(location: str) -> Folder:
     """A directory, or s3://bucket/folder. Raises Invalid."""
+    folder = _folder_at(location)
+    if re.search(r"%[0-9A-Fa-f]{2}|[\\\x00-\x1f]", unquote(folder.url)):
+        raise Invalid("deltalake cannot use a folder with a backslash, control character or %XX in its name")
+    return folder
+
+
+def _folder_at(location: str) -> Folder:
     if location.startswith("s3://"):
         try:
             return S3Folder(open_store(location), location.rstrip("/"))

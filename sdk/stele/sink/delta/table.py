@@ -51,6 +51,10 @@ class DataFile(NamedTuple):
     statistics: Mapping[str, Any]
 
     @property
+    def version(self) -> int:
+        return self._delta.version()
+
+    @property
     def is_small(self) -> bool:
         return self.name.startswith(_SMALL)
 
@@ -94,7 +98,7 @@ class Table:
     def metadata(self, name: str) -> str | None:
         """A member of the newest commit that has it."""
         # DeltaTable.history finds nothing under some paths with special characters.
-        for version in range(self._delta.version(), 0, -1)[:_COMMITS_SEARCHED]:
+        for version in range(self.version, 0, -1)[:_COMMITS_SEARCHED]:
             for line in self._folder.read(_log_file(version)).splitlines():
                 if value := json.loads(line).get("commitInfo", {}).get(name):
                     return str(value)
@@ -146,7 +150,7 @@ class Table:
 
         `purge`: then delete every file that is not in the new version.
         """
-        now_s, version = time.time(), self._delta.version() + 1
+        now_s, version = time.time(), self.version + 1
         # List before the commit: it makes that of any other process fail that has written one of these files.
         candidates = set(self._folder.data_files()) if purge else self._expired(now_s)
         removals = [
