@@ -69,11 +69,17 @@ simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 chaos: $(STAMP)  ## break real nodes in simulated zones for three minutes
 	$(BIN)/python -m chaos run $(CHAOS)
 
-check: $(STAMP)  ## formatting, lint, types and import rules
+TYPESCRIPT := sdk/typescript
+
+$(TYPESCRIPT)/node_modules/.package-lock.json: $(TYPESCRIPT)/package-lock.json
+	cd $(TYPESCRIPT) && npm ci --ignore-scripts --no-audit --no-fund
+
+check: $(STAMP) $(TYPESCRIPT)/node_modules/.package-lock.json  ## formatting, lint, types and import rules; needs Node.js 20
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+	cd $(TYPESCRIPT) && npm run --silent check
 
 docs: $(STAMP)  ## build the manual in build/site
 	$(BIN)/python -m docs.generate
@@ -98,5 +104,6 @@ lock: $(STAMP)  ## write requirements.lock anew from the two pyproject.toml file
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info
+	rm -rf $(TYPESCRIPT)/node_modules $(TYPESCRIPT)/dist
 	rm -rf .cache .hypothesis .mypy_cache .pytest_cache .ruff_cache .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
