@@ -63,6 +63,7 @@ nav:
   - From QLDB:
       - qldb/drivers.md
       - qldb/import.md
+      - qldb/export.md
       - qldb/differences.md
   - Operate:
       - operate/install.md

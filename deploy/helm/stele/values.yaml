@@ -38,3 +38,6 @@ sinks: {}
 sinkResources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 1Gi}
+
+# Gateway API routes to the named ledgers. The ConfigMap's ca.crt is the nodes' authority.
+gateway: {enabled: false, parentRefs: [], hostname: "", caConfigMap: stele-ca, ledgers: []}

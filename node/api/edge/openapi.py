@@ -112,7 +112,7 @@ _IMPLIED = {
     "{ledger}": ("ledger-unknown", "ledger-replaced", "read-log-failed"),
     "{table}": ("table-unknown", "table-dropped"),
     "min_seq": ("not-caught-up", "block-unknown"),
-    "as_of": ("as-of-in-future", "not-found"),
+    "as_of": ("as-of-in-future", "ledger-read-only", "not-found"),
     "cosignatures": ("not-sealed", "not-cosigned", "cosigners-unknown"),
     IDEMPOTENCY_KEY.name: ("invalid-header", "idempotency-key-reused", "idempotency-key-expired"),
     IF_MATCH.name: ("bad-precondition", "version-mismatch"),
@@ -328,7 +328,7 @@ def _problems(route: Route) -> dict[str, Any]:
         slugs += ["invalid-field"] if is_struct else ()
     if route.method != "GET":
         slugs += _CHANGING
-        slugs += ["ledger-importing"] if "{ledger}" in route.path else ()
+        slugs += ["ledger-importing", "ledger-read-only"] if "{ledger}" in route.path else ()
     if route.leader == "always":
         slugs += _WRITING
     by_status: dict[int, list[str]] = {}

@@ -119,7 +119,7 @@ def _type_of(node: tree.Node | None, variables: _Variables) -> _Type:
         case tree.Name():
             named = [kind for each, kind in variables if each.is_named(node)]
             fields: list[_Type] = [_member(kind, node) for each, kind in variables if each.has_fields]
-            return next(filter(None, named or fields), None)
+            return next((each for each in named or fields if each), None)
         case tree.Path():
             kind = _type_of(node.root, variables)
             for step in node.steps:
