@@ -13,12 +13,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from amazon.ion.simple_types import IonPyDict
 
 from stele.format.canonical import canonicalize
+from stele.format.deprecation import moved
 from stele.qldb import tree
 from stele.qldb.commit_digest import statement_digest
 from stele.qldb.declared import typed
@@ -27,9 +28,6 @@ from stele.qldb.ion import IonValue, read_binary, read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import REDACTED, with_documents
 from stele.rules.declaration import Declaration
-
-if TYPE_CHECKING:
-    from node.query.qldb_records import Conversion
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _OUTLINES_KEPT = 16
@@ -291,12 +289,6 @@ class MakeInformation(msgspec.Struct, frozen=True, tag=True):
             yield revision
 
 
-def decode_conversion(data: bytes) -> Conversion:
-    """Decode a conversion of this module, or of qldb_records, which builds on it."""
-    from node.query.qldb_records import Conversion
-
-    found: Conversion = msgspec.msgpack.decode(data, type=Conversion)
-    return found
-
-
 decode_revision = msgspec.msgpack.Decoder(Revision).decode
+
+moved(__name__, "node.query.qldb_records")

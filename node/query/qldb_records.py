@@ -227,3 +227,4 @@ def _field(number: int, content: bytes) -> bytes:
 
 
 Conversion = ShowBlock | ShowRevision | HashStatement | MakeInformation | ExportBlocks | StreamBlocks
+decode_conversion = msgspec.msgpack.Decoder(Conversion).decode

@@ -80,7 +80,7 @@ def serve(requests: BinaryIO, answers: BinaryIO) -> None:
 
 def _converted(conversion: bytes) -> Answer | Refusal:
     # Imported on demand, like the codec for Ion.
-    from node.query.qldb_blocks import decode_conversion
+    from node.query.qldb_records import decode_conversion
     from stele.qldb.errors import InvalidIon
 
     try:
