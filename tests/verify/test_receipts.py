@@ -222,6 +222,13 @@ def test_a_repeated_member_is_refused() -> None:
         verify_receipt(text, ALL)
 
 
+def test_digits_that_a_float_drops_are_refused():
+    text = encoded(receipt_of("current", "vin-1"))
+    verify_receipt(text.replace(b'"year":1988', b'"year":1988.0'), ALL)
+    with pytest.raises(Malformed):
+        verify_receipt(text.replace(b'"year":1988', b'"year":1988.00000000000001'), ALL)
+
+
 def test_absurd_sizes_are_refused_before_anything_else() -> None:
     receipt = receipt_of("current", "vin-1")
     state = receipt["proof"]["document"]["state"]

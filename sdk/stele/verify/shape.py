@@ -12,11 +12,13 @@ from binascii import Error as Base64Error
 from binascii import a2b_base64, b2a_base64
 from collections import Counter
 from datetime import datetime
+from math import isfinite
 from typing import Annotated, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from stele.format.canonical import gives_back
 from stele.format.signed_write import Signed
 from stele.verify.errors import Malformed, NewerFormat, UnknownForm, VerificationError
 from stele.verify.limits import (
@@ -184,7 +186,14 @@ def decode(decoder: msgspec.json.Decoder[Shape], text: bytes, where: str) -> Sha
 
 
 def refuse_repeated_members(text: bytes, where: str) -> None:
-    """Raise Malformed for repeated members. Another reader might use the one that was not checked."""
+    """Raise Malformed for repeated members, and for numbers with digits that a float drops.
+
+    Another reader might use the member or the digits that were not checked.
+    """
+
+    def exact(digits: str) -> None:
+        if not (isfinite(number := float(digits)) and gives_back(number, digits)):
+            raise Malformed(f"{where}: the number {digits[:40]} has digits that no hash covers")
 
     def distinct(pairs: list[tuple[str, object]]) -> None:
         repeated = [name for name, count in Counter(name for name, _ in pairs).items() if count > 1]
@@ -192,7 +201,7 @@ def refuse_repeated_members(text: bytes, where: str) -> None:
             raise Malformed(f"{where}: member {repeated[0]!r} is repeated")
 
     try:
-        json.loads(text, object_pairs_hook=distinct)
+        json.loads(text, object_pairs_hook=distinct, parse_float=exact)
     except (ValueError, RecursionError) as error:
         raise Malformed(f"{where}: {error}") from None
 
