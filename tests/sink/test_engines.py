@@ -96,6 +96,8 @@ def test_competing_sinks_leave_an_exact_copy(books, tmp_path):
 
 
 def test_a_copy_in_s3(books, tmp_path, monkeypatch):
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):  # obstore needs authorities, even for plain HTTP.
+        monkeypatch.delenv(name)
     with s3_server(tmp_path / "s3") as s3:
         for name, value in s3.environment.items():
             monkeypatch.setenv(name, value)

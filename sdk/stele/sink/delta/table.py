@@ -51,10 +51,6 @@ class DataFile(NamedTuple):
     statistics: Mapping[str, Any]
 
     @property
-    def version(self) -> int:
-        return self._delta.version()
-
-    @property
     def is_small(self) -> bool:
         return self.name.startswith(_SMALL)
 
@@ -84,6 +80,10 @@ class Table:
             DeltaTable.create(folder.url, schema, configuration=_SETTINGS)
             folder.sync(_log_file(0))
         return cls(folder)
+
+    @property
+    def version(self) -> int:
+        return self._delta.version()
 
     @property
     def seq(self) -> int:
