@@ -5,6 +5,7 @@ import socket
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest.mock import patch
 from urllib.request import urlopen
 
 import pytest
@@ -165,10 +166,10 @@ def to_kafka(books, brokers, folder, properties="", *options):
 
 def test_kafka_gets_every_event_in_order_after_an_outage(books, brokers, tmp_path):
     write_history(books)
-    with socket.socket() as closed:
+    with socket.socket() as closed, patch("stele.sink.kafka.BATCH_TIMEOUT_S", 0.1):
         closed.bind(("127.0.0.1", 0))
         down = f"127.0.0.1:{closed.getsockname()[1]}"
-        assert to_kafka(books, down, tmp_path, "message.timeout.ms=50", "--timeout-s", 0.9) == 5
+        assert to_kafka(books, down, tmp_path, "", "--timeout-s", 2) == 5
     assert to_kafka(books, brokers, tmp_path) == 0
     messages = consumed(brokers)
     events = [json.loads(each.value()) for each in messages]

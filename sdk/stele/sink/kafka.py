@@ -8,6 +8,7 @@ import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from time import monotonic
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
@@ -22,11 +23,18 @@ _DEFAULTS = {
     "client.id": "stele-sink",
     "compression.type": "lz4",
     "message.max.bytes": str(2 << 20),
-    "message.timeout.ms": "30000",
     "partitioner": "murmur2_random",  # As Java's producer.
 }
-_REQUIRED = {"enable.idempotence": "true", "enable.gapless.guarantee": "true", "acks": "all"}
-"""With these, no message is stored after one that has failed."""
+_REQUIRED = {
+    "enable.idempotence": "true",
+    "enable.gapless.guarantee": "true",
+    "acks": "all",
+    "message.timeout.ms": "0",
+    "delivery.timeout.ms": "0",
+}
+"""With these, no message is stored after one that has failed. A message that timed out would leave a gap."""
+
+BATCH_TIMEOUT_S = 30.0
 
 _LASTING = (
     KafkaError.MSG_SIZE_TOO_LARGE,
@@ -35,6 +43,7 @@ _LASTING = (
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
 )
 _FLUSH_S = 0.2
+_logger = logging.getLogger("stele.sink")
 _is_topic = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}").fullmatch
 
 
@@ -73,14 +82,21 @@ class KafkaDestination:
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
         async with self._position.open(ledger, tables) as progress:
             try:
-                self._producer = Producer({**self._properties, "logger": logging.getLogger("stele.sink")})
+                self._producer = Producer({**self._properties, "logger": _logger})
             except KafkaException as error:
                 raise Invalid(f"Kafka's properties are invalid: {error.args[0].str()}") from error
             try:
                 yield progress
             finally:
-                self._producer.purge(blocking=False)
-                del self._producer
+                self._discard_producer()
+
+    def _discard_producer(self) -> None:
+        try:
+            self._producer.purge(blocking=False)
+            self._producer.flush(_FLUSH_S)  # Unread delivery reports would keep their events in memory.
+        except KafkaException as error:
+            _logger.warning("closing the producer: %s", error)
+        del self._producer
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
         failures: list[SteleError] = []
@@ -104,14 +120,17 @@ class KafkaDestination:
                     break
                 except BufferError as error:
                     raise Invalid("Kafka's queue.buffering.max.* are too small for a batch") from error
-            # Delivery reports hold their messages in memory, so all are collected, also after a fatal error.
-            while len(self._producer):
+            deadline_s = monotonic() + BATCH_TIMEOUT_S
+            # After a fatal error, the delivery reports that follow name its cause.
+            while len(self._producer) and monotonic() < deadline_s:
                 try:
                     await asyncio.to_thread(self._producer.flush, _FLUSH_S)
                 except KafkaException as error:
                     failures[:] = failures or [self._failure("a batch", error.args[0])]
             if failures:
                 raise failures[0]
+            if len(self._producer):
+                raise DestinationDown(f"Kafka has not acknowledged a batch within {BATCH_TIMEOUT_S:g} s")
 
     def _failure(self, what: str, error: KafkaError) -> SteleError:
         text = f"topic {self._topic} did not accept {what}: {error.str()}"
