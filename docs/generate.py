@@ -238,7 +238,7 @@ def definition(name: str, value: Any) -> Iterator[str]:
         line = f"{name}: {inspect.get_annotations(value.fget or object).get('return', 'Any')}"
     elif inspect.isclass(value) and issubclass(value, BaseException):
         line = f"class {name}({', '.join(each.__name__ for each in value.__bases__)})"
-    elif inspect.isclass(value):
+    elif inspect.isclass(value) and value.__module__ != "datetime":
         line = signature(f"class {name}", value)
     elif inspect.isroutine(value):
         is_async = inspect.iscoroutinefunction(value) or inspect.isasyncgenfunction(value)

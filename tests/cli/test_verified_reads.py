@@ -162,7 +162,7 @@ def test_a_policy_waits_for_the_key_of_a_new_voter(
 ) -> None:
     keys, asked = BlockingClient.keys, []
 
-    def recorded_late(client: BlockingClient) -> ClusterKeys:
+    def recorded_late(client: BlockingClient, of: str) -> ClusterKeys:
         asked.append(client)
         return msgspec.structs.replace(keys(client), replicas=[]) if len(asked) < 3 else keys(client)
 
