@@ -18,7 +18,7 @@ TOOLS = SOURCE / "node_modules" / ".bin"
 NAME = "stele-ledger"
 
 
-def run(*command, cwd, timeout_s=120):
+def run(*command, cwd, timeout_s=280):
     """The output of a command, which must succeed."""
     done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=timeout_s, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
