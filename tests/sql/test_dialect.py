@@ -109,6 +109,9 @@ def test_a_declared_table_is_reflected(engine, books):
     with engine.connect() as connection:
         keyed = sa.select(table, table.c.legs[0]["part"], sa.column("id")).with_hint(table, "BY id")
         assert connection.execute(keyed).all() == [(*row, Decimal("0.125"), key)]
+        computed = sa.select(sa.cast(table.c.booked, sa.Date), sa.func.now())
+        day, now = connection.execute(computed).one()
+        assert (day, now.tzinfo) == (date(2026, 1, 2), UTC)
     with pytest.raises(sa.exc.IntegrityError), engine.begin() as connection:
         connection.execute(table.insert().values(row))
     with pytest.raises(sa.exc.NoSuchTableError):
@@ -128,6 +131,19 @@ def test_pandas_reads_and_writes(engine, monkeypatch):
     assert [len(each) for each in pd.read_sql("SELECT * FROM copy", engine, chunksize=15)] == [15, 5]
     total = sa.text("SELECT SUM(amount) AS s FROM postings WHERE account = :a")
     assert pd.read_sql(total, engine, params={"a": "a"}, coerce_float=False)["s"][0] == sum(amounts)
+
+
+def test_a_frame_is_written_whole_or_not_at_all(engine, books):
+    options = {"if_exists": "append", "index": False}
+    with pytest.raises(sa.exc.DataError):
+        pd.DataFrame({"account": "a", "amount": ["1", "x"]}).to_sql(
+            "postings", engine, chunksize=1, **options
+        )
+    large = pd.DataFrame({"account": ["a"] * 1001})
+    with pytest.raises(sa.exc.NotSupportedError):
+        large.to_sql("postings", engine, **options)
+    assert large.to_sql("postings", engine.execution_options(isolation_level="AUTOCOMMIT"), **options) == 1001
+    assert books.query("SELECT COUNT(*) AS n FROM postings") == [{"n": 1001}]
 
 
 def test_a_url_has_nodes_and_a_token():

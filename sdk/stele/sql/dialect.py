@@ -7,11 +7,12 @@ from typing import Any, cast
 
 from sqlalchemy import URL, Connection, exc, types
 from sqlalchemy.engine import interfaces, reflection
-from sqlalchemy.engine.default import DefaultDialect
+from sqlalchemy.engine.default import DefaultDialect, DefaultExecutionContext
 from sqlalchemy.util import asbool
 
 import stele.sql
 from stele.rules.declaration import Field, quoted
+from stele.rules.value_types import with_types
 from stele.sql.compiler import DefinitionCompiler, Preparer, StatementCompiler, TypeCompiler
 from stele.sql.errors import translated
 from stele.wire.ledgers import TableInfo
@@ -39,11 +40,29 @@ class _Nested(types.JSON):
         return None
 
 
+class _Date(types.Date):
+    """Nodes send computed dates and times as plain texts."""
+
+    def result_processor(self, dialect: Any, coltype: Any) -> Any:
+        return lambda value: with_types(value, "date") if isinstance(value, str) else value
+
+
+class _DateTime(types.DateTime):
+    def result_processor(self, dialect: Any, coltype: Any) -> Any:
+        return lambda value: with_types(value, "timestamp") if isinstance(value, str) else value
+
+
 class _Exact(types.DECIMAL[Any]):
     """Stays a Decimal although pandas asks for floats in every table that it reflects."""
 
     def result_processor(self, dialect: Any, coltype: Any) -> None:
         return None
+
+
+class _Execution(DefaultExecutionContext):
+    def pre_exec(self) -> None:
+        """Count the rows of all parts of a large INSERT, not only of the last."""
+        self.execution_options = self.execution_options.union({"preserve_rowcount": True})
 
 
 class SteleDialect(DefaultDialect):
@@ -52,8 +71,9 @@ class SteleDialect(DefaultDialect):
     statement_compiler = StatementCompiler
     ddl_compiler = DefinitionCompiler
     type_compiler_cls = TypeCompiler
+    execution_ctx_cls = _Execution
     preparer = Preparer
-    colspecs = {types.JSON: _Nested}  # noqa: RUF012
+    colspecs = {types.JSON: _Nested, types.Date: _Date, types.DateTime: _DateTime}  # noqa: RUF012
     default_paramstyle = "qmark"
     max_identifier_length = 128
 

@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cached_property
 
-from stele.client import BlockingLedger, Invalid, TransactionEnded, Unavailable
+from stele.client import BlockingLedger, SteleError, TransactionEnded, Unavailable
 from stele.client.result_table import ResultTable
 from stele.query.bind.result_columns import result_columns
 from stele.query.syntax.tokens import may_change
 from stele.rules.declaration import Declaration
-from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
+from stele.sql.errors import NotSupportedError, TransactionRollbackError
 
 
 class ImplicitTransaction:
-    """Begins at once. Its methods raise SteleError and Error."""
+    """Begins at once. Its methods raise SteleError, and the errors of PEP 249."""
 
     def __init__(self, ledger: BlockingLedger) -> None:
         self._ledger = ledger
         self._open = ledger.begin()
-        self._refusal: Error | None = None
+        self._refusal: Exception | None = None
         """The error for a write, once the node's transaction has ended."""
 
         self.has_writes = False
@@ -31,30 +31,32 @@ class ImplicitTransaction:
     def run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
         """Run a statement. `has_rows`: the caller needs its columns."""
         writes = may_change(statement)
+        self.has_writes |= writes
         if self._refusal is None:
-            columns = result_columns(statement, self._declarations) if has_rows else {}
             try:
-                rows = self._open.query(statement, *parameters)
-            except (TransactionEnded, Unavailable) as error:
-                message = f"the transaction has ended, and wrote nothing: roll back, and repeat it ({error})"
-                self._refusal = TransactionRollbackError(message, error.slug)
-            except Invalid as error:
-                if (
-                    writes
-                    or self.has_writes
-                    or error.slug not in ("query-too-large", "transaction-too-large")
-                ):
+                columns = result_columns(statement, self._declarations) if has_rows else {}
+                return ResultTable(columns, self._open.query(statement, *parameters))
+            except SteleError as error:
+                self._refusal = self._refusal_after(error, writes=writes)
+                if self._refusal is None:
                     raise
                 self._open.abort()
-                message = "the transaction has read too much to detect conflicts: commit before you write"
-                self._refusal = NotSupportedError(message, error.slug)
-            else:
-                self.has_writes |= writes
-                return ResultTable(columns, rows)
-        self.has_writes |= writes  # The commit must fail, too.
         if self.has_writes:
             raise self._refusal
         return self._ledger.tabulate(statement, *parameters, as_of_seq=self._open.read_seq)
+
+    def _refusal_after(self, error: SteleError, *, writes: bool) -> Exception | None:
+        """Why the transaction can no longer write after a failed statement; None if it can."""
+        if isinstance(error, TransactionEnded | Unavailable):
+            message = f"the transaction has ended, and wrote nothing: roll back, and repeat it ({error})"
+            return TransactionRollbackError(message, error.slug)
+        if error.slug in ("query-too-large", "transaction-too-large") and not self.has_writes:
+            message = "the transaction has read too much to detect conflicts: commit before you write"
+            return NotSupportedError(message, error.slug)
+        if error.slug == "transaction-too-large":
+            return NotSupportedError(f"{error}; commit in parts, or use autocommit", error.slug)
+        # pandas commits even after an error, which would keep the first part of a frame.
+        return error if writes else None
 
     @cached_property
     def _declarations(self) -> dict[str, Declaration | None]:
