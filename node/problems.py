@@ -175,6 +175,7 @@ class ProblemDocument(msgspec.Struct, kw_only=True, omit_defaults=True, rename={
     permission: str | UnsetType = UNSET
     kept_seq: int | UnsetType = UNSET
     rule: str | UnsetType = UNSET
+    may_have_happened: bool | UnsetType = UNSET
 
 
 class Members(TypedDict, total=False):
@@ -191,6 +192,7 @@ class Members(TypedDict, total=False):
     permission: str | UnsetType
     kept_seq: int | UnsetType
     rule: str | UnsetType
+    may_have_happened: bool | UnsetType
 
 
 class Problem(Exception):

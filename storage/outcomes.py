@@ -117,6 +117,14 @@ class Refused(msgspec.Struct, array_like=True, frozen=True, tag="refused"):
     current_version: int | None = None
 
 
+KEY_OF_UNKNOWN_REQUEST = Refused(
+    "idempotency-key-reused",
+    "the idempotency key was used before with a request that is unknown here, because its content is erased "
+    "or was imported",
+)
+"""A write with the key was committed, and it may have been this one."""
+
+
 class Violated(Refused, array_like=True, frozen=True, tag="violated"):
     """A document does not obey its table's declaration (stele.rules.errors.ConstraintViolated)."""
 

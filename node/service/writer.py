@@ -36,7 +36,7 @@ from storage.commands import (
     UndropWithIndexes,
 )
 from storage.errors import LedgerImporting, LedgerUnknown
-from storage.outcomes import Committed, Outcome, Refused, Violated
+from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Outcome, Refused, Violated
 from storage.store import Store
 from storage.view import View
 
@@ -393,6 +393,7 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         current_version=UNSET if refused.current_version is None else refused.current_version,
         field=refused.field if isinstance(refused, Violated) else UNSET,
         rule=refused.rule if isinstance(refused, Violated) else UNSET,
+        may_have_happened=True if refused == KEY_OF_UNKNOWN_REQUEST else UNSET,
     )
 
 

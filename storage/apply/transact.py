@@ -33,7 +33,7 @@ from storage.commands import Condition, Load, Operation, SignedOperation, Transa
 from storage.errors import BlockBackdated, InvariantBroken, TableDropped
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
-from storage.outcomes import Committed, Missing, Refused, Updated
+from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated
 from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
@@ -98,9 +98,9 @@ def key_reused(answer: rows.FirstAnswer, request_digest: bytes) -> Refused | Non
     """Refuses a key that comes with another request, or whose first request is erased."""
     if answer.request_digest == request_digest:
         return None
-    unknown = "with a request that is unknown here, because its content is erased or was imported"
-    what = "with another request" if answer.request_digest else unknown
-    return Refused("idempotency-key-reused", f"the idempotency key was used before {what}")
+    if not answer.request_digest:
+        return KEY_OF_UNKNOWN_REQUEST
+    return Refused("idempotency-key-reused", "the idempotency key was used before with another request")
 
 
 def commit(

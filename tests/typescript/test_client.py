@@ -95,6 +95,20 @@ def test_receipts_are_those_of_python(application):
         assert stele("verify", application / "receipt.json", "--policy", policy).code == 0
 
 
+def test_a_repeat_that_the_node_cannot_compare_may_have_happened(application):
+    script = """
+        import { connect } from "./support.js";
+        const repeated = connect({}).ledger("bank").put("t", "k", {}, { idempotencyKey: "once" });
+        await repeated.catch((error) => console.log(error.name, error.mayHaveHappened));"""
+    with ServedNode(application) as node, BlockingClient(node.url) as client:
+        prepare(application, node.url)
+        bank = client.ledger("bank")
+        bank.create_table("t")
+        bank.put("t", "k", {}, idempotency_key="once")
+        bank.erase("t", "k", "all", reason="test")
+        assert evaluate(application, script) == "Conflict true\n"
+
+
 @pytest.mark.slow
 def test_an_old_policy_follows_new_keys_and_remembers_them(application):
     script = """

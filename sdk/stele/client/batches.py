@@ -108,5 +108,6 @@ def _final(outcome: Committed | SteleError, key: str, *, is_uncertain: bool) -> 
         return outcome
     if is_uncertain and isinstance(outcome, Unavailable) and not isinstance(outcome, OutcomeUnknown):
         outcome = OutcomeUnknown(f"{outcome}; the write may have happened", problem=outcome.problem)
-    outcome.idempotency_key, outcome.may_have_happened = key, is_uncertain
+    outcome.idempotency_key = key
+    outcome.may_have_happened = is_uncertain or bool(outcome.problem and outcome.problem.may_have_happened)
     return outcome

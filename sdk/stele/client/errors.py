@@ -35,6 +35,7 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     permission: str | None = None
     kept_seq: int | None = None
     rule: str | None = None
+    may_have_happened: bool = False
 
     @property
     def slug(self) -> str:
@@ -48,7 +49,8 @@ class SteleError(Exception):
     `problem` is the server's problem document, or None for an error found by the client.
     `idempotency_key` is the key the write was sent with: repeating the call with this key settles an
     unknown outcome without writing twice. `ledger_id` is the id of the ledger that the answer was about.
-    `may_have_happened`: the answer to an earlier attempt of the same call was lost.
+    `may_have_happened`: the answer to an earlier attempt of the same call was lost, or a write with this key
+    was committed that the cluster cannot compare with this one.
     """
 
     def __init__(self, message: str, *, problem: Problem | None = None) -> None:
@@ -56,7 +58,7 @@ class SteleError(Exception):
         self.problem = problem
         self.idempotency_key: str | None = None
         self.ledger_id: str | None = None
-        self.may_have_happened = False
+        self.may_have_happened = problem is not None and problem.may_have_happened
 
     @property
     def slug(self) -> str | None:

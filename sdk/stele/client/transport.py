@@ -178,7 +178,7 @@ class _Call:
         if doubtful and not isinstance(final, OutcomeUnknown):
             final = OutcomeUnknown(f"{final}; the write may have happened", problem=final.problem)
         final.idempotency_key = self._request.idempotency_key
-        final.may_have_happened = self.uncertain
+        final.may_have_happened |= self.uncertain
         return final
 
 

@@ -13,6 +13,7 @@ export interface Problem {
   readonly current_version?: number;
   readonly read_seq?: number;
   readonly kept_seq?: number;
+  readonly may_have_happened?: boolean;
   readonly tx?: string;
   readonly proof?: unknown;
 }
@@ -26,7 +27,7 @@ export class SteleError extends Error {
   readonly problem: Problem | undefined;
   /** Repeating the write with this key never writes twice. */
   idempotencyKey: string | undefined;
-  /** Whether the response to an attempt of the same call was lost. */
+  /** Whether the response to an attempt of the same call was lost, or its key was committed earlier. */
   mayHaveHappened = false;
 
   constructor(
@@ -125,6 +126,7 @@ const PROBLEM_PREFIX = "urn:stele:problem:";
 const CLASSES = new Map<string | number, typeof SteleError>([
   ["constraint-violation", ConstraintViolation],
   ["condition-failed", ConditionFailed],
+  ["idempotency-key-reused", Conflict],
   ["read-too-old", ConditionFailed],
   ["session-unknown", Unavailable],
   ["session-expired", Unavailable],

@@ -268,7 +268,7 @@ function finalError(cause: unknown, { request, mayHaveHappened }: Call): unknown
   }
   if (error instanceof SteleError && request.writes) {
     error.idempotencyKey = request.idempotencyKey;
-    error.mayHaveHappened = mayHaveHappened;
+    error.mayHaveHappened = mayHaveHappened || error.problem?.may_have_happened === true;
   }
   return error;
 }
