@@ -33,6 +33,7 @@ from tests.commands import stele, steled
 from tests.house.tree import ROOT
 from tests.node.api.test_behind_nginx import NGINX
 from tests.ports import free_port
+from tests.sink.lake import rows, running
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(NGINX is None, reason="nginx is not installed")]
@@ -219,6 +220,24 @@ def test_clients_do_not_notice_a_move(site):
     assert "moved" in site.stele("ledger", "show", "books", at=site.direct("a"))
     with site.client(site.direct("a"), memory=memory) as stale, pytest.raises(Rollback):
         stale.ledger("books").get("t", "0")
+
+
+def test_a_sink_follows_a_move_and_refuses_the_source(site, monkeypatch):
+    for name, value in {**site.variables, "STELE_ENDPOINTS": site.url}.items():
+        monkeypatch.setenv(name, value)
+    lake, a, b = (site.folder / name for name in ("lake", "a.policy", "b.policy"))
+    with site.client() as client:
+        ledger = client.ledger(client.create_ledger("copied").name)
+        ledger.create_table("t")
+        with running("delta", "copied", lake, "--policy", a, "--target-policy", b, "--interval-s", 0) as sink:
+            eventually((lake / "t-1/current/_delta_log" / f"{1:020}.json").exists)
+            with written_meanwhile(ledger):
+                site.stele(*site.move("copied"))
+            ledger.put("t", "end", {})
+            eventually(lambda: sink.poll() or ("end",) in rows(lake / "t-1/current", "_key"))
+            assert sink.poll() is None
+    site.stele("sink", "compare", "copied", lake, "--policy", b)
+    assert stele("sink", "delta", "copied", f"{lake}2", "--once", "--endpoints", site.direct("a")).code == 4
 
 
 @pytest.mark.slow

@@ -110,13 +110,28 @@ def test_clients_go_on_at_the_target(pair):
     assert pair.new.checkpoint().root == checkpoint.root
     assert pair.new.info().quota_size_bytes == 1 << 30
     assert pair.old.put("t", "k", {"n": 1}, idempotency_key="once").seq == first.seq
-    with pytest.raises(IdempotencyKeyReused):
+    with pytest.raises(IdempotencyKeyReused) as repeated:
         pair.new.put("t", "k", {"n": 1}, idempotency_key="once")
+    with pytest.raises(IdempotencyKeyReused) as other:
+        pair.old.put("t", "k", {"n": 9}, idempotency_key="once")
+    assert (repeated.value.may_have_happened, other.value.may_have_happened) == (True, False)
     second = pair.new.put("t", "k", {"n": 2})
     with closing(pair.new.changes("t", after=position)) as changes:
         assert next(each for each in changes if each.revisions).seq == second.seq
     assert [each.get("t", "k").data["n"] for each in (pair.new, pair.old)] == [2, 1]
     assert pair.move().pause_s is None
+
+
+def test_streams_of_the_source_end_after_its_last_block(pair):
+    with closing(pair.old.changes(from_seq=0)) as changes:
+        seen = [next(changes)]
+        size = pair.move().size
+        pair.nodes[0].advance(5)
+        with pytest.raises(LedgerReadOnly):
+            seen.extend(changes)
+    assert [each.seq for each in seen] == list(range(size))
+    with pytest.raises(LedgerReadOnly):
+        next(pair.old.changes(after=f"{size}-{'0' * 16}"))
 
 
 def test_the_source_takes_no_kind_of_write(pair):

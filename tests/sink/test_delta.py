@@ -117,7 +117,7 @@ def test_an_erased_document_is_not_current(books, lake):
 
 
 def test_unusable_folders_are_refused(books, tmp_path):
-    for location in ("", "ftp://127.0.0.1/lake", tmp_path / "a%20b", tmp_path / "a\\b", __file__):
+    for location in ("", "s3:/x", "ftp://127.0.0.1/lake", tmp_path / "a%20b", tmp_path / "a\\b", __file__):
         sink(books, location, code=1)
 
 

@@ -158,6 +158,8 @@ class ChangeStreams:
         try:
             await self.views.fresh(call.reading(fresh))
         except BlockUnknown as error:
+            if target := self._moved_to(ledger):
+                raise _moved(ledger, target) from error
             if last is None or not last.tag:
                 raise
             raise self._lost(ledger, last) from error
@@ -177,6 +179,11 @@ class ChangeStreams:
         except Problem:
             await self.views.reads.strong()  # Only the leader knows whether a new table has the name.
             raise
+
+    def _moved_to(self, ledger: str) -> str | None:
+        """The cluster that has taken over a ledger."""
+        info = self.views.store.ledger(ledger)
+        return info.move.target if info and info.move and info.move.state == "moved" else None
 
     def _lost(self, ledger: str, last: Position) -> Problem:
         """Why the ledger does not have the last block that a reader has seen."""
@@ -218,6 +225,8 @@ class ChangeStreams:
         """
         clock = asyncio.get_running_loop().time
         due_s = clock() + STREAM_HEARTBEAT_S
+        (ledger,) = call.names
+        had_moved = self._moved_to(ledger) is not None
         while not connection.left:
             await self._check(call, feed.names)
             read_at, piece = self.news.count, b""
@@ -228,6 +237,11 @@ class ChangeStreams:
                         span = range(first_seq, feed.next_seq)
                         note_blocks(notes, call.principal, call.names[0], feed.journal, span, feed.table_ids)
             is_behind = feed.is_behind
+            if not piece and not is_behind and (target := self._moved_to(ledger)):
+                if had_moved:
+                    raise _moved(ledger, target)
+                # A proxy may route the next connection to the target.
+                raise Problem("overloaded", f"ledger {ledger!r} has just moved: connect again")
             if not piece and clock() >= due_s:
                 # Check the node's health: a partitioned node would send heartbeats without end.
                 self.health.check_member()
@@ -238,6 +252,11 @@ class ChangeStreams:
             if not is_behind:
                 await self.news.since(read_at, due_s - clock())
         raise ConnectionResetError("the client is gone")
+
+
+def _moved(ledger: str, target: str) -> Problem:
+    detail = f"ledger {ledger!r} has moved to cluster {target}, which has its later changes: resume there"
+    return Problem("ledger-read-only", detail)
 
 
 def _last_event(call: Call) -> Position | None:
@@ -262,6 +281,7 @@ def _last_event(call: Call) -> Position | None:
     headers=(LAST_EVENT_ID,),
     problems=(
         "position-lost",
+        "ledger-read-only",
         "table-unknown",
         "table-dropped",
         "block-unknown",

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 from cyclopts.validators import Number
 
-from stele.cli.connection import CONNECTION, SESSION, Connection, Flag, Session
+from stele.cli.connection import CONNECTION, SESSION, Connection, Flag, Session, read_policy
 from stele.cli.exits import Exit, InputError, UsageError, complain
-from stele.client import Client
+from stele.client import TrustPolicy
 from stele.files import NotPrivate, read_private
 from stele.sink.destination import Destination
 from stele.sink.position_file import PositionFile
@@ -62,18 +62,33 @@ FOLLOWING = Following()
 
 
 @sink_app.command
-def delta(ledger: str, location: str, /, *, interval_s: Interval = 5.0, how: Following = FOLLOWING) -> None:
+def delta(
+    ledger: str,
+    location: str,
+    /,
+    *,
+    target_policy: Path | None = None,
+    interval_s: Interval = 5.0,
+    how: Following = FOLLOWING,
+) -> None:
     """Keep the revisions and the current documents in Delta Lake tables, exactly once.
 
     Parameters
     ----------
     location
         A directory, or s3://bucket/folder.
+    target_policy
+        With --policy: that of another cluster behind the same proxy, to which the ledger may move.
     """
+    if target_policy is not None and not how.connection.trusts:
+        raise UsageError("--target-policy needs --policy, that of the ledger's present cluster")
+    trust = _trust(how.connection)
+    if target_policy is not None:
+        trust = TrustPolicy.any_of(trust, read_policy(target_policy))
     with _extra("delta"):
         from stele.sink.delta.destination import DeltaDestination
 
-        asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, verifies=True))
+        asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, trust))
 
 
 @sink_app.command
@@ -149,7 +164,7 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
         from stele.sink.delta.compare import Comparison, compare
 
     async def compared() -> Comparison:
-        async with _verifying(session) as client:
+        async with session.open_async(_trust(session), session.memory()) as client:
             return await compare(client.ledger(ledger), location)
 
     found = asyncio.run(compared())
@@ -160,20 +175,20 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
     return Exit.VERIFICATION_FAILED if found.examples else Exit.OK
 
 
-def _verifying(connection: Connection) -> Client:
+def _trust(connection: Connection) -> TrustPolicy:
     if not connection.trusts:
         complain("without --policy or --verifier-key, the first key that the server shows is trusted")
-    return connection.open_async(connection.trust(first_use=True), connection.memory())
+    return connection.trust() or TrustPolicy.on_first_use()
 
 
 async def _follow(
-    ledger: str, destination: Destination, how: Following, interval_s: float, *, verifies: bool = False
+    ledger: str, destination: Destination, how: Following, interval_s: float, trust: TrustPolicy | None = None
 ) -> None:
     from stele.sink.consumer import Sink
 
-    if how.connection.trusts and not verifies:
+    if how.connection.trusts and trust is None:
         complain("events are not proved: the policy or key has no effect on this sink")
-    async with _verifying(how.connection) if verifies else how.connection.open_async() as client:
+    async with how.connection.open_async(trust, how.connection.memory()) as client:
         sink = Sink(client.ledger(ledger), destination, how.table, interval_s=interval_s)
         with ExitStack() as stack:
             if how.metrics_listen:

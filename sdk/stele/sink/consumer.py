@@ -12,12 +12,14 @@ from time import monotonic
 from stele.client import (
     Invalid,
     Ledger,
+    LedgerReadOnly,
     LedgerReplaced,
     NotFound,
     PositionLost,
     ServerFailed,
     SteleError,
     Unavailable,
+    VerificationFailed,
 )
 from stele.format.system_tables import SYSTEM_TABLES
 from stele.sink.batches import Batches
@@ -60,6 +62,9 @@ class Sink:
         except (PositionLost, LedgerReplaced) as error:
             error.args = (f"{error}. The sink needs a new folder or position file for this",)
             raise
+        except VerificationFailed as error:
+            error.args = (f"{error}. If you have moved the ledger, the sink needs its new cluster's policy",)
+            raise
         finally:
             watcher.cancel()
             await asyncio.wait([watcher])
@@ -87,8 +92,12 @@ class Sink:
 
     async def _follow(self, once: bool) -> None:
         ledger, destination = self._ledger, self._destination
-        size = (await ledger.info()).size
-        last_seq = size - 1 if once else None
+        info = await ledger.info()
+        if info.move is not None and info.move.state == "moved":
+            raise LedgerReadOnly(
+                f"ledger {ledger.name!r} has moved to {info.move.target}: run the sink there"
+            )
+        last_seq = info.size - 1 if once else None
         if self._tables and (unknown := set(self._tables) - {each.name for each in await ledger.tables()}):
             raise NotFound(f"ledger {ledger.name!r} has no table {min(unknown)!r}")
         async with (
