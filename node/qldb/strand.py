@@ -25,11 +25,13 @@ import msgspec
 from node.qldb.errors import QldbError
 from node.query.qldb_blocks import Address, Block
 from stele.format.block import parse_header
+from stele.format.erasure import parse_erasure
 from stele.format.times import parse_time
 from stele.qldb import tree
 from stele.qldb.export.block import microseconds
 from stele.qldb.ids import id_bytes, id_text, is_id
 from stele.qldb.ion import IonValue, read_text
+from stele.qldb.original import ERASED_AT_ORIGIN
 from stele.qldb.outline import imported_block_hash, is_native
 from storage.errors import LedgerUnknown, TableUnknown
 from storage.journal.blocks import Journal, decode_leaf
@@ -127,9 +129,11 @@ class Strand:
             self._append(seq, self._own_entries(seq))
 
     def _is_of_import(self, seq: int) -> bool:
-        """Whether a block is a seal, or changes a table at the time that an import gives it."""
+        """Whether a block is a seal, an import's erasure, or changes a table at an import's time."""
         block = self._journal.block(seq)
         header = parse_header(block.header)
+        if header.kind == "erasure":
+            return parse_erasure(block.information).reason == ERASED_AT_ORIGIN
         if not block.leaves:
             return header.kind == "seal"
         imported = parse_header(self._journal.header(self._seqs[-1]))

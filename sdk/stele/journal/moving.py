@@ -85,6 +85,8 @@ def move_ledger(
     size = mover.finish()
     if state != "moved":
         switch()
+    else:
+        observer.warn("warning: the move was finished before, so clients are not switched again")
     pause_s = None if paused_s is None else round(time.monotonic() - paused_s, 3)
     info = mover.original.set_move("moved", mover.destination)
     if waiting := mover.original.approvals():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
@@ -81,8 +81,10 @@ class HeldBlocks:
             if self._next == self._following:
                 if self._unredacted:
                     raise Conflict(self._to_redact())
-                if self.erased:
-                    deque(self._blocks, maxlen=0)  # The client proves erasures after the last block.
+                # The client proves erasures after the last block.
+                for block in self._blocks if self.erased else ():
+                    self._layout.add_own(block)
+                    self.erased -= self._layout.erases_stand_in(block)
         return lines[known:]
 
     def deviation(self, wanted: Definitions) -> str | None:

@@ -18,6 +18,7 @@ from stele.format.canonical import canonicalize
 from stele.format.times import parse_time
 from stele.qldb.export.definitions import Definitions
 from stele.qldb.ids import following_id, id_bytes
+from stele.qldb.original import ERASED_AT_ORIGIN, REDACTED
 from stele.verify.history import CATALOGUE
 
 Block = dict[str, Any]
@@ -95,11 +96,24 @@ class ImportLayout:
         self._used: set[bytes] = set()
         """The transactions that an import has used to create tables."""
 
+        self._stand_ins: dict[int, dict[str, Any]] = {}
+        """By the block that has erased it: the leaf of a revision that the export has without content."""
+
+    def erases_stand_in(self, block: Block) -> bool:
+        """Whether a block is an erasure that an import ends with."""
+        header = block["header"]
+        if (leaf := self._stand_ins.get(header["seq"])) is None or is_future(header["at"]):
+            return False
+        named = {"table": leaf["table"], "key": leaf["key"], "versions": [[leaf["version"]] * 2]}
+        return bool(block["info"].get("erasure") == named | {"reason": ERASED_AT_ORIGIN})
+
     def add_own(self, block: Block) -> None:
         """Follow a block that is not from QLDB."""
         header = block["header"]
         kind, at_us = header["kind"], parse_time(header["at"])
-        if not is_of_import(block):
+        if self.erases_stand_in(block):
+            self._is_in_step = False
+        elif not is_of_import(block):
             self._deviate(f"it was changed from block {header['seq']} on")
         elif not _has_only(block, {"qldb": f'{{strandId:"{self._strand}"}}'} if kind == "genesis" else {}):
             self._deviate(f"its block {header['seq']} has other information than an import gives it")
@@ -120,6 +134,9 @@ class ImportLayout:
         """Follow a block from QLDB, which has the documents and the tables' names of `line`."""
         seq, at_us = block["header"]["seq"], parse_time(block["header"]["at"])
         contents = [canonicalize(each["data"]) if "data" in each else b"" for each in block["revisions"]]
+        for place, each in enumerate(block["revisions"]):
+            if "erased" in each and bytes(line.revisions[place].data) == REDACTED:
+                self._stand_ins[each["erased"]], contents[place] = each["leaf"], REDACTED
         is_same = contents == [bytes(each.data) for each in line.revisions]
         if not (is_same and _has_only(block, {"qldb": line.block})):
             self._deviate(

@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import msgspec
 
-from stele.client import Conflict
+from stele.client import Conflict, NotFound
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.encoding import texts_of
 from stele.errors import InputError, UsageError
@@ -22,6 +22,7 @@ from stele.qldb.export.place import ExportPlace
 from stele.qldb.export.reading import Wanted
 from stele.qldb.held_blocks import HeldBlocks
 from stele.qldb.ledger_tables import LedgerTables, named
+from stele.qldb.original import ERASED_AT_ORIGIN, REDACTED
 from stele.wire.ledgers import QldbImported
 
 CHUNK_SIZE_BYTES = 1 << 20
@@ -207,8 +208,20 @@ def _import(
         proved = change is None
         if change is not None:
             notes.append(f"the ledger has all blocks of the export, but {change}")
+    for table, key in journal.erased_documents():
+        _erase_stand_in(ledger, table, key)
     info = ledger.info()
     return ImportedLedger(info.name, info.id, info.size, proved)
+
+
+def _erase_stand_in(ledger: BlockingLedger, table: str, key: str) -> None:
+    """Erase the stand-in for an erased document, which queries would find. Only a live ledger can."""
+    try:
+        found = ledger.get(table, key)
+    except NotFound:
+        return  # An earlier run has erased it, or its table is dropped.
+    if found.data == msgspec.json.decode(REDACTED):
+        ledger.erase(table, key, [found.version], reason=ERASED_AT_ORIGIN)
 
 
 def _check_end(ledger: str, following: int, last: int) -> None:

@@ -21,6 +21,9 @@ from stele.qldb.outline import imported_block_hash
 REDACTED = b'{"$ion":"null.struct"}'
 """The content of a revision that was redacted in QLDB."""
 
+ERASED_AT_ORIGIN = "erased before the import from QLDB's format"
+"""The reason for which an import erases REDACTED where it would be a current document."""
+
 
 def original_block(block: Mapping[str, Any]) -> IonValue | None:
     """Reconstruct QLDB's block from a block as served (header, info, revisions).

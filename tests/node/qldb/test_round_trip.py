@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from stele.client import BlockingClient
+from stele.client import BlockingClient, TrustPolicy
 from stele.qldb.importing import QldbExport
 from stele.qldb.ion_hash import ion_hash
 from stele.verify.errors import VerificationError
@@ -53,6 +53,11 @@ def mixed(node):
     ledger.ask("DELETE", "tables/Bikes/documents/b")
     ledger.ask("PUT", "tables/Bikes/documents/b", {"owner": "native"})
     ledger.redact("Bikes", "data.owner = 'secret'")
+    ledger.ask("PUT", "tables/Cars/documents/erased", {"owner": "secret"})
+    (inserted,) = ledger.run("INSERT INTO Cars ?", '{owner: "secret"}')
+    with BlockingClient(node.url) as client:
+        for key in ("erased", str(inserted["documentId"])):
+            client.ledger(ledger.name).erase("Cars", key, "all", reason="asked")
     for statement in ("DROP TABLE Gone", "DROP TABLE Again", "CREATE TABLE Again"):
         ledger.run(statement)
     ledger.run('UNDROP TABLE "{}"'.format(ledger.run("DROP TABLE Bikes")[0]["tableId"]))
@@ -81,7 +86,9 @@ def copied(ledger, folder, output_format="ION_TEXT"):
     export = QldbExport(f"s3://stele/exports/{name}", [str(kept)], json=output_format == "JSON")
     with BlockingClient(ledger.node.url) as client:
         assert export.import_into(client, name).report.digests == 1
-        export.import_into(client, name)  # Compares the ledger with the export.
+    with BlockingClient(ledger.node.url, trust=TrustPolicy.on_first_use()) as client:
+        repeated = export.import_into(client, name)
+        assert repeated.imported.proved, repeated.notes
     copy = Ledger(ledger.node, name)
     assert copy.digest() == (digest, tip)
     assert contents(copy) == contents(ledger)

@@ -62,6 +62,9 @@ class Journal:
         self._is_of_stele = False
         """Whether Stele has written the blocks from here on. Its keys repeat, also after a deletion."""
 
+        self._without_content: set[tuple[str, str]] = set()
+        """Table and key of the documents whose newest revision is redacted."""
+
         self._table_ids: dict[str, str] = {}
         """By name, of the tables that Stele's blocks have written to."""
 
@@ -134,6 +137,10 @@ class Journal:
             ],
         )
 
+    def erased_documents(self) -> list[tuple[str, str]]:
+        """Table and key of the documents whose current revision Stele has erased, which QLDB could not."""
+        return sorted(self._without_content) if self._is_of_stele else []
+
     def _check_of_stele(self, block: Block) -> None:
         """Check what the hashes of a block that Stele wrote leave open. Raises VerificationError."""
         if not self._partial and any(each.what == SYSTEM for each in block.doubts):
@@ -185,6 +192,10 @@ class Journal:
     def _look_at(self, block: Block) -> None:
         for revision in block.revisions:
             self.definitions.note_table(revision.table_id, revision.table)
+            if revision.kind == "redacted":
+                self._without_content.add((revision.table, revision.document))
+            elif self._without_content:
+                self._without_content.discard((revision.table, revision.document))
         self.blocks_with_literals += block.has_literals
         for entry in block.tables or ():
             self.definitions.set_table(entry)
