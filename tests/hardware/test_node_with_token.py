@@ -132,6 +132,7 @@ def test_a_token_that_hangs_holds_up_no_request(
         for _ in range(3):
             assert put(node, "a") in (200, 201)
             node.advance(1.0)  # A seal is due, and its checkpoint must be signed.
+            eventually(lambda: node.node.services.store.sealed("cars"), "it has a first seal")
             eventually(
                 lambda: node.node.services.store.sealed("cars").size == node.size("cars"), "it is sealed"
             )
