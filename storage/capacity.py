@@ -11,10 +11,11 @@ import msgspec
 
 from stele.format.canonical import canonicalize
 from stele.format.hold import Hold
+from stele.rules.index_layout import IndexInvalid
 from stele.rules.table import TableEntry
 from storage import limits
 from storage.commands import Operation, Transact
-from storage.index.definition import IndexInvalid, check
+from storage.index.definition import check
 from storage.ledger_state import LedgerState
 from storage.legacy import Legacy
 from storage.outcomes import Refused

@@ -104,9 +104,6 @@ INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
 """Documents, or their content, that one command adds to an index that is being built: a few milliseconds."""
 
-INDEXES_CACHED = 1_024
-"""Definitions of indexes whose parsed fields are cached."""
-
 INDEX_CHANGES_KEPT = 32_768
 """Changes of documents, at least, for which a table's indexes can show the past. At most twice as many are
 kept. The first read of an old view examines them all, which takes 0.2 s."""

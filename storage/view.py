@@ -11,12 +11,12 @@ from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple, TypeVar
 
 from stele.rules.declaration import Declaration
+from stele.rules.index_layout import Document, Layout, layout_of
 from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
-from storage.index.definition import Document, layout_of, surveyed
+from storage.index.definition import surveyed
 from storage.index.departures import departures_of
-from storage.index.layout import Layout
 from storage.index.reading import (
     WHOLE_INDEX,
     HeldIndex,

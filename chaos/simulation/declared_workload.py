@@ -17,6 +17,7 @@ from chaos.simulation.model import Model, Place
 from chaos.simulation.state import Table
 from chaos.simulation.workload import LEDGERS, TABLES, Make, Workload
 from node.stamps import Stamps
+from stele.format.index_keys import between
 from stele.rules import declaration as forms
 from stele.rules.declaration import Check, Declaration, Field
 from storage.commands import (
@@ -31,7 +32,6 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.index.encoding import between
 
 _POSTINGS = "postings"
 """The table that is mostly write-once. It has more keys, because each can be written only once."""

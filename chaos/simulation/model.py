@@ -20,6 +20,7 @@ from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
 from chaos.simulation.updates import updated
 from stele.format.expiring_key import expires_at
+from stele.format.index_keys import encode
 from storage import limits
 from storage.commands import (
     BuildIndex,
@@ -58,7 +59,6 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.index.encoding import encode
 from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION
 
 Place: TypeAlias = tuple[str, str, str]

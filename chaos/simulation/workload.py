@@ -13,6 +13,7 @@ from chaos.simulation.model import Place
 from chaos.simulation.reviewers import KEYS
 from chaos.simulation.rules import DAY_US
 from node.stamps import Stamps
+from stele.format.index_keys import between
 from stele.format.signed_write import ApprovalRule
 from storage.commands import (
     BuildIndex,
@@ -44,7 +45,6 @@ from storage.commands import (
     Transact,
     UndropTable,
 )
-from storage.index.encoding import between
 from storage.outcomes import Committed, Outcome, Refused
 
 LEDGERS = ("alpha", "beta")

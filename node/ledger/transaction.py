@@ -17,14 +17,14 @@ from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.turns import FOUND_ENTRIES_MAX, Party
 from node.stamps import Stamps
 from stele.format.block import statements_information
+from stele.format.index_keys import end_of
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
+from stele.rules.index_layout import Document as Members
+from stele.rules.index_layout import Layout, key_in
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
-from storage.index.definition import Document as Members
-from storage.index.definition import key_in, surveyed
-from storage.index.encoding import end_of
-from storage.index.layout import Layout
+from storage.index.definition import surveyed
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
 from storage.ledger_state import CATALOGUE_TABLE

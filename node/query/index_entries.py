@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 
+from stele.format import index_keys as encoding
 from stele.query.values.decimals import digits_of
 from stele.query.values.indexed import Declared
 from stele.query.values.model import Value, is_number
 from stele.query.values.order import TIME, order_key
 from stele.query.values.ranges import Bound, Range
 from stele.query.values.timestamps import Timestamp
-from storage.index import encoding
-from storage.index.layout import Layout
+from stele.rules.index_layout import Layout
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 _DECLARED: dict[str, Declared] = {"DECIMAL": "number", "DATE": "time", "TIMESTAMP": "time"}

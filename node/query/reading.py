@@ -28,7 +28,7 @@ from stele.query.values.model import Value
 from stele.query.values.order import TEXT
 from stele.query.values.ranges import Bound, Range
 from stele.rules.declaration import Declaration
-from storage.index.definition import layout_of
+from stele.rules.index_layout import layout_of
 
 QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
@@ -41,7 +41,7 @@ class Wanted(msgspec.Struct, frozen=True):
     """A request for documents of a table.
 
     Requests the document with `key`; or those after the key `after` whose keys begin with `prefix`; or those
-    in the range from `low` to `high` of an `index` (storage.index.encoding), after the entry `place`. `past`
+    in the range from `low` to `high` of an `index` (stele.format.index_keys), after the entry `place`. `past`
     selects an earlier moment or revisions; in a history, `after` is the value from the previous page. `rows`
     is the largest number of documents.
 

@@ -10,7 +10,7 @@ from node import limits
 from stele.rules.declaration import Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from storage.index.definition import Document, is_rekeyed, key_of, parse_field
+from stele.rules.index_layout import Document, is_rekeyed, key_of, parse_field
 from storage.index.reading import IndexInfo
 from storage.journal.blocks import Journal, decode_leaf
 from storage.view import View

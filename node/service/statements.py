@@ -52,8 +52,8 @@ from stele.query.syntax.schema import (
     UndropTable,
 )
 from stele.query.syntax.tree import Delete, Insert, Update
+from stele.rules.index_layout import IndexInvalid
 from storage import commands
-from storage.index.definition import IndexInvalid
 from storage.index.definition import check as check_index
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused

@@ -10,18 +10,11 @@ from __future__ import annotations
 import msgspec
 
 from stele.rules.declaration import Declaration
+from stele.rules.index_layout import Document, is_rekeyed
 from storage import keys, limits, rows
 from storage.apply.transition import Transition
 from storage.errors import InvariantBroken
-from storage.index.definition import (
-    BEGUN,
-    REKEYING,
-    Document,
-    Index,
-    IndexValueTooLarge,
-    Progress,
-    is_rekeyed,
-)
+from storage.index.definition import BEGUN, REKEYING, Index, IndexValueTooLarge, Progress
 from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from stele.rules.index_layout import Document
 from storage import keys, rows
 from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.errors import InvariantBroken
 from storage.index.change_log import DocumentChange, Entry
-from storage.index.definition import Document, Index, IndexValueTooLarge
+from storage.index.definition import Index, IndexValueTooLarge
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused
 

@@ -2,36 +2,21 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Any, Final, Literal
 
 import msgspec
 
 from stele.format.errors import InvalidName
+from stele.format.index_keys import KeyTooLarge, encode
 from stele.format.names import check_index_name
-from stele.query.values.names import fold
-from stele.rules.declaration import ION, Declaration
+from stele.rules.declaration import Declaration
+from stele.rules.index_layout import Document, IndexInvalid, Layout, layout_of, parse_field
 from stele.rules.table import IndexDefinition
 from storage import keys, limits
-from storage.index.encoding import KeyTooLarge, encode
-from storage.index.layout import Layout
 from storage.index.survey import Survey
 
 State = Literal["building", "ready", "failed", "dropped"]
-
-_STEP = re.compile(r'"((?:[^"]|"")+)"|([^".\[\]]+)')
-_has_capital = re.compile("[A-Z]").search
-_decode_document = msgspec.json.Decoder(dict[str, Any]).decode
-
-
-class IndexInvalid(ValueError):
-    """The definition of an index breaks a rule; `field` names the part of it."""
-
-    def __init__(self, field: Literal["name", "fields"], detail: str) -> None:
-        super().__init__(detail)
-        self.field = field
 
 
 class IndexValueTooLarge(Exception):
@@ -114,85 +99,11 @@ class Index:
             ) from None
 
 
-class Document:
-    """A document, given as canonical JSON, whose fields are found in any case."""
-
-    __slots__ = ("_folded", "_members", "has_other_case")
-
-    def __init__(self, payload: bytes) -> None:
-        self._members = _decode_document(payload)
-        # By the id of an object: its members by their folded names. Without it, each missing field of each
-        # index would take a pass through the whole document.
-        self._folded: dict[int, dict[str, Any]] = {}
-        self.has_other_case = False
-        """Whether `value_at` has looked for a name in other cases."""
-
-    def value_at(self, path: tuple[str, ...]) -> Any:
-        """The value of a field; None if it is null or missing."""
-        found: Any = self._members
-        for step in path:
-            if type(found) is not dict:
-                return None
-            found = found[step] if step in found else self._members_of(found).get(fold(step))
-        return found
-
-    def is_spelled(self, path: tuple[str, ...]) -> bool:
-        """Whether a field that has a value has exactly these names."""
-        found: Any = self._members
-        for step in path:
-            if step not in found:
-                return False
-            found = found[step]
-        return True
-
-    def may_have_ion_number(self, path: tuple[str, ...]) -> bool:
-        """Whether `$ion` may say that a text in a field is a number."""
-        if ION not in self._members:
-            return False
-        entry = self._members[ION]
-        for step in path:
-            if type(entry) is dict:
-                entry = entry[step] if step in entry else self._members_of(entry).get(fold(step))
-        return entry not in (None, "symbol", "blob", "clob", "timestamp")
-
-    def _members_of(self, found: dict[str, Any]) -> dict[str, Any]:
-        self.has_other_case = True
-        folded = self._folded.get(id(found))
-        if folded is None:
-            folded = found
-            if _has_capital("".join(found)):
-                # Reversed, because the first of several members with the same folded name counts.
-                folded = {fold(name): value for name, value in reversed(found.items())}
-            self._folded[id(found)] = folded
-        return folded
-
-
 def surveyed(survey: Survey, layout: Layout, document: Document) -> list[Any]:
     """The values in a document's key, which the survey notes."""
     values = layout.typed([document.value_at(path) for path in layout.paths])
     survey.note(document, layout.paths, values)
     return values
-
-
-def key_of(fields: tuple[str, ...], payload: bytes, declaration: Declaration | None = None) -> bytes:
-    """The index key that a document, given as canonical JSON, has in an index of these fields."""
-    return key_in(layout_of(fields, declaration), payload)
-
-
-def key_in(layout: Layout, payload: bytes) -> bytes:
-    """As `key_of`, for an index with this layout."""
-    document = Document(payload)
-    return encode(layout.typed([document.value_at(path) for path in layout.paths]))
-
-
-def is_rekeyed(fields: tuple[str, ...], before: Declaration | None, after: Declaration | None) -> bool:
-    """Whether a new declaration changes the keys of an index of these fields."""
-    return layout_of(fields, before).types != layout_of(fields, after).types
-
-
-@lru_cache(limits.INDEXES_CACHED)
-def layout_of(fields: tuple[str, ...], declaration: Declaration | None) -> Layout:
-    return Layout(tuple(map(parse_field, fields)), declaration)
 
 
 def check(name: str, fields: tuple[str, ...]) -> None:
@@ -205,26 +116,3 @@ def check(name: str, fields: tuple[str, ...]) -> None:
         raise IndexInvalid("fields", f"an index has 1 to {limits.INDEX_FIELDS_MAX} fields, not {len(fields)}")
     if len(set(map(parse_field, fields))) < len(fields):
         raise IndexInvalid("fields", "an index cannot have the same field twice")
-
-
-def parse_field(text: str) -> tuple[str, ...]:
-    """The steps of a path such as `address.city` or `"a.b".c`. Raises IndexInvalid."""
-    if len(text) > limits.INDEX_FIELD_LENGTH_MAX:
-        raise IndexInvalid(
-            "fields", f"a field of {len(text)} characters, where {limits.INDEX_FIELD_LENGTH_MAX} is the limit"
-        )
-    steps: list[str] = []
-    at = 0
-    while found := _STEP.match(text, at):
-        steps.append(found[2] or found[1].replace('""', '"'))
-        at = found.end()
-        if at == len(text):
-            return tuple(steps)
-        if text[at] != ".":
-            break
-        at += 1
-    raise IndexInvalid(
-        "fields",
-        f"{text!r} is not a path at character {at + 1}: write address.city, and a name with a dot, a bracket "
-        'or a quote as "a.b".city',
-    )

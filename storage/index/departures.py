@@ -14,10 +14,11 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from stele.format.index_keys import encode
+from stele.rules.index_layout import Document
 from storage import keys, rows
 from storage.disk import Cursor, Disk
-from storage.index.definition import Document, Index
-from storage.index.encoding import encode
+from storage.index.definition import Index
 from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState, stored_block
 

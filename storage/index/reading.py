@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from heapq import merge
 from typing import Literal, NamedTuple
 
+from stele.rules.index_layout import Layout
 from storage import keys
 from storage.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
 from storage.index.departures import Departures
-from storage.index.layout import Layout
 from storage.index.step import values_size_bytes
 from storage.index.survey import Survey
 from storage.ledger_state import TableState
@@ -29,7 +29,7 @@ class IndexInfo(NamedTuple):
     """An index as a view can use it. `state` is "past" when it is ready but cannot show a block so long ago.
 
     `documents_done` of the table's `documents_total` are in it; `detail` says why building failed.
-    `storage.index.definition.key_of` gives a document's key in an index.
+    `stele.rules.index_layout.key_of` gives a document's key in an index.
     """
 
     name: str

@@ -14,7 +14,8 @@ from node.query.reading import Page, Wanted
 from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Index
 from stele.query.syntax.schema import Table as Schema
-from storage.index.definition import Document, key_of, layout_of, surveyed
+from stele.rules.index_layout import Document, key_of, layout_of
+from storage.index.definition import surveyed
 from storage.index.survey import Survey
 
 PAGE_DOCUMENTS = 3

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from chaos.simulation.model import Model
+from stele.format.index_keys import equal
 from storage.commands import Command, Condition, CreateLedger, CreateTable, Erase, Group
-from storage.index.encoding import equal
 from storage.outcomes import Refused
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 

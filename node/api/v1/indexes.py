@@ -17,11 +17,12 @@ from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Origin, Writer
+from stele.rules.index_layout import IndexInvalid
 from stele.wire import ledgers as wire
 from stele.wire.ledgers import IndexList
 from storage.commands import CreateIndex, DropIndex
 from storage.errors import IndexUnknown
-from storage.index.definition import IndexInvalid, check
+from storage.index.definition import check
 from storage.index.reading import IndexInfo
 from storage.outcomes import Refused
 from storage.view import View

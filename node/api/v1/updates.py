@@ -9,10 +9,10 @@ import msgspec
 from node.api.edge.answers import encode
 from node.api.v1.schemas import ChangeBody
 from node.problems import Problem
+from stele.rules.index_layout import IndexInvalid, parse_field
 from stele.rules.updates import Change, fault_of
 from stele.rules.value_types import declared_types
 from storage.commands import Operation
-from storage.index.definition import IndexInvalid, parse_field
 from storage.outcomes import Committed, Updated
 from storage.store import Store
 

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.signed_write import ApprovalRule, disagreeing
-from stele.format.system_tables import CONTEXTS_TABLE, SYSTEM_TABLES
+from stele.format.system_tables import CONTEXTS_TABLE, SYSTEM_TABLES, is_roots_name
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
+from stele.rules.provable import check_redeclared, provable_of
 from stele.rules.table import Table, TableEntry
 
 RETENTION_DAYS_MAX = 36_500
@@ -37,6 +38,7 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
     _check_system(entry)
     if entry.declaration is not None:
         rules_of(entry.declaration)
+    _check_provable(entry)
     return Table(f"{name}@{number}", entry)
 
 
@@ -162,7 +164,8 @@ def _check_system(entry: TableEntry) -> None:
     bare = replace(entry, created_seq=None)
     if entry.name == CONTEXTS_TABLE:
         bare = replace(bare, retention=None, holds=(), released_by=(), released_in=None)
-    if entry.name not in SYSTEM_TABLES or bare != TableEntry(entry.name, "active", system=True):
+    is_known = entry.name in SYSTEM_TABLES or is_roots_name(entry.name)
+    if not is_known or bare != TableEntry(entry.name, "active", system=True):
         allowed = "takes only a retention and holds" if entry.name == CONTEXTS_TABLE else "cannot be changed"
         raise RuleBroken("rule-refused", f"the system table {entry.name!r} {allowed}")
 
@@ -201,6 +204,18 @@ def _check_indexes(old: TableEntry, new: TableEntry, seq: int) -> None:
         raise RuleBroken("malformed", "a new index must come last, and have the number of its block")
     if created and any(each.name == created[0].name for each in left):
         raise RuleBroken("index-exists", f"table {new.name!r} has an index {created[0].name!r} already")
+    for index in left:
+        if index.provable:
+            check_redeclared(index, old.declaration, new.declaration)
+    _check_provable(new)
+
+
+def _check_provable(entry: TableEntry) -> None:
+    for index in entry.indexes:
+        if index.provable:
+            provable_of(index, entry.declaration)
+        elif index.sum is not None:
+            raise RuleBroken("malformed", f"index {index.name!r} has a sum, but is not provable")
 
 
 def _check_retention(old: TableEntry, new: TableEntry, waived: Waiver) -> None:

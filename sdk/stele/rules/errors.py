@@ -12,6 +12,7 @@ Code = Literal[
     "constraint-violation",
     "held",
     "index-exists",
+    "index-value-too-large",
     "malformed",
     "retained",
     "rule-refused",

@@ -19,7 +19,7 @@ class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
     erase_after_days: int | None = None
 
 
-class IndexDefinition(msgspec.Struct, frozen=True):
+class IndexDefinition(msgspec.Struct, frozen=True, omit_defaults=True):
     """An index, which block `created_seq` created.
 
     A field is a path, such as `address.city`. A step with a dot or a quote is in double quotes: `"a.b".c`.
@@ -29,6 +29,14 @@ class IndexDefinition(msgspec.Struct, frozen=True):
     created_seq: int
     fields: tuple[str, ...]
     unique: bool
+    roots: str | None = None
+    """For a provable index, the id of the system table that has its root."""
+    sum: str | None = None
+    """The field whose sums a provable index keeps."""
+
+    @property
+    def provable(self) -> bool:
+        return self.roots is not None
 
 
 class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):

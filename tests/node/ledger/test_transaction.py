@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.transaction import Transaction
 from node.stamps import Stamps
+from stele.format.index_keys import between
 from storage.commands import Condition
 from storage.errors import TableDropped, TableUnknown
-from storage.index.encoding import between
 from storage.index.reading import IndexRange
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Outcome, Refused

@@ -6,7 +6,9 @@ import random
 
 from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format.canonical import canonicalize
+from stele.format.index_keys import Range
 from stele.rules.declaration import Declaration, Field
+from stele.rules.index_layout import key_of
 from storage import keys, rows
 from storage.apply.machine import LedgerMachine
 from storage.commands import (
@@ -25,8 +27,7 @@ from storage.commands import (
     encode_group,
 )
 from storage.index import change_log
-from storage.index.definition import Index, key_of
-from storage.index.encoding import Range
+from storage.index.definition import Index
 from storage.index.reading import IndexRange
 from storage.index.step import values_size_bytes
 from storage.journal.blocks import decode_leaf, table_number

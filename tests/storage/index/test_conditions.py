@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from stele.format.index_keys import Range, between, encode, equal
 from storage import limits
 from storage.commands import Condition
-from storage.index.encoding import Range, between, encode, equal
 from storage.outcomes import Committed, Refused
 from tests.storage.index.replica import TABLE, Replica
 

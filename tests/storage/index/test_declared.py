@@ -8,11 +8,11 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from stele.format.index_keys import encode
 from stele.rules.declaration import Declaration, Field
+from stele.rules.index_layout import is_rekeyed, key_of
 from storage import limits
 from storage.commands import Condition, Import, Transact
-from storage.index.definition import is_rekeyed, key_of
-from storage.index.encoding import encode
 from storage.outcomes import Committed, Refused
 from tests.storage.index.replica import LEDGER, TABLE, Replica, read
 

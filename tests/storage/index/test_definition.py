@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from stele.format.index_keys import encode
 from stele.query.values.names import fold
+from stele.rules import index_layout
+from stele.rules.index_layout import Document, IndexInvalid, key_of, parse_field
 from storage import limits
-from storage.index import definition
-from storage.index.definition import Document, IndexInvalid, check, key_of, parse_field
-from storage.index.encoding import encode
+from storage.index.definition import check
 from storage.outcomes import Committed, Refused
 from tests.storage.index.replica import Replica
 
@@ -62,7 +63,7 @@ def test_missing_fields_take_one_pass_through_a_document(monkeypatch: pytest.Mon
         folded.append(name)
         return fold(name)
 
-    monkeypatch.setattr(definition, "fold", counted)
+    monkeypatch.setattr(index_layout, "folded", counted)
     document = Document(b'{"A":{"B":0},' + b",".join([b'"N%d":%d' % (n, n) for n in range(1_000)]) + b"}")
     assert [document.value_at((f"n{n}",)) for n in range(900, 1_100)] == [*range(900, 1_000), *[None] * 100]
     assert [document.value_at(("a", name)) for name in "bc"] == [0, None]

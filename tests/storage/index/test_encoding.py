@@ -8,9 +8,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from stele.format.index_keys import KeyTooLarge, Range, between, encode, equal, present
 from stele.format.limits import INTEGER_MAX
 from stele.query.values.order import order_key
-from storage.index.encoding import KeyTooLarge, Range, between, encode, equal, present
 
 TEXTS = st.text(st.sampled_from("\x00\x01\x02aZ\u00ff\ud7ff\uffff\U0001f600"), max_size=3) | st.text(
     max_size=5

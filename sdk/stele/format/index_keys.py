@@ -3,7 +3,8 @@
 The order is that of ORDER BY: false, true, numbers, times, texts, arrays, objects, and last what is null or
 missing. Both of these are None here, because they sort as equals. Texts sort by code point.
 
-Only declared fields have Decimal and Instant (layout.py). A field has either decimals or other numbers.
+Only declared fields have Decimal and Instant (stele.rules.index_layout). The roots of provable indexes
+depend on these bytes, so they never change. A field has either decimals or other numbers.
 
 No encoding is a prefix of another one, so the entries whose first fields have given values are exactly those
 whose keys begin with the encoding of these values.

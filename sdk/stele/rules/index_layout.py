@@ -1,0 +1,188 @@
+"""The layout of an index's keys: the paths of its fields, and their declared types."""
+
+from __future__ import annotations
+
+import re
+from datetime import date, datetime
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, Literal
+
+import msgspec
+
+from stele.format.index_keys import Instant, encode
+from stele.rules.declaration import ION, Declaration, Field, field_at, folded
+from stele.rules.values import typed_value
+
+INDEX_FIELD_LENGTH_MAX = 256
+INDEXES_CACHED = 1_024
+
+_BY_VALUE = ("DECIMAL", "DATE", "TIMESTAMP")
+"""The types that documents store as text, and keys hold by value."""
+
+_NS_PER_S, _NS_PER_US, _DAY_S = 1_000_000_000, 1_000, 86_400
+_STEP = re.compile(r'"((?:[^"]|"")+)"|([^".\[\]]+)')
+_has_capital = re.compile("[A-Z]").search
+_decode_document = msgspec.json.Decoder(dict[str, Any]).decode
+
+
+class IndexInvalid(ValueError):
+    """The definition of an index breaks a rule; `field` names the part of it."""
+
+    def __init__(self, field: Literal["name", "fields"], detail: str) -> None:
+        super().__init__(detail)
+        self.field = field
+
+
+class Layout:
+    """Converts the values of documents to those of keys."""
+
+    __slots__ = ("declared", "paths", "types")
+
+    def __init__(self, paths: tuple[tuple[str, ...], ...], declaration: Declaration | None) -> None:
+        self.paths = paths
+        found = [] if declaration is None else [field_at(declaration, path) for path in paths]
+        self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
+        """The fields whose keys depend on the declaration, by their places."""
+        self.types = {place: _types(each) for place, each in self.declared.items()}
+        """Equal for two declarations if documents have the same keys under both."""
+
+    def typed(self, values: list[Any]) -> list[Any]:
+        """The values of a document's fields as its key has them."""
+        if self.declared:
+            values = values.copy()
+            for place, field in self.declared.items():
+                values[place] = _typed(field, values[place])
+        return values
+
+
+class Document:
+    """A document, given as canonical JSON, whose fields are found in any case."""
+
+    __slots__ = ("_folded", "_members", "has_other_case")
+
+    def __init__(self, payload: bytes) -> None:
+        self._members = _decode_document(payload)
+        # By the id of an object: its members by their folded names. Without it, each missing field of each
+        # index would take a pass through the whole document.
+        self._folded: dict[int, dict[str, Any]] = {}
+        self.has_other_case = False
+        """Whether `value_at` has looked for a name in other cases."""
+
+    def value_at(self, path: tuple[str, ...]) -> Any:
+        """The value of a field; None if it is null or missing."""
+        found: Any = self._members
+        for step in path:
+            if type(found) is not dict:
+                return None
+            found = found[step] if step in found else self._members_of(found).get(folded(step))
+        return found
+
+    def is_spelled(self, path: tuple[str, ...]) -> bool:
+        """Whether a field that has a value has exactly these names."""
+        found: Any = self._members
+        for step in path:
+            if step not in found:
+                return False
+            found = found[step]
+        return True
+
+    def may_have_ion_number(self, path: tuple[str, ...]) -> bool:
+        """Whether `$ion` may say that a text in a field is a number."""
+        if ION not in self._members:
+            return False
+        entry = self._members[ION]
+        for step in path:
+            if type(entry) is dict:
+                entry = entry[step] if step in entry else self._members_of(entry).get(folded(step))
+        return entry not in (None, "symbol", "blob", "clob", "timestamp")
+
+    def _members_of(self, found: dict[str, Any]) -> dict[str, Any]:
+        self.has_other_case = True
+        members = self._folded.get(id(found))
+        if members is None:
+            members = found
+            if _has_capital("".join(found)):
+                # Reversed, because the first of several members with the same folded name counts.
+                members = {folded(name): value for name, value in reversed(found.items())}
+            self._folded[id(found)] = members
+        return members
+
+
+def key_of(fields: tuple[str, ...], payload: bytes, declaration: Declaration | None = None) -> bytes:
+    """The index key that a document, given as canonical JSON, has in an index of these fields."""
+    return key_in(layout_of(fields, declaration), payload)
+
+
+def key_in(layout: Layout, payload: bytes) -> bytes:
+    """As `key_of`, for an index with this layout."""
+    document = Document(payload)
+    return encode(layout.typed([document.value_at(path) for path in layout.paths]))
+
+
+def is_rekeyed(fields: tuple[str, ...], before: Declaration | None, after: Declaration | None) -> bool:
+    """Whether a new declaration changes the keys of an index of these fields."""
+    return layout_of(fields, before).types != layout_of(fields, after).types
+
+
+@lru_cache(INDEXES_CACHED)
+def layout_of(fields: tuple[str, ...], declaration: Declaration | None) -> Layout:
+    return Layout(tuple(map(parse_field, fields)), declaration)
+
+
+def parse_field(text: str) -> tuple[str, ...]:
+    """The steps of a path such as `address.city` or `"a.b".c`. Raises IndexInvalid."""
+    if len(text) > INDEX_FIELD_LENGTH_MAX:
+        raise IndexInvalid(
+            "fields", f"a field of {len(text)} characters, where {INDEX_FIELD_LENGTH_MAX} is the limit"
+        )
+    steps: list[str] = []
+    at = 0
+    while found := _STEP.match(text, at):
+        steps.append(found[2] or found[1].replace('""', '"'))
+        at = found.end()
+        if at == len(text):
+            return tuple(steps)
+        if text[at] != ".":
+            break
+        at += 1
+    raise IndexInvalid(
+        "fields",
+        f"{text!r} is not a path at character {at + 1}: write address.city, and a name with a dot, a bracket "
+        'or a quote as "a.b".city',
+    )
+
+
+def _types(field: Field) -> object:
+    """Where a field has values of `_BY_VALUE`, without precision and scale; false if nowhere."""
+    if field.type in _BY_VALUE:
+        return field.type
+    if field.items is not None:
+        return (items := _types(field.items)) and [items]
+    return {each.name: found for each in field.fields if (found := _types(each))}
+
+
+def _typed(field: Field, value: Any) -> Any:
+    kind = type(value)
+    if kind is dict:
+        return value | {
+            each.name: _typed(each, value[each.name]) for each in field.fields if each.name in value
+        }
+    if kind is list:
+        return value if field.items is None else [_typed(field.items, each) for each in value]
+    if value is None or field.type not in _BY_VALUE:
+        return value
+    found = typed_value(field, value)
+    if isinstance(found, date):
+        return _instant(found)
+    # A number that does not fit the field still sorts among the others.
+    return Decimal(repr(found)) if field.type == "DECIMAL" and type(found) in (int, float) else found
+
+
+def _instant(value: date) -> Instant:
+    """The instant of a datetime in UTC, or of the beginning of a date."""
+    seconds, microseconds = value.toordinal() * _DAY_S, 0
+    if isinstance(value, datetime):
+        seconds += value.hour * 3600 + value.minute * 60 + value.second
+        microseconds = value.microsecond
+    return Instant(seconds * _NS_PER_S + microseconds * _NS_PER_US)

@@ -1,0 +1,144 @@
+"""Provable indexes: which fields they can have, and the entry of a document."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from functools import lru_cache
+from typing import Annotated, Any
+
+import msgspec
+
+from stele.format.index_keys import encode
+from stele.format.limits import TREE_KEY_SIZE_BYTES_MAX
+from stele.rules.declaration import Declaration, Field, field_at, type_text
+from stele.rules.errors import ConstraintViolated, RuleBroken
+from stele.rules.index_layout import INDEXES_CACHED, Document, IndexInvalid, layout_of, parse_field
+from stele.rules.table import IndexDefinition
+from stele.rules.values import Unfit, is_stored, stored_value
+
+_SUMMED = ("INT", "DECIMAL")
+_SCALARS = ("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP")
+
+
+class RootDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An index's document in the roots table. `erased` counts documents whose newest revision is erased."""
+
+    erased: Annotated[int, msgspec.Meta(ge=0)]
+    root: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
+
+    def encode(self) -> bytes:
+        """The canonical JSON."""
+        return msgspec.json.encode(self)
+
+
+def root_key(definition: IndexDefinition) -> str:
+    """The key of an index's document in the roots table."""
+    return str(definition.created_seq)
+
+
+class _Column:
+    """A declared field of an index."""
+
+    def __init__(
+        self, index: str, text: str, declaration: Declaration | None, types: tuple[str, ...]
+    ) -> None:
+        try:
+            path = parse_field(text)
+        except IndexInvalid as error:
+            raise RuleBroken("rule-refused", str(error)) from error
+        steps = [declaration and field_at(declaration, path[: end + 1]) for end in range(len(path))]
+        if (field := steps[-1]) is None:
+            fact = f"field {text} is not declared, which provable index {index!r} requires"
+            raise RuleBroken("rule-refused", fact, "declare it with ALTER TABLE")
+        if field.type not in types:
+            fact = (
+                f"field {text} is {field.type}, and provable index {index!r} needs one of {', '.join(types)}"
+            )
+            raise RuleBroken("rule-refused", fact)
+        self.field: Field = field
+        self.path = tuple([each.name for each in steps if each])
+        self._index, self._text, self._is_stored = index, text, is_stored(field)
+
+    def value_in(self, document: Document) -> Any:
+        """The value in its stored form, or None. The document may be older than the declaration."""
+        value = document.value_at(self.path)
+        if value is None:
+            return None
+        if document.has_other_case and not document.is_spelled(self.path):
+            raise self.violated("type", "is under a name in another case")
+        try:
+            return value if self._is_stored(value) else stored_value(self.field, value)
+        except Unfit as error:
+            raise self.violated("type", str(error)) from None
+
+    def violated(self, rule: str, fact: str) -> ConstraintViolated:
+        needs = f"provable index {self._index!r} needs field {self._text} as {type_text(self.field)}"
+        return ConstraintViolated(self._text, rule, f"{needs}, and its value {fact}")
+
+
+class Provable:
+    """A provable index, prepared for many documents. Get one from `provable_of`."""
+
+    def __init__(self, definition: IndexDefinition, declaration: Declaration | None) -> None:
+        name = definition.name
+        self.definition = definition
+        self._columns = [_Column(name, each, declaration, _SCALARS) for each in definition.fields]
+        self._sum = None if definition.sum is None else _Column(name, definition.sum, declaration, _SUMMED)
+        self.layout = layout_of(definition.fields, declaration)
+        self.fields = tuple([each.field for each in self._columns])
+        self.scale = self._sum.field.scale if self._sum and self._sum.field.type == "DECIMAL" else None
+        """The decimals of a DECIMAL amount."""
+        self.types = [
+            (each.path, each.field.type, each.field.scale) for each in (*self._columns, self._sum) if each
+        ]
+        """Equal for two declarations if documents have the same entries under both."""
+
+    def entry(self, key: str, document: Document) -> tuple[bytes, int]:
+        """A document's key in the tree, and its amount in units. Raises RuleBroken."""
+        values = encode(self.layout.typed([each.value_in(document) for each in self._columns]))
+        return self.checked_key(values, key), self.units(document)
+
+    def checked_key(self, values: bytes, key: str) -> bytes:
+        """As `tree_key`. Raises RuleBroken if it is too large."""
+        if len(found := tree_key(values, key)) > TREE_KEY_SIZE_BYTES_MAX:
+            fact = (
+                f"its key and the values of {', '.join(self.definition.fields)} take more than the "
+                f"{TREE_KEY_SIZE_BYTES_MAX} bytes that provable index {self.definition.name!r} holds"
+            )
+            raise RuleBroken("index-value-too-large", fact, "shorten them, or drop the index")
+        return found
+
+    def units(self, document: Document) -> int:
+        """A document's amount in its smallest units; 0 without SUM. Raises ConstraintViolated."""
+        if self._sum is None:
+            return 0
+        if (value := self._sum.value_in(document)) is None:
+            raise self._sum.violated("not-null", "is missing or null")
+        return int(value if self.scale is None else value.replace(".", ""))
+
+    def amount(self, units: int) -> int | Decimal:
+        """The number that units stand for."""
+        return units if self.scale is None else Decimal(f"{units}e-{self.scale}")
+
+
+def tree_key(values: bytes, key: str) -> bytes:
+    """The key in the tree of a document with these encoded values."""
+    return values + key.encode() + b"\0"
+
+
+@lru_cache(INDEXES_CACHED)
+def provable_of(definition: IndexDefinition, declaration: Declaration | None) -> Provable:
+    """Prepare an index. Raises RuleBroken if a table with this declaration cannot have it."""
+    return Provable(definition, declaration)
+
+
+def check_redeclared(index: IndexDefinition, old: Declaration | None, new: Declaration | None) -> None:
+    """Raise RuleBroken if a new declaration would change the meaning of the index's root."""
+    fact = f"provable index {index.name!r} depends on the names, types and scales of its fields"
+    broken = RuleBroken("rule-refused", fact, "drop it, alter the table, and create it again")
+    try:
+        is_same = provable_of(index, new).types == provable_of(index, old).types
+    except RuleBroken as error:
+        raise broken from error
+    if not is_same:
+        raise broken
