@@ -119,7 +119,7 @@ async def open_stream(
     Raises SteleError.
     """
     try:
-        async for attempt in retry.attempts(transport.timeout_s):
+        async for attempt in retry.attempts(transport.timeout_s, request.unrepeated):
             with attempt:
                 async with asyncio.timeout(request.attempt_timeout_s):
                     return await stack.enter_async_context(transport.open(request))

@@ -47,6 +47,7 @@ from stele.format.errors import InvalidName
 from stele.format.expiring_key import expiring_key
 from stele.format.names import check_document_key, check_ledger_name, check_table_name
 from stele.format.note import SigningKey
+from stele.rules.table import TableEntry
 from stele.verify import shape
 from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash, verify_inclusion
@@ -152,6 +153,8 @@ class LedgerBase:
         self._memory = memory
         self._known_guard: Guard | None = None
         self._written = written
+        self._table_entries: dict[str, TableEntry] = {}
+        """By name, as last proved (index_proofs.py)."""
         self._ledger_id: str | None = None
         self._is_importing = False
         """Whether requests name the import of a QLDB journal that this client has begun or resumed."""
@@ -483,12 +486,8 @@ class LedgerBase:
 
         Raises LedgerReplaced if another ledger has the name now.
         """
-        if self._trust is not None:
-            request = replace(request, unrepeated=(NOT_COSIGNED,))  # `with_quorum` repeats it.
-        if self._known_guard is not None and request.query and "cosigners" in request.query:
-            request = replace(request, instead_of_cosigners=self._known_guard.legacy_wait_query)
         try:
-            answer = await self._transport.call(self._of_this_ledger(request))
+            answer = await self._transport.call(self._as_sent(request))
         except SteleError as error:
             self._note_ledger(error.ledger_id)
             if isinstance(error, LedgerReplaced) and self._trust is not None:
@@ -497,6 +496,14 @@ class LedgerBase:
             raise
         self._note_ledger(answer.headers.get(LEDGER_ID))
         return answer
+
+    def _as_sent(self, request: Request) -> Request:
+        """As `_of_this_ledger`, for a request that may wait for cosignatures."""
+        if self._trust is not None:
+            request = replace(request, unrepeated=(NOT_COSIGNED,))  # `with_quorum` repeats it.
+        if self._known_guard is not None and request.query and "cosigners" in request.query:
+            request = replace(request, instead_of_cosigners=self._known_guard.legacy_wait_query)
+        return self._of_this_ledger(request)
 
     def _of_this_ledger(self, request: Request) -> Request:
         """The request, with the context of writes, and the ledger id that earlier answers named."""

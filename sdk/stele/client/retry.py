@@ -78,11 +78,11 @@ def _wait_s(state: RetryCallState) -> float:
     return wait_s(None if state.outcome is None else state.outcome.exception(), state.attempt_number)
 
 
-def attempts(timeout_s: float) -> AsyncIterator[AttemptManager]:
-    """Attempts to open a stream until `timeout_s` has passed."""
+def attempts(timeout_s: float, unrepeated: tuple[str, ...] = ()) -> AsyncIterator[AttemptManager]:
+    """Attempts to open a stream until `timeout_s` has passed, or a problem is among `unrepeated`."""
     return aiter(
         AsyncRetrying(
-            retry=retry_if_exception(passes),
+            retry=retry_if_exception(lambda error: passes(error) and slug_of(error) not in unrepeated),
             stop=stop_after_delay(timeout_s),
             wait=_wait_s,
             reraise=True,

@@ -9,9 +9,11 @@ from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
 from stele.verify.document import verify_absence, verify_document
 from stele.verify.errors import NewerFormat, VerificationError
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
+from stele.verify.index_range import ProvenIndex, RangeVerifier
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof import ProofVerifier, Proven
+from stele.verify.range_shape import KeyRange, RangeRequest
 from stele.verify.receipt import ReceiptReport, verify_receipt
 from stele.verify.state_map import StateRow, place_of, verify_state
 
@@ -19,8 +21,12 @@ __all__ = [
     "Checkpoint",
     "ExportReport",
     "ExportVerifier",
+    "KeyRange",
     "ProofVerifier",
     "Proven",
+    "ProvenIndex",
+    "RangeRequest",
+    "RangeVerifier",
     "ReceiptReport",
     "StateRow",
     "TrustPolicy",

@@ -271,7 +271,7 @@ def _fact(evidence: Evidence, revision: ShownRevision, seq: int, header: shape.H
         _expect_absent(revision.data, "data without the salt of its commitment")
     else:
         _expect_absent(revision.erasure, "the erasure of content that is shown")
-        _check_commitment(leaf, revision.salt, data)
+        committed_payload(leaf, revision.salt, data)
     shown = revision.erasure
     erased_by = None if isinstance(shown, UnsetType) else evidence.check_erasure(leaf, seq, shown)
     tx, at = (None, None) if header is None else (header.tx, header.at)
@@ -279,7 +279,8 @@ def _fact(evidence: Evidence, revision: ShownRevision, seq: int, header: shape.H
     return Fact(leaf.version, seq, leaf.op, leaf.prev_seq, tx, at, data, opened, erased_by, signers)
 
 
-def _check_commitment(leaf: shape.Leaf, salt: str, data: dict[str, object] | None) -> None:
+def committed_payload(leaf: shape.Leaf, salt: str, data: dict[str, object] | None) -> bytes:
+    """The canonical JSON of the data, to which the leaf must commit; empty for a delete."""
     if (leaf.op == "put") != (data is not None):
         raise Malformed("data belongs to a put, and to nothing else")
     salted = shape.decode_hex(salt, _SALT_SIZE_BYTES, "salt")
@@ -290,6 +291,7 @@ def _check_commitment(leaf: shape.Leaf, salt: str, data: dict[str, object] | Non
     found = hashlib.sha256(salted + payload).hexdigest()
     if found != leaf.commitment:
         raise Mismatch("commitment to the data", expected=leaf.commitment, found=found)
+    return payload
 
 
 def _expect_absent(member: object, what: str) -> None:

@@ -71,3 +71,10 @@ WITNESSED_LOGS_MAX: Final = 10_000
 
 CLOCKS_DIFFER_MAX: Final = timedelta(minutes=1)
 """How far the cluster's clocks may be ahead of an auditor's or an authority's without a warning."""
+
+INDEX_KEY_SIZE_BYTES_MAX: Final = 256
+INDEX_BUCKET_ENTRIES_MAX: Final = 32
+"""Bounds of a provable index's tree. Each level takes a hex digit of the key, so its depth is at most 512."""
+
+RANGES_MAX: Final = 1_000
+"""Ranges in one proof."""

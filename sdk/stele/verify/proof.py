@@ -1,14 +1,14 @@
 """Verify a server's statements about a document, under a trust policy.
 
 `ProofVerifier` has a method for each kind of statement: the current revision or its absence, one version, the
-revision as of a block, the complete history, a block. docs/concepts/proofs.md says what proofs show, and what
-remains unproved.
+revision as of a block, the complete history, a block, the root of a provable index. docs/concepts/proofs.md
+says what proofs show, and what remains unproved.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from msgspec import UNSET, UnsetType
@@ -16,10 +16,11 @@ from msgspec import UNSET, UnsetType
 from stele.format.hold import Hold
 from stele.format.signed_write import Approvals
 from stele.rules.declaration import Declaration
+from stele.rules.provable import RootDocument, provable_of, root_key
 from stele.rules.table import Retention, TableEntry
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, check_approved, signers_of_leaf
-from stele.verify.catalogue import table_of
+from stele.verify.catalogue import rules_checked, table_of
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, policy_of
 from stele.verify.entry import (
     Fact,
@@ -31,15 +32,17 @@ from stele.verify.entry import (
     older_facts,
     revision_fact,
 )
-from stele.verify.errors import Malformed, Mismatch, NewerFormat, UnknownForm
+from stele.verify.errors import Incomplete, Malformed, Mismatch, NewerFormat, UnknownForm
 from stele.verify.evidence import Evidence
 from stele.verify.history import CATALOGUE
+from stele.verify.index_range import ProvenIndex
 from stele.verify.limits import CHECKPOINTS_CACHED_MAX, TABLES_CACHED_MAX
 from stele.verify.merkle import leaf_hash, verify_inclusion
 from stele.verify.newer import OpaqueProof, refuse_newer_proof
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof_shape import BlockProof, DocumentProof, Entry, Seal
+from stele.verify.range_shape import Head
 
 TableState = Literal["active", "dropped", "absent"]
 
@@ -52,7 +55,7 @@ class Proven:
     question, possibly a delete; None if there was none, or if a dropped table hides it. For a history,
     `older` has the revisions before `revision`, down to version 0. `approvals`, `holds` and `retention` are
     the table's present ones, if the current revision was in question. `declaration` and `write_once_seq` are
-    the table's at the moment in question.
+    the table's at the moment in question, as is its whole `entry` in the catalogue.
     """
 
     checkpoint: Checkpoint
@@ -65,6 +68,7 @@ class Proven:
     retention: Retention | None = None
     declaration: Declaration | None = None
     write_once_seq: int | None = None
+    entry: TableEntry | None = field(default=None, repr=False, compare=False)
 
 
 class _Table(NamedTuple):
@@ -77,6 +81,7 @@ class _Table(NamedTuple):
     retention: Retention | None = None
     declaration: Declaration | None = None
     write_once_seq: int | None = None
+    entry: TableEntry | None = None
 
     def proven(
         self,
@@ -87,9 +92,8 @@ class _Table(NamedTuple):
         is_now: bool = False,
     ) -> Proven:
         rules = (self.approvals, self.holds, self.retention) if is_now else (None, (), None)
-        return Proven(
-            checkpoint, self.id, self.state, revision, older, *rules, self.declaration, self.write_once_seq
-        )
+        defined = self.declaration, self.write_once_seq, self.entry
+        return Proven(checkpoint, self.id, self.state, revision, older, *rules, *defined)
 
 
 class _Known:
@@ -229,6 +233,44 @@ class ProofVerifier:
         _expect_nothing(parsed.document, f"the proof is of table {name!r} alone")
         return found_table.proven(evidence.checkpoint)
 
+    def index(self, head: object, table: str, index_name: str) -> ProvenIndex:
+        """The definition and root of a provable index as of the checkpoint, for a `RangeVerifier`."""
+        shown = shape.convert(head, Head, "head of a range proof")
+        evidence, of_root = self._open(shown.root)
+        _, of_table = self._open({**shown.root, "document": {}, "table": shown.table})
+        found = self._table(evidence, of_table, table, None)
+        if found.id is None or found.entry is None or found.state != "active" or of_root.seal is UNSET:
+            raise Mismatch(f"table {table!r}", expected="active", found=found.state)
+        index = next((each for each in found.entry.indexes if each.name == index_name), None)
+        if index is None or index.roots is None or not 0 < index.created_seq < evidence.checkpoint.size:
+            raise Mismatch(f"table {table!r} has no provable index {index_name!r}")
+        with rules_checked(f"index {index_name!r}"):
+            provable = provable_of(index, found.declaration)
+        root = self._root(evidence, of_root, Subject(index.roots, root_key(index)))
+        at, hashed, signers = of_root.seal.header.at, bytes.fromhex(root.root), self.signers_of(table)
+        return ProvenIndex(evidence, at, found.id, found.entry, provable, hashed, root.erased, signers)
+
+    def _root(self, evidence: Evidence, proof: DocumentProof, subject: Subject) -> RootDocument:
+        roots = self._table(evidence, proof, subject.table_id.partition("@")[0], None)
+        # Replicas compute the documents of a system table. In any other, a writer could state a root.
+        if (
+            roots.id != subject.table_id
+            or roots.state != "active"
+            or not (roots.entry and roots.entry.system)
+        ):
+            raise Mismatch(f"the root of the index is in {subject.table_id}, which is no system table")
+        found = current_fact(evidence, proof.document, subject)
+        if found is None or found.data is None:
+            raise Incomplete("the index has no root as of the checkpoint, or it is withheld")
+        try:
+            return shape.convert(found.data, RootDocument, "root of the index")
+        except UnknownForm as error:  # The document is proved, so it is no forgery.
+            raise NewerFormat(error.what) from None
+
+    def signers_of(self, table: str) -> tuple[RequiredSigners, ...]:
+        """The signatures that the reader demands on a table's revisions."""
+        return tuple([each for each in self._signers if each.table.lower() == table.lower()])
+
     def block(self, header: shape.Header, proof: BlockProof) -> Checkpoint:
         """Check that a block with this header is in the journal."""
         checkpoint = self.checkpoint(proof.checkpoint)
@@ -307,6 +349,7 @@ class ProofVerifier:
             shown.retention,
             shown.declaration,
             shown.write_once_seq,
+            shown,
         )
 
     def _check_signers(self, table: _Table, key: str, *facts: Fact | None) -> None:
