@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
-import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager
 
+from stele.temporary_database import file_errors, temporary_database
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
 from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
+
+_WHAT = "the times of old revisions"
+_SCHEMA = "CREATE TABLE puts (tbl, key, version, at_us, PRIMARY KEY (tbl, key, version)) WITHOUT ROWID"
 
 
 class SpilledPuts(ReplacedPuts):
@@ -25,40 +27,23 @@ class SpilledPuts(ReplacedPuts):
     def add(self, put: ReplacedPut) -> None:
         self._pending.append(put)
         if len(self._pending) >= SAVED_ROWS_PER_FRAME_MAX:
-            with _file_errors():
+            with file_errors(_WHAT):
                 self._flushed()
 
     def latest_at_us(self, table: str, key: str, first: int, last: int) -> int | None:
         """The latest time of the versions `first` to `last`; None if none of them is here."""
         query = "SELECT max(at_us) FROM puts WHERE tbl = ? AND key = ? AND version BETWEEN ? AND ?"
-        with _file_errors():
+        with file_errors(_WHAT):
             found: int | None = self._flushed().execute(query, (table, key, first, last)).fetchone()[0]
         return found
 
     def __iter__(self) -> Iterator[ReplacedPut]:
-        with _file_errors():
+        with file_errors(_WHAT):
             yield from self._flushed().execute("SELECT * FROM puts")
 
     def _flushed(self) -> sqlite3.Connection:
         if self._database is None:
-            # Without a name, SQLite creates the file only when its cache is full, and deletes it itself.
-            self._database = sqlite3.connect("", check_same_thread=False)
-            weakref.finalize(self, self._database.close)
-            self._database.execute("PRAGMA journal_mode = OFF")
-            self._database.execute(
-                "CREATE TABLE puts (tbl, key, version, at_us, PRIMARY KEY (tbl, key, version)) WITHOUT ROWID"
-            )
+            self._database = temporary_database(self, _SCHEMA)
         self._database.executemany("INSERT OR REPLACE INTO puts VALUES (?, ?, ?, ?)", self._pending)
         self._pending.clear()
         return self._database
-
-
-@contextmanager
-def _file_errors() -> Iterator[None]:
-    try:
-        yield
-    except sqlite3.OperationalError as error:
-        raise OSError(
-            f"cannot keep the times of old revisions in a temporary file: {error}; set TMPDIR to a writable "
-            "directory with free space"
-        ) from error

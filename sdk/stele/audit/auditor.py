@@ -9,15 +9,18 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from itertools import chain, islice
 from typing import Literal
 
 from stele.audit.journal_copy import Incoming, JournalCopy
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
 from stele.spilled_puts import SpilledPuts
+from stele.spilled_rows import SpilledRows
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError
+from stele.verify.index_roots import NO_ROOTS, RootCounts
 from stele.verify.policy import TrustPolicy
 from stele.verify.saved_chain import Mark, OtherVersion, mark, restored, saved
 from stele.verify.withheld import LateErasure, WithheldPlaces
@@ -37,7 +40,7 @@ class AuditReport:
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
     content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
     was copied, by a block that the copy has not reached yet.
-    `last_at`, `unsigned_releases` and `early_erasures` as in `stele.verify.export.ExportReport`.
+    `last_at`, `unsigned_releases`, `early_erasures` and `index_roots` as in `stele.verify.ExportReport`.
     """
 
     ledger: str
@@ -53,6 +56,7 @@ class AuditReport:
     state_root: bytes | None
     checkpoints: int
     new_blocks: int
+    index_roots: RootCounts = NO_ROOTS
 
 
 class Auditor:
@@ -87,7 +91,13 @@ class Auditor:
         self._incoming: Incoming | None = None
 
     def _begin(self) -> None:
-        self._chain = Chain(self._ledger_id, self._ledger.name, replaced=SpilledPuts())
+        self._chain = Chain(
+            self._ledger_id,
+            self._ledger.name,
+            replaced=SpilledPuts(),
+            reread=self._reread,
+            new_rows=SpilledRows,
+        )
         self._offset_bytes = self._copy.begin_bytes
         self._digest = self._copy.hashed(self._offset_bytes)
         self._mark: Mark | None = None
@@ -120,7 +130,14 @@ class Auditor:
         self._chain.withheld_places = WithheldPlaces()
 
     def _take_up(self, frames: Iterator[bytes]) -> None:
-        self._chain, at = restored(frames, self._ledger_id, self._ledger.name, SpilledPuts())
+        self._chain, at = restored(
+            frames,
+            self._ledger_id,
+            self._ledger.name,
+            SpilledPuts(),
+            reread=self._reread,
+            new_rows=SpilledRows,
+        )
         self._digest = self._copy.hashed(at.offset_bytes)
         if self._digest.digest() != at.digest:
             raise Mismatch(
@@ -129,6 +146,10 @@ class Auditor:
                 found=self._digest.digest(),
             )
         self._offset_bytes = at.offset_bytes
+
+    def _reread(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
+        incoming = () if self._incoming is None else self._incoming.blocks()
+        return islice(chain(self._copy.blocks(), incoming), from_seq, to_seq)
 
     def _append(self, line: bytes) -> None:
         self._chain.append(line)
@@ -173,6 +194,7 @@ class Auditor:
             state_root=self._chain.state_root,
             checkpoints=self._checkpoints,
             new_blocks=self._chain.next_seq - before,
+            index_roots=self._chain.index_roots,
         )
 
     async def _catch_up(self, progress: Progress | None) -> bool:

@@ -94,10 +94,7 @@ class JournalCopy:
 
     def blocks(self, offset_bytes: int | None = None) -> Iterator[bytes]:
         """The blocks of the copy, in order. `offset_bytes` must be the start of a block."""
-        with self._journal.open("rb") as file:
-            file.seek(self._begin_bytes if offset_bytes is None else offset_bytes)
-            while line := file.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2):
-                yield line.removesuffix(b"\n")
+        return _lines(self._journal, self._begin_bytes if offset_bytes is None else offset_bytes)
 
     @property
     def begin_bytes(self) -> int:
@@ -203,10 +200,23 @@ class Incoming:
     """New blocks that are not yet part of the copy."""
 
     def __init__(self, path: Path) -> None:
+        self._path = path
         self._file = open_private(path)
 
     def add(self, line: bytes) -> None:
         self._file.write(line + b"\n")
 
+    def blocks(self) -> Iterator[bytes]:
+        """The blocks that were added so far."""
+        self._file.flush()
+        return _lines(self._path, 0)
+
     def close(self) -> None:
         self._file.close()
+
+
+def _lines(path: Path, offset_bytes: int) -> Iterator[bytes]:
+    with path.open("rb") as file:
+        file.seek(offset_bytes)
+        while line := file.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2):
+            yield line.removesuffix(b"\n")

@@ -12,6 +12,7 @@ from stele.audit.journal_copy import CopyDamaged, CopyHead, JournalCopy
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
+from stele.cli.root_counts import root_counts_item
 from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_future_blocks
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
@@ -128,6 +129,7 @@ def _item(report: AuditReport) -> dict[str, Any]:
         "keys": report.keys,
         "seals": report.seals,
         "state_root": None if report.state_root is None else report.state_root.hex(),
+        **root_counts_item(report.index_roots),
         "checkpoints_compared": report.checkpoints,
         "new_blocks": report.new_blocks,
     }

@@ -6,7 +6,7 @@ import hashlib
 import os
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import zip_longest
+from itertools import islice, zip_longest
 
 import msgspec
 
@@ -18,6 +18,8 @@ from stele.errors import InputError
 from stele.load.sources import Source, opened
 from stele.observer import LOGGING, Meter, Observer, Warn, log_warning
 from stele.spilled_puts import SpilledPuts
+from stele.spilled_rows import SpilledRows
+from stele.verify.contents import rereading
 from stele.verify.errors import Incomplete
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
@@ -45,7 +47,9 @@ def verify_journal(journal: BlockingLedger, *, observer: Observer = LOGGING) -> 
     lines = journal.export(0, checkpoint.size)
     first = next(lines, b"")
     head = ExportHead.parse(first)
-    verifier = ExportVerifier(key, replaced=SpilledPuts())
+    verifier = ExportVerifier(
+        key, replaced=SpilledPuts(), reread=rereading(journal.export), new_rows=SpilledRows
+    )
     with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
         verifier.feed(first)
         for number, line in enumerate(lines, start=1):
@@ -83,7 +87,17 @@ class VerifiedExport:
             opened(self.path) as source,
             observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
         ):
-            self.report = verify_export(self._recorded(source, bar), trust, replaced=SpilledPuts())
+            self.report = verify_export(
+                self._recorded(source, bar),
+                trust,
+                replaced=SpilledPuts(),
+                reread=self._blocks if source.rewindable else None,
+                new_rows=SpilledRows,
+            )
+
+    def _blocks(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
+        with opened(self.path) as source:
+            yield from islice(journal_lines(source), from_seq + 1, to_seq + 1)
 
     def _recorded(self, source: Source, bar: Meter) -> Iterator[bytes]:
         for batch in _batches(journal_lines(source, bar)):

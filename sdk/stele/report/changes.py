@@ -174,7 +174,11 @@ class Changes:
             ("dropped", before.live_indexes, now.indexes),
             ("created", now.indexes, before.live_indexes),
         ):
-            changes += [Change(f"{named}: index {each.name} {verb}") for each in these if each not in others]
+            changes += [
+                Change(f"{named}: {'provable ' if each.provable else ''}index {each.name} {verb}")
+                for each in these
+                if each not in others
+            ]
         return changes or [Change(f"{named}: written again without a change")]
 
     def _of_holds(self, before: TableEntry, table: Table) -> Iterator[Change]:

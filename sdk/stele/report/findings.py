@@ -10,14 +10,16 @@ from typing import Literal
 import msgspec
 
 from stele.format.signed_write import Signed
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE, is_roots_name
 from stele.qldb.outline import imported_block_hash
 from stele.report.changes import Changes, listed
 from stele.report.in_force import InForce, Place, Rule
 from stele.report.timestamps import Coverage, Timestamps
 from stele.report.writes import TableChanges, Writes
 from stele.spilled_puts import SpilledPuts
+from stele.spilled_rows import SpilledRows
 from stele.verify import shape
+from stele.verify.contents import rereading
 from stele.verify.corrections import Corrections
 from stele.verify.errors import Malformed, NewerFormat, VerificationError
 from stele.verify.export import ExportVerifier
@@ -114,6 +116,9 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """Revisions with neither content nor a proved erasure."""
     unreadable: int = 0
     """Those of the withheld revisions that are in tables which the principal may not read."""
+    index_roots_recomputed: int = 0
+    index_roots_not_recomputed: int = 0
+    """Roots of provable indexes, also outside the period: see `stele.verify.index_roots.RootCounts`."""
     corrections: Corrections = ()
     """Block and time of all corrections of the time, also outside the period."""
     early_erasures: tuple[int, ...] = ()
@@ -250,7 +255,7 @@ def examine(
     corrections: Corrections = (),
     made_at: str = "",
     check_withheld: Callable[[WithheldPlaces, int], list[LateErasure]] = lambda _places, _size: [],
-    export: Callable[[int, int], Iterable[bytes]] = lambda _from_seq, _to_seq: (),
+    export: Callable[[int, int], Iterable[bytes]] | None = None,
     may_read: Callable[[str], bool] = lambda _table: True,
 ) -> JournalReport:
     """Verify an export under the log's key, and collect events of the period.
@@ -259,14 +264,16 @@ def examine(
     `recoveries_since` are left out. `corrections` are those that an earlier call has found: they change
     the period of blocks before them. `made_at` is the time of the report. `check_withheld` is as
     `Ledger.check_withheld`, but raises VerificationError. `export` is as `Ledger.export`; it reads the
-    blocks up to the erasures that this finds. `may_read` says whether the roles include a table's contents.
+    blocks up to the erasures that this finds, and documents that are older than their provable index.
+    `may_read` says whether the roles include a table's contents.
 
     Failed verification is a finding, not an exception. Raises only the errors of reading `lines` and
     timestamps.
     """
     found = JournalReport(ledger=ledger, log_key=str(log))
     line = b""
-    verifier = ExportVerifier(log, replaced=SpilledPuts())
+    reread = None if export is None else rereading(export)
+    verifier = ExportVerifier(log, replaced=SpilledPuts(), reread=reread, new_rows=SpilledRows)
     writers: Counter[str] = Counter()
     written: Counter[str] = Counter()
     signers: Counter[str] = Counter()
@@ -293,7 +300,7 @@ def examine(
             is_of_period = is_of_period or period.holds(block.header.at)
             if coverage is not None:
                 coverage.append(block.header.seq, at, verifier.root, is_of_period=is_of_period)
-            revisions = 0
+            revisions, is_of_roots = 0, _is_of_roots(block, changes)
             for revision in block.revisions:
                 if isinstance(revision.erased, int):
                     shown_erased[revision.erased] += 1
@@ -305,7 +312,7 @@ def examine(
                     found.changes.add(Event(*place, change.what, change.reason, listed(change.signers)))
                     signers.update(change.signers)
                 leaf, is_system = revision.leaf, revision.leaf.table in changes.system_tables
-                is_counted = is_of_period
+                is_counted = is_of_period and not is_of_roots
                 if leaf.table == CATALOGUE:
                     table = changes.table(leaf.key)
                     in_force.append(
@@ -330,7 +337,7 @@ def examine(
             found.last_seq = block.header.seq
             _note_erasure(found, block, changes, erased)
             signers.update(_signers(block))
-            if block.header.kind != "tx":
+            if block.header.kind != "tx" or is_of_roots:
                 continue
             found.transactions += 1
             outline = block.info.qldb
@@ -346,6 +353,7 @@ def examine(
         found.verdict = "verified"
         found.ledger_id = result.ledger
         found.size, found.withheld = result.size, result.withheld
+        found.index_roots_recomputed, found.index_roots_not_recomputed = result.index_roots
         places = result.withheld_places
         found.unreadable = sum(1 for each in places.tables if not may_read(each) for _ in places.of(each))
         found.root = "" if result.root is None else result.root.hex()
@@ -357,7 +365,7 @@ def examine(
         else:
             try:
                 late = check_withheld(result.withheld_places, result.size)
-                for block, contents in verifier.check_late(late, export):
+                for block, contents in verifier.check_late(late, export or (lambda _from_seq, _to_seq: ())):
                     _note_late_erasure(found, block, contents, changes, period)
             except VerificationError as error:
                 found.verdict, found.fault = "NOT VERIFIED", str(error)
@@ -373,6 +381,12 @@ def examine(
     found.in_force, found.in_force_unlisted = in_force.rules(), in_force.unlisted
     found.dropped_tables, found.write_once_tables = changes.dropped_tables, changes.write_once_tables
     return found
+
+
+def _is_of_roots(block: shape.Block, changes: Changes) -> bool:
+    """Whether a block has only roots of provable indexes. Like a seal, it is nobody's transaction."""
+    names = (changes.system_tables.get(each.leaf.table, "") for each in block.revisions)
+    return bool(block.revisions) and all(map(is_roots_name, names))
 
 
 def _signers(block: shape.Block) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from hashlib import sha256
 
 import msgspec
@@ -14,10 +15,13 @@ from stele.format.errors import CanonicalError
 from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
+from stele.verify.contents import Reread, current_contents, opened
 from stele.verify.corrections import Corrections, after, named_corrections
 from stele.verify.erasures import Erasures
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.history import CATALOGUE, History
+from stele.verify.index_replay import Content, NewRows
+from stele.verify.index_roots import NO_ROOTS, IndexRoots, RootCounts
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
@@ -25,7 +29,6 @@ from stele.verify.state_map import StateReplay, StateRow
 from stele.verify.withheld import WithheldPlaces
 
 _HASH_SIZE_BYTES = 32
-_SALT_SIZE_BYTES = 32
 _NO_PREVIOUS = "0" * 64
 _GENESIS = ("json-rfc8785", "rfc6962-sha256")
 _transaction_id_matches = re.compile("[0-9a-f]{32}").fullmatch
@@ -37,7 +40,8 @@ class Chain:
 
     `append` checks a block's own hashes, its link to the previous block, its time and the versions of its
     documents, and adds its header to the tree. If the whole journal was read, it also recomputes the state
-    root of each seal. For `withheld` revisions, it checks everything except the content.
+    root and the roots of provable indexes at each seal. For `withheld` revisions, it checks everything except
+    the content.
     """
 
     def __init__(
@@ -49,12 +53,15 @@ class Chain:
         history: bool = True,
         signers: Sequence[RequiredSigners] = (),
         replaced: ReplacedPuts | None = None,
+        reread: Reread | None = None,
+        new_rows: NewRows = dict,
     ) -> None:
         """`ledger` is the ledger id in hex. `history`: remember every key (see History).
 
         `signers`: signatures that the reader demands of revisions. `replaced`: an empty store for History.
+        `reread` and `new_rows` are those of `ExportVerifier`.
 
-        State roots are recomputed only with `history` and if `first_seq` is 0.
+        Roots of the state and of indexes are recomputed only with `history` and if `first_seq` is 0.
         """
         self.ledger = ledger
         self.name = name
@@ -70,6 +77,8 @@ class Chain:
         self.erasures = Erasures()
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.state = StateReplay(ledger) if history and first_seq == 0 else None
+        self.indexes = IndexRoots(self.history, new_rows) if self.history and self.state else None
+        self._reread = reread
         self.corrections: Corrections = ()
         self._first_seq = first_seq
         self.seals = 0
@@ -86,6 +95,10 @@ class Chain:
     def early_erasures(self) -> tuple[int, ...]:
         """The erasure blocks that were inside a retention by the corrected time."""
         return self.approvals.ended_retentions.early(self.corrections)
+
+    @property
+    def index_roots(self) -> RootCounts:
+        return NO_ROOTS if self.indexes is None else self.indexes.counts
 
     def restore(
         self, tree: TreeBuilder, previous: str, first_at: str, last_at: str, corrections: Corrections
@@ -148,6 +161,8 @@ class Chain:
         self.approvals.check_erasure_approved(
             erasure, header, signers, None if self.corrections else written_at_us
         )
+        if self.indexes is not None:
+            self.indexes.erase(erasure, header.seq)
 
     def _check_header(self, header: shape.Header) -> None:
         seq = self.next_seq
@@ -194,6 +209,8 @@ class Chain:
         self.seals += 1
         if self.state is not None:
             _expect(seq, "state root", self.state.root().hex(), header.state_root)
+        if self.indexes and self.history and self.state:
+            self.indexes.seal(seq, partial(current_contents, self.history, self.state, self._reread))
 
     def _check_revisions(self, block: shape.Block) -> int:
         """Check leaves, commitments and their root. Returns the number of colons in their JSON."""
@@ -204,7 +221,7 @@ class Chain:
         at_us = parse_time(block.header.at)
         for index, revision in enumerate(block.revisions):
             leaf = shape.canonical(revision.leaf)
-            payload = b""
+            salt = payload = b""
             opens = 1  # A colon for salt or erased.
             if isinstance(revision.erased, int):
                 self.erasures.claim(revision, block.header, index)
@@ -214,15 +231,20 @@ class Chain:
                     self.withheld_places.add(revision.leaf.table, seq, index)
                 opens = 0
             else:
-                payload = _payload(revision, seq, index)
-                _check_commitment(revision, payload, seq, index)
+                salt, payload = opened(revision, seq, index)
             _check_previous(revision.leaf, seq)
             if revision.leaf.table == CATALOGUE and len(block.revisions) > 1:
                 raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
             self.approvals.append(revision.leaf, seq, block.header.at, payload)
+            hashes.append(leaf_hash(leaf))
+            if self.indexes is not None:
+                if revision.leaf.table == CATALOGUE:
+                    self.indexes.change_table(self.approvals.tables[revision.leaf.key], seq)
+                elif revision.leaf.table in self.indexes.tables:
+                    content = Content(hashes[-1], salt, payload) if payload else None
+                    self.indexes.append(revision.leaf, seq, content)
             if self.history is not None:
                 self.history.append(revision.leaf, seq, at_us)
-            hashes.append(leaf_hash(leaf))
             if self.state is not None:
                 row = StateRow(revision.leaf.version, seq, hashes[-1])
                 self.state.put(revision.leaf.table, revision.leaf.key, row)
@@ -230,30 +252,6 @@ class Chain:
             colons += 1 + opens + leaf.count(b":") + (payload.count(b":") + 1 if payload else 0)
         _expect(seq, "revision_root", block.header.revision_root, root_of(hashes).hex())
         return colons
-
-
-def _payload(revision: shape.Revision, seq: int, index: int) -> bytes:
-    """The canonical document, or nothing for a delete."""
-    is_put = revision.leaf.op == "put"
-    if is_put != isinstance(revision.data, msgspec.Raw):
-        raise Malformed(f"block {seq}: revision {index}: data belongs to a put, and to nothing else")
-    if not isinstance(revision.data, msgspec.Raw):
-        return b""
-    try:
-        return parse_object(bytes(revision.data))[1]
-    except CanonicalError as error:
-        raise Malformed(f"block {seq}: revision {index}: data: {error}") from None
-
-
-def _check_commitment(revision: shape.Revision, payload: bytes, seq: int, index: int) -> None:
-    if not isinstance(revision.salt, str):
-        raise Malformed(f"block {seq}: revision {index}: neither salt nor erased")
-    salt = shape.decode_hex(revision.salt, _SALT_SIZE_BYTES, f"block {seq}: revision {index}: salt")
-    found = sha256(salt + payload).hexdigest()
-    if found != revision.leaf.commitment:
-        raise Mismatch(
-            f"block {seq}: revision {index}: commitment", expected=revision.leaf.commitment, found=found
-        )
 
 
 def _check_previous(leaf: shape.Leaf, seq: int) -> None:

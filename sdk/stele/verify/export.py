@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
 
 import msgspec
 
@@ -14,6 +13,7 @@ from stele.format.names import check_ledger_name
 from stele.verify import shape
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
+from stele.verify.contents import Reread, rereading
 from stele.verify.corrections import Corrections
 from stele.verify.errors import (
     Incomplete,
@@ -23,6 +23,8 @@ from stele.verify.errors import (
     UnknownForm,
     VerificationError,
 )
+from stele.verify.index_replay import NewRows
+from stele.verify.index_roots import NO_ROOTS, RootCounts
 from stele.verify.limits import EXPORT_START_SIZE_BYTES_MAX, PROGRESS_EVERY_BLOCKS
 from stele.verify.merkle import TreeBuilder
 from stele.verify.newer import OpaqueBlock
@@ -53,7 +55,8 @@ class ExportReport:
     `keys` counts documents ever written, None without the history check. `state_root` is that of the newest
     of its `seals`; `state_checked` says whether all were recomputed. Times are those of the blocks.
     `corrections` are the blocks that have set the time back. `early_erasures` are the erasure blocks that
-    were inside a retention by the corrected time.
+    were inside a retention by the corrected time. `index_roots` counts the roots of provable indexes, which
+    are checked only with `state_checked`.
     """
 
     ledger: str
@@ -78,6 +81,7 @@ class ExportReport:
     corrections: Corrections = ()
     early_erasures: tuple[int, ...] = ()
     withheld_places: WithheldPlaces = field(default_factory=WithheldPlaces, compare=False, repr=False)
+    index_roots: RootCounts = NO_ROOTS
 
 
 def verify_export(
@@ -87,14 +91,20 @@ def verify_export(
     ledger_id: str | None = None,
     history: bool = True,
     replaced: ReplacedPuts | None = None,
+    reread: Reread | None = None,
+    new_rows: NewRows = dict,
     progress: Callable[[int, int], None] | None = None,
 ) -> ExportReport:
     """Verify an export, given its lines in order.
 
     `progress` is called with blocks done and blocks in total, every 1000 blocks and at the end. The other
-    arguments are those of `ExportVerifier`. Raises VerificationError.
+    arguments are those of `ExportVerifier`; a list of lines needs no `reread`. Raises VerificationError.
     """
-    verifier = ExportVerifier(trust, ledger_id=ledger_id, history=history, replaced=replaced)
+    if reread is None and isinstance(lines, Sequence):
+        reread = rereading(lambda from_seq, to_seq: lines[from_seq : to_seq + 1])
+    verifier = ExportVerifier(
+        trust, ledger_id=ledger_id, history=history, replaced=replaced, reread=reread, new_rows=new_rows
+    )
     for line in lines:
         verifier.feed(line)
         done = verifier.blocks_done
@@ -112,7 +122,11 @@ class ExportVerifier:
 
     Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
     per withheld revision. Also one entry per replaced put, unless `replaced` is a new
-    `stele.spilled_puts.SpilledPuts`, which keeps them in a temporary file.
+    `stele.spilled_puts.SpilledPuts`, which keeps them in a temporary file. Likewise, the trees of provable
+    indexes are in memory unless `new_rows` is `stele.spilled_rows.SpilledRows`.
+
+    No contents are kept. If a table gets a provable index after its first document, `reread` supplies the
+    earlier blocks again. Without it, the roots that cover them are counted as not recomputed.
     """
 
     def __init__(
@@ -122,11 +136,15 @@ class ExportVerifier:
         ledger_id: str | None = None,
         history: bool = True,
         replaced: ReplacedPuts | None = None,
+        reread: Reread | None = None,
+        new_rows: NewRows = dict,
     ) -> None:
         self._trust = trust if trust is None or isinstance(trust, VerifierKey) else policy_of(trust)
         self._ledger_id = ledger_id
         self._keeps_history = history
         self._replaced = replaced
+        self._reread = reread
+        self._new_rows = new_rows
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
         self.unknown: UnknownForm | None = None
         """The first unknown record. Only hashes are checked from there on, and `finish` raises an error."""
@@ -162,6 +180,8 @@ class ExportVerifier:
                 first_seq=start.from_,
                 history=self._keeps_history,
                 replaced=self._replaced,
+                reread=self._reread,
+                new_rows=self._new_rows,
             )
             self._begun = start, chain, signed
             return
@@ -221,7 +241,7 @@ class ExportVerifier:
         hashes = {each.erased_by: each.block_hash for each in late}
         end = max(hashes) + 1
         found = []
-        for line in islice(export(chain.next_seq, end), 1, None):
+        for line in rereading(export)(chain.next_seq, end):
             seq = chain.next_seq
             chain.append(line)
             if seq in hashes:
@@ -311,4 +331,5 @@ def _report(
         corrections=chain.corrections,
         early_erasures=chain.early_erasures,
         withheld_places=chain.withheld_places,
+        index_roots=chain.index_roots,
     )

@@ -48,6 +48,21 @@ class History:
             for key, packed in keys.items():
                 yield table, key, *_unpacked(packed)
 
+    def has_keys(self, table: str) -> bool:
+        return table in self._newest
+
+    def newest_put(self, table: str, key: str) -> tuple[int, int] | None:
+        """The version and block of a key's newest revision; None unless it is a put."""
+        version, seq, put_at_us = _unpacked(self._newest.get(table, {}).get(key, 0))
+        return None if put_at_us is None else (version, seq)
+
+    def newest_puts(self, table: str) -> Iterator[tuple[str, int]]:
+        """The keys of a table whose newest revision is a put, each with its block."""
+        for key, packed in self._newest.get(table, {}).items():
+            _, seq, put_at_us = _unpacked(packed)
+            if put_at_us is not None:
+                yield key, seq
+
     def restore(self, tables: Iterable[str]) -> None:
         """Restore the tables of a journal read before. `restore_key` restores its keys."""
         self._tables.update(tables)

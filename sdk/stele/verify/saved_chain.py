@@ -3,8 +3,8 @@
 The state is that before the last block read, which is a seal. After restoring it, the seal is read again:
 the tree's root must then be the one in a signed checkpoint, the seal's state root must match the saved
 buckets, and every key's newest version its row in the map. The signed checkpoint thus authenticates the saved
-state, except the ids of tables, their approval rules and holds, the times of puts, the ended retentions and
-the pending erasures, which the journal does not summarize.
+state, except the ids of tables, their approval rules and holds, the times of puts, the ended retentions,
+the erasures and the roots of indexes, which the journal does not summarize.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ import msgspec
 
 from stele.rules.table import Table
 from stele.verify.chain import Chain
+from stele.verify.contents import Reread
 from stele.verify.errors import Malformed, Mismatch
+from stele.verify.index_replay import NewRows
+from stele.verify.index_roots import SavedRoots
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
 from stele.verify.merkle import TreeBuilder
 from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
@@ -54,6 +57,7 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
     unsigned_releases: int
     keep_days: dict[str, int]
     newest_put_at: dict[int, str]
+    roots: SavedRoots
 
 
 class _Version(msgspec.Struct, frozen=True, array_like=True):
@@ -66,7 +70,7 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 9
+_VERSION = 10
 _Row = TypeVar("_Row")
 _Key = tuple[str, str, int, int, int | None]
 _encode = msgspec.msgpack.Encoder().encode
@@ -104,7 +108,7 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
     Call it just after appending the seal that follows `marked`. Raises Malformed for a chain without history,
     or one with further blocks.
     """
-    if chain.history is None or chain.state is None or chain.next_seq != marked.size + 1:
+    if not (chain.history and chain.state and chain.indexes) or chain.next_seq != marked.size + 1:
         raise Malformed("a replay can only be saved just after the seal for which it was marked")
     erasures = chain.erasures
     head = _Head(
@@ -119,6 +123,7 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         chain.approvals.unsigned_releases,
         chain.approvals.keep_days,
         erasures.newest_put_at,
+        chain.indexes.saved(),
     )
     digest = hashlib.sha256()
     puts, ended = iter(chain.history.replaced), iter(chain.approvals.ended_retentions)
@@ -137,7 +142,13 @@ def _frames(head: _Head, *sections: Iterator[object]) -> Iterator[bytes]:
 
 
 def restored(
-    frames: Iterable[bytes], ledger: str, name: str, replaced: ReplacedPuts | None = None
+    frames: Iterable[bytes],
+    ledger: str,
+    name: str,
+    replaced: ReplacedPuts | None = None,
+    *,
+    reread: Reread | None = None,
+    new_rows: NewRows = dict,
 ) -> tuple[Chain, Mark]:
     """Restore a chain, which continues at the seal that it was saved before.
 
@@ -152,7 +163,7 @@ def restored(
         digest.update(frame)
         return frame
 
-    chain = Chain(ledger, name, replaced=replaced)
+    chain = Chain(ledger, name, replaced=replaced, reread=reread, new_rows=new_rows)
     history, state = chain.history, chain.state
     if history is None or state is None:
         raise Malformed("a chain that keeps no history cannot go on")
@@ -195,6 +206,8 @@ def _take_up(chain: Chain, head: _Head) -> None:
     chain.approvals.tables, chain.approvals.keep_days = head.catalogue, head.keep_days
     chain.approvals.unsigned_releases = head.unsigned_releases
     chain.erasures.newest_put_at = head.newest_put_at
+    if chain.indexes is not None:
+        chain.indexes.restore(head.roots, head.catalogue.values(), at.size)
 
 
 def _compare(chain: Chain) -> None:

@@ -1,0 +1,222 @@
+"""Check the roots of provable indexes against the documents, at every seal of a whole journal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+
+from stele.format.system_tables import is_roots_name
+from stele.rules.errors import RuleBroken
+from stele.rules.provable import Provable, RootDocument, provable_of, root_key
+from stele.rules.table import IndexDefinition, Table
+from stele.verify import shape
+from stele.verify.catalogue import rules_checked
+from stele.verify.errors import Incomplete, Malformed, Mismatch
+from stele.verify.history import History
+from stele.verify.index_replay import Content, IndexReplay, NewRows
+
+Contents: TypeAlias = Callable[[str], Iterable[tuple[str, Content | None]]]
+"""Given a table's id, each key whose newest revision is a put, with its content if that is shown."""
+
+_root_decoder = msgspec.json.Decoder(RootDocument)
+
+
+class RootCounts(NamedTuple):
+    """How many sealed roots of provable indexes were compared with the documents, and how many were not.
+
+    A root is not recomputed if it, or a content that it covers, is erased or withheld. The same holds for
+    contents older than their index, if the journal cannot be read a second time.
+    """
+
+    recomputed: int = 0
+    not_recomputed: int = 0
+
+
+NO_ROOTS = RootCounts()
+
+
+class SavedRoots(msgspec.Struct, frozen=True, array_like=True):
+    """The state of `IndexRoots` at a seal. It has no trees, because their keys and amounts are content."""
+
+    counts: RootCounts
+    documents: dict[str, dict[str, RootDocument | None]]
+    erased: dict[str, set[str]]
+
+
+@dataclass(slots=True)
+class _Index:
+    table_id: str
+    definition: IndexDefinition
+    provable: Provable
+    replay: IndexReplay | None = None
+    """None until a root needs it, unless the index is older than all documents."""
+    has_root: bool = False
+    root: RootDocument | None = None
+    """As of the last seal; None if it is withheld."""
+    differences: int = 0
+    """The entries that the index has gained or lost since the last seal."""
+
+    def __str__(self) -> str:
+        return f"index {self.definition.name!r} of {self.table_id}"
+
+
+class IndexRoots:
+    """Follows provable indexes and their root documents. All methods raise VerificationError."""
+
+    def __init__(self, history: History, new_rows: NewRows) -> None:
+        self._history = history
+        self._new_rows = new_rows
+        self._sealed_seq = 0
+        self._indexes: dict[str, list[_Index]] = {}
+        self._documents: dict[str, dict[str, RootDocument | None]] = {}
+        """By the id of a roots table and the key; None if withheld."""
+        self._rewritten: set[str] = set()
+        """The keys of the roots that were put since the last seal."""
+        self._erased: dict[str, set[str]] = {}
+        """By table id, the keys whose newest revision is an erased put. Any table may get an index later."""
+        self.tables: set[str] = set()
+        """The ids of the tables whose revisions `append` needs."""
+        self.counts = NO_ROOTS
+
+    def saved(self) -> SavedRoots:
+        """The state. Call it just after a seal."""
+        return SavedRoots(self.counts, self._documents, self._erased)
+
+    def restore(self, saved: SavedRoots, tables: Iterable[Table], seq: int) -> None:
+        """Continue at the seal in block `seq`, after the history was restored."""
+        self.counts, self._documents, self._erased = saved.counts, saved.documents, saved.erased
+        self.tables.update(saved.erased)
+        for table in tables:
+            self.change_table(table, seq)
+        for index in self._all():
+            documents, key = self._place(index)
+            index.has_root, index.root = key in documents, documents.get(key)
+
+    def change_table(self, table: Table, seq: int) -> None:
+        """Process an entry of the catalogue in block `seq`."""
+        if table.entry.system and is_roots_name(table.entry.name):
+            self._documents.setdefault(table.id, {})
+            self.tables.add(table.id)
+        known = {each.definition: each for each in self._indexes.pop(table.id, ())}
+        for definition in table.entry.live_indexes:
+            if not definition.provable:
+                continue
+            with rules_checked(f"block {seq}: table {table.id}"):
+                provable = provable_of(definition, table.entry.declaration)
+            index = known.get(definition) or _Index(table.id, definition, provable)
+            index.provable = provable
+            if definition.roots not in self._documents:
+                raise Malformed(f"block {seq}: {index} names {definition.roots!r}, which is no roots table")
+            if not self._history.has_keys(table.id):
+                index.replay = IndexReplay(definition.created_seq, self._new_rows)
+            self._indexes.setdefault(table.id, []).append(index)
+            self.tables.add(table.id)
+
+    def append(self, leaf: shape.Leaf, seq: int, content: Content | None) -> None:
+        """Process a revision of one of `tables`, before the history does."""
+        if leaf.table in self._documents:
+            self._write_root(leaf, seq, content)
+            return
+        if leaf.key in self._erased.get(leaf.table, ()):
+            self._erased[leaf.table].remove(leaf.key)
+        elif (replaced := self._history.newest_put(leaf.table, leaf.key)) is not None:
+            self._remove(leaf.table, leaf.key, replaced[1])
+        if leaf.op == "put":
+            for index in self._indexes.get(leaf.table, ()):
+                index.differences += 1
+                _add(index, leaf.key, content, seq)
+
+    def erase(self, erasure: shape.Erasure, seq: int) -> None:
+        """Process an erasure that the history has accepted."""
+        if erasure.table in self._documents:
+            raise Malformed(f"block {seq} erases a root in {erasure.table}")
+        newest = self._history.newest_put(erasure.table, erasure.key)
+        if newest is None or newest[0] != erasure.versions[-1][1]:
+            return
+        erased = self._erased.setdefault(erasure.table, set())
+        if erasure.key not in erased:
+            erased.add(erasure.key)
+            self.tables.add(erasure.table)
+            self._remove(erasure.table, erasure.key, newest[1])
+
+    def seal(self, seq: int, contents: Contents) -> None:
+        """Refuse a root that is wrong, stale, missing or of no index at the seal in block `seq`."""
+        self._sealed_seq = seq
+        owned = {(each.definition.roots, root_key(each.definition)) for each in self._all()}
+        for table_id, documents in self._documents.items():
+            for key in documents:
+                if (table_id, key) not in owned:
+                    raise Mismatch(f"block {seq}: the root {key!r} in {table_id} belongs to no index")
+        for index in self._all():
+            documents, key = self._place(index)
+            if key in documents:
+                self._check(index, documents[key], seq, contents)
+            elif index.has_root:
+                raise Incomplete(f"block {seq}: the root of {index} was deleted")
+            index.differences = 0
+        self._rewritten.clear()
+
+    def _all(self) -> Iterator[_Index]:
+        return (index for indexes in self._indexes.values() for index in indexes)
+
+    def _place(self, index: _Index) -> tuple[dict[str, RootDocument | None], str]:
+        return self._documents[index.definition.roots or ""], root_key(index.definition)
+
+    def _write_root(self, leaf: shape.Leaf, seq: int, content: Content | None) -> None:
+        documents, where = self._documents[leaf.table], f"block {seq}: root {leaf.key!r}"
+        if leaf.op == "delete":
+            documents.pop(leaf.key, None)
+            return
+        documents[leaf.key] = None if content is None else shape.decode(_root_decoder, content.payload, where)
+        self._rewritten.add(leaf.key)
+
+    def _remove(self, table_id: str, key: str, put_seq: int) -> None:
+        for index in self._indexes.get(table_id, ()):
+            index.differences += 1 if put_seq < self._sealed_seq else -1
+            if index.replay is not None:
+                index.replay.remove(key)
+
+    def _check(self, index: _Index, root: RootDocument | None, seq: int, contents: Contents) -> None:
+        is_rewritten = root_key(index.definition) in self._rewritten
+        is_same = root is not None and index.root is not None and root.root == index.root.root
+        # Every revision has its own tag, so this needs no contents.
+        if index.has_root and index.differences and (is_same or not is_rewritten):
+            raise Mismatch(f"block {seq}: the root of {index} is stale: the table has changed")
+        erased = len(self._erased.get(index.table_id, ()))
+        if root is not None and root.erased != erased:
+            raise Mismatch(f"block {seq}: erased documents of {index}", expected=erased, found=root.erased)
+        index.has_root, index.root = True, root
+        if not is_rewritten:
+            return
+        recomputed, not_recomputed = self.counts
+        if root is None or (expected := self._replay(index, seq, contents).root()) is None:
+            self.counts = RootCounts(recomputed, not_recomputed + 1)
+        elif expected.hex() == root.root:
+            self.counts = RootCounts(recomputed + 1, not_recomputed)
+        else:
+            raise Mismatch(f"block {seq}: root of {index}", expected=expected.hex(), found=root.root)
+
+    def _replay(self, index: _Index, seq: int, contents: Contents) -> IndexReplay:
+        replay = index.replay
+        if replay is None:
+            replay = index.replay = IndexReplay(index.definition.created_seq, self._new_rows)
+            erased = self._erased.get(index.table_id, ())
+            for key, content in contents(index.table_id):
+                if key not in erased:
+                    _add(index, key, content, seq)
+        return replay
+
+
+def _add(index: _Index, key: str, content: Content | None, seq: int) -> None:
+    try:
+        if index.replay is not None:
+            index.replay.add(index.provable, key, content)
+    except RuleBroken as error:
+        if index.has_root:
+            raise Mismatch(
+                f"block {seq}: {index} has a root, but cannot hold {key!r}: {error.fact}"
+            ) from None
+        index.replay = None  # Its build has failed, which the journal does not record.
