@@ -149,7 +149,8 @@ def execute(
 def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:
     found = []
     for each in readings:
-        index = None if each.access.index is None else each.access.index.name
+        used = each.totals or each.access.index
+        index = None if used is None else used.name
         documents = readers.documents_read[each.table, index]
         found.append(
             Observed(each.table, each.conditions[:CONDITIONS_LENGTH_MAX], index, each.wanted, 1, documents)

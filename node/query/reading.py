@@ -14,11 +14,12 @@ from msgspec.structs import replace
 
 from node import limits
 from node.query.codec import Codec
-from node.query.index_entries import declared_in, entries_in
+from stele.format import index_keys
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX, INTEGER_MAX
 from stele.format.names import check_document_key
 from stele.query.execute.run import Table as Documents
+from stele.query.plan.index_entries import declared_in, entries_in
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.past import History, Past, Snapshot
 from stele.query.syntax.schema import Table
@@ -29,6 +30,7 @@ from stele.query.values.order import TEXT
 from stele.query.values.ranges import Bound, Range
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import layout_of
+from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
@@ -45,9 +47,9 @@ class Wanted(msgspec.Struct, frozen=True):
     selects an earlier moment or revisions; in a history, `after` is the value from the previous page. `rows`
     is the largest number of documents.
 
-    Three requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
+    Four requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
     may read `rows` documents. `watched` are ranges to add to the transaction's read set. `is_hold` asks to
-    make it readable as of `past`.
+    make it readable as of `past`. `totalled` are ranges whose count and sum it asks for.
     """
 
     table: str
@@ -64,6 +66,7 @@ class Wanted(msgspec.Struct, frozen=True):
     is_survey: bool = False
     watched: tuple[tuple[bytes, bytes], ...] = ()
     is_hold: bool = False
+    totalled: tuple[tuple[bytes, bytes], ...] = ()
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -87,6 +90,8 @@ class Page(msgspec.Struct, frozen=True):
     """That of a table of the past."""
     is_held: bool = False
     """Whether the index can show the past."""
+    total: tuple[int, str] | None = None
+    """The count and the sum in units, if the index has them. MessagePack has no integers beyond 64 bits."""
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
@@ -154,7 +159,9 @@ class Tables(dict[str | Past, Documents]):
         schema = self._schemas.get(wanted.table) or Table(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         reader = _Reader(wanted, self._read_pages, self._values, schema.declaration, indexes)
-        found = IndexedTable(reader.all, reader.one, reader.within, size, is_counted=is_counted)
+        found = IndexedTable(
+            reader.all, reader.one, reader.within, size, is_counted=is_counted, total=indexes.total
+        )
         found.indexes = indexes
         return found
 
@@ -202,11 +209,17 @@ class _Indexes:
             self._held[index], self._contents[index] = page.is_held, page.contents
         return self._held[index]
 
+    def total(self, index: str, wanted: Sequence[index_keys.Range]) -> tuple[int, int] | None:
+        if not wanted:
+            return 0, 0
+        (page,) = self._ask([Wanted(self._table.name, index=index, totalled=tuple(wanted))])
+        return None if page.total is None else (page.total[0], int(page.total[1]))
+
     def is_watched(self, index: str) -> bool:
         return self._indexes[index].is_watched and not self._held  # The past does not change.
 
     def watch(self, index: str, wanted: Sequence[Range]) -> None:
-        if entries := entries_in(wanted, self.declared(index)):
+        if entries := entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX):
             self._ask([Wanted(self._table.name, index=index, watched=tuple(entries))])
 
 
@@ -239,7 +252,7 @@ class _Reader:
         self, index: str | None, wanted: Sequence[Range], descending: bool
     ) -> Iterator[tuple[str, Value]]:
         if index is not None:
-            entries = entries_in(wanted, self._indexes.declared(index))
+            entries = entries_in(wanted, self._indexes.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
             entries = entries[::-1] if descending else entries
             part = replace(self._wanted, index=index, descending=descending)
             return self._pages([replace(part, low=low, high=high) for low, high in entries])

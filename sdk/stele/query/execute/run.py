@@ -7,6 +7,7 @@ from itertools import chain
 from time import time_ns
 from typing import Any, Final
 
+from stele.format import index_keys
 from stele.query.values.model import Bag, Value
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
@@ -24,6 +25,9 @@ Documents = Iterable[tuple[str, Value]]
 
 Find = Callable[[str | None, Sequence[Range], bool], Documents]
 """Reads documents within ranges of an index (None: the table's keys), in ascending or descending order."""
+
+Total = Callable[[str, Sequence[index_keys.Range]], tuple[int, int] | None]
+"""The count, and the sum in units, of disjoint ranges of a provable index. None: read the documents."""
 
 
 WARNINGS_MAX = 10
@@ -48,6 +52,7 @@ class Table:
         size: int = 0,
         *,
         is_counted: bool = False,
+        total: Total = lambda index, ranges: None,
     ) -> None:
         """`read` returns all documents in key order, `get` the one with a key, if it exists.
 
@@ -59,6 +64,7 @@ class Table:
         self._find = find
         self.size = size
         self.is_counted = is_counted
+        self.total = total
         self._kept: list[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:

@@ -54,7 +54,7 @@ def advise(observed: Sequence[Observed], indexes: Mapping[str, Sequence[Index]],
             if wider is not None:
                 kind: Literal["unused", "redundant"] = "redundant"
                 reason = f"{wider.name} ({', '.join(wider.fields)}) begins with the same fields"
-            elif index.name not in used and not index.unique and not lacks_one:
+            elif index.name not in used and not (index.unique or index.provable or lacks_one):
                 kind, reason = "unused", f"no statement has used it since {since}"
             else:
                 continue
@@ -97,6 +97,7 @@ def _reason(observed: Sequence[Observed]) -> str:
 
 def _is_covered(index: Index, other: Index, known: Sequence[Index]) -> bool:
     """Whether `other` makes the index redundant. Of two equal indexes, the newer one is redundant."""
-    if other is index or index.unique or other.fields[: len(index.fields)] != index.fields:
+    if other is index or index.unique or index.provable or other.fields[: len(index.fields)] != index.fields:
         return False
-    return len(other.fields) > len(index.fields) or other.unique or known.index(other) < known.index(index)
+    does_more = len(other.fields) > len(index.fields) or other.unique or other.provable
+    return does_more or known.index(other) < known.index(index)

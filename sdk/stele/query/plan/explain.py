@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stele.query.plan.access_path import Access
-from stele.query.syntax.schema import create_index
+from stele.query.syntax.schema import Index, create_index
 from stele.query.syntax.tree import Sort, name_of
 
 
@@ -17,13 +17,16 @@ class Reading:
     """How a plan reads a table.
 
     `conditions` are those that an index can serve, as in `year>?`. `wanted` are the fields of a missing
-    index.
+    index. `totals` is the index whose summaries answer, unless the parameters need the access. `summed` is
+    the field in SUM and AVG.
     """
 
     table: str
     access: Access
     conditions: str
     wanted: tuple[str, ...]
+    totals: Index | None = None
+    summed: str | None = None
 
     @property
     def missing_index(self) -> str | None:
@@ -33,6 +36,9 @@ class Reading:
     def text(self, name: str) -> str:
         """The step as text. `name` is the variable's name."""
         source = self.table if name == self.table else f"{self.table} AS {name}"
+        if self.totals is not None:
+            step = f"TOTAL {source} USING PROVABLE INDEX {self.totals.name}"
+            return f"{step} ({self.conditions})" if self.conditions else step
         index, narrowed = self.access.index, self.access.text
         verb = "SEARCH" if narrowed else "SCAN"
         if index is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from heapq import heappop, heappush, merge
 from itertools import chain, groupby, islice
 from typing import Any, Protocol
@@ -57,16 +58,16 @@ class IndexedTable(Table):
 def documents_of(table: Table, access: Access, row: Row, *, warns: bool) -> Documents:
     """The documents that an access finds. `warns`: of texts of digits that it skips for a number."""
     if access.arms:
-        return _distinct(
+        return distinct(
             chain.from_iterable(documents_of(table, arm, row, warns=warns) for arm in access.arms)
         )
     if access.index is None:
-        return table.within(None, _ranges(access, row, [IndexField("", lambda _: _KEYS)]), descending=False)
+        return table.within(None, ranges_of(access, row, [IndexField("", lambda _: _KEYS)]), descending=False)
     if not isinstance(table, IndexedTable):
         raise TypeError(f"the plan reads index {access.index.name!r}, and the table has none")
     name = access.index.name
     fields = table.indexes.fields(name)
-    wanted = _ranges(access, row, fields)
+    wanted = ranges_of(access, row, fields)
 
     def read(part: Sequence[Range]) -> Documents:
         return table.within(name, part, descending=access.descending)
@@ -81,11 +82,11 @@ def documents_of(table: Table, access: Access, row: Row, *, warns: bool) -> Docu
     return _InOrder(access, fields, read).documents(wanted) if access.order else read(wanted)
 
 
-def _ranges(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
+def ranges_of(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
     return [Range()] if access.ranges is None else access.ranges(row, fields)
 
 
-def _distinct(documents: Documents) -> Documents:
+def distinct(documents: Documents) -> Documents:
     seen: set[str] = set()
     for key, document in documents:
         if key not in seen:
@@ -95,7 +96,7 @@ def _distinct(documents: Documents) -> Documents:
 
 def _unread(access: Access, row: Row, fields: Sequence[IndexField], wanted: Sequence[Range]) -> list[Range]:
     """The ranges in which a concurrent write of a new kind of value could change the result."""
-    widest = _ranges(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
+    widest = ranges_of(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
     read = {(order_key([*equal]), span) for equal, span in wanted}
     found = [each for each in widest if (order_key([*each.equal]), each.span) not in read]
     for number, each in enumerate(access.order):
@@ -134,6 +135,7 @@ class _InOrder:
         self._fields = fields
         self._read = read
         self._first = access.order[0]
+        self._key = partial(place_in_order, access)
 
     def documents(self, wanted: Sequence[Range]) -> Documents:
         fixed = self._access.fixed_fields
@@ -216,11 +218,11 @@ class _InOrder:
     def _sorted(self, documents: list[_Pair]) -> Iterator[_Pair]:
         return iter(sorted(documents, key=self._key, reverse=self._access.descending))
 
-    def _key(self, pair: _Pair) -> list[Any]:
-        key, document = pair
-        return [
-            key if each.path == KEY else sort_key(_at(document, each.steps)) for each in self._access.order
-        ]
+
+def place_in_order(access: Access, pair: _Pair) -> list[Any]:
+    """The sort key of a document for the order of an access."""
+    key, document = pair
+    return [key if each.path == KEY else sort_key(_at(document, each.steps)) for each in access.order]
 
 
 def _misplaces(contents: Contents) -> bool:

@@ -20,7 +20,7 @@ from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
 from stele.query.plan.index_reading import IndexedTable
-from stele.query.plan.sources import SourcePlanner, table_of
+from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
     Aggregate,
@@ -38,8 +38,10 @@ from stele.query.syntax.tree import (
     Select,
     SetOperation,
     Sort,
+    Source,
     Window,
     column_names,
+    has_query,
     names_in,
     own_parts,
     terms_of,
@@ -167,6 +169,7 @@ class QueryPlanner:
         rows: Rows = lambda row: [row]  # noqa: E731
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
+        totals = None
         if node.source is not None:
             # Before LET, its names would mean fields.
             terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
@@ -177,8 +180,9 @@ class QueryPlanner:
                 terms,
                 extreme if is_grouped else () if uses_let(order, node.let) else order,
                 may_stop=bool(extreme) or (node.limit is not None and not windows),
+                needs=None if windows else self._needs(node, scope, found),
             )
-            rows, is_ordered = ranged.rows, ranged.is_ordered
+            rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
         if node.let:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
@@ -195,6 +199,8 @@ class QueryPlanner:
             group = tuple([self._named_by_column(each, named, inner) for each in node.group or ()])
             if group != (node.group or ()):
                 rows, inner = self._grouped(replace(node, group=group), *before, found)
+            if totals is not None:
+                rows = totals.instead_of(rows, _once_each(found, before[1]).values(), self.dialect)
             counted = self._counted_table(node, scope, found)
             rows = rows if counted is None else _counted(rows, counted, inner.width)
         if node.having is not None:
@@ -217,6 +223,19 @@ class QueryPlanner:
         if node.distinct:
             values = _distinct(values)
         return Query(_between(values, bounds), bool(sorts))
+
+    def _needs(self, node: Select, scope: Scope, found: tuple[Aggregate, ...]) -> Needs | None:
+        if not isinstance(node.source, Source) or node.let or node.group is not None or node.group_name:
+            return None
+        if found:
+            return Needs(found)
+        # The source of a subquery may be read once for all outer rows.
+        if node.limit is None or node.distinct or node.having is not None or scope.width > 1:
+            return None
+        if has_query(node.limit) or (node.offset is not None and has_query(node.offset)):
+            return None
+        bounds = self._bounds(node, scope)
+        return None if bounds is None else Needs(limit=lambda row: bounds(row)[1])
 
     def _with_bindings(self, let: Sequence[Binding], rows: Rows, scope: Scope) -> tuple[Rows, Scope]:
         """Append the values of LET to each row. Each can use those before it."""
@@ -308,7 +327,7 @@ class QueryPlanner:
             for is_exact in (False, True)
             for n, key in enumerate(keys)
         }
-        wanted = {normal(each, scope, is_exact=True): each for each in found}
+        wanted = _once_each(found, scope)
         found_once = wanted.values()
         arguments = [
             None
@@ -430,6 +449,11 @@ class QueryPlanner:
         return lambda row: [
             {name: each[other] for name, other in pairs if other in each} for each in right(row)
         ]
+
+
+def _once_each(aggregates: Sequence[Aggregate], scope: Scope) -> dict[Aggregate, Aggregate]:
+    """Aggregates by their normal forms, in the order of their slots."""
+    return {normal(each, scope, is_exact=True): each for each in aggregates}
 
 
 def _counted(rows: Rows, table: str, width: int) -> Rows:

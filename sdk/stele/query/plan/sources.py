@@ -16,12 +16,16 @@ from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
 from stele.query.execute.run import Evaluate, Row, Rows, Table
 from stele.query.plan.access_path import Access, Order, Score, choose, order_of, wanted_index
+from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.index_reading import documents_of
 from stele.query.plan.join_order import Chain, best_order, chain_of
+from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
+from stele.query.plan.totals import Totals, summed_field, totals_of
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
+    Aggregate,
     Join,
     Name,
     Node,
@@ -44,6 +48,16 @@ UNNAMED = Name("", is_quoted=True)
 """The variable for a document's key in statements that do not name one."""
 
 
+class Needs(NamedTuple):
+    """All that a query with one source takes from the rows that meet its conditions.
+
+    These are `aggregates` over all rows, or the first rows up to a `limit`.
+    """
+
+    aggregates: tuple[Aggregate, ...] = ()
+    limit: Callable[[Row], int | None] | None = None
+
+
 class Wishes(NamedTuple):
     """What the query needs of the rows.
 
@@ -57,6 +71,7 @@ class Wishes(NamedTuple):
     may_stop: bool = False
     is_kept: bool = False
     is_for_all: bool = False
+    needs: Needs = Needs()
 
 
 class Found(NamedTuple):
@@ -69,6 +84,7 @@ class Found(NamedTuple):
     slots: frozenset[int]
     is_ordered: bool = False
     is_all: bool = False
+    totals: Totals | None = None
 
 
 class SourcePlanner:
@@ -100,6 +116,7 @@ class SourcePlanner:
         *,
         may_stop: bool,
         is_fixed: bool = False,
+        needs: Needs | None = None,
     ) -> tuple[Found, Scope]:
         """The rows for a row of the enclosing query, and the scope after FROM.
 
@@ -117,7 +134,9 @@ class SourcePlanner:
         places = self._order(chain, scope, where, order, may_stop=may_stop)
         inner = chain.scope(places, scope)
         on = chain.conditions_within(inner, scope)
-        wishes = Wishes((*[Condition(each, inner) for each in where], *on), order, may_stop)
+        wishes = Wishes(
+            (*[Condition(each, inner) for each in where], *on), order, may_stop, needs=needs or Needs()
+        )
         joined = chain.joined(places)
         found = self._counted(self._found(joined, scope, inner, wishes), joined)
         if not on:
@@ -225,6 +244,8 @@ class SourcePlanner:
         order = self._order_of(table, terms, wishes.order, inner, may_stop=wishes.may_stop)
         indexes = self._indexes.get(table, ())
         alternatives = [[_usable(arm, wishes.is_kept) for arm in arms] for arms in ors]
+        matches = self._index_matches(table, terms, inner) if any(wishes.needs) else []
+        totals = totals_of(table, matches, wishes.needs.aggregates, [each.node for each in wishes.where])
         access, _ = choose(indexes, found, order, alternatives)
         for each in (access, *access.arms):
             if each.index is not None:
@@ -238,16 +259,28 @@ class SourcePlanner:
         conditions = " AND ".join([each.text for each in found])
         if wanted and ors and not conditions:
             conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
-        if access.arms:
+        summed = summed_field(wishes.needs.aggregates, terms, inner)
+        if totals is not None:
+            self.steps.read(Reading(table, access, conditions, (), totals.match.index, summed), own[0].name)
+        elif access.arms:
             with self.steps.inside("MULTI-INDEX OR"):
                 for arm in access.arms:
                     self.steps.read(Reading(table, arm, arm.text, ()), own[0].name)
         else:
-            self.steps.read(Reading(table, access, conditions, wanted), own[0].name)
+            self.steps.read(Reading(table, access, conditions, wanted, summed=summed), own[0].name)
+        first = _first_rows(matches, access, wishes)
         documents = self._documents(
-            node, table, access, is_repeated=len(scope.levels) > 1 or any(scope.levels)
+            node, table, access, first, is_repeated=len(scope.levels) > 1 or any(scope.levels)
         )
-        return Found(_binding(node, documents), access.slots, access.is_ordered, not found)
+        return Found(_binding(node, documents), access.slots, access.is_ordered, not found, totals)
+
+    def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
+        """The provable indexes of a table. They do not keep the past."""
+        declaration = self.binder.declarations.get(table)
+        if declaration is None or table in self._past_tables:
+            return []
+        provable = [each for each in self._indexes.get(table, ()) if each.provable]
+        return [IndexMatch(each, declaration, self.compiler, terms, scope) for each in provable]
 
     def _terms(self, node: Source, table: str, own: Sequence[Variable]) -> Terms:
         """The terms of a source with these variables."""
@@ -269,7 +302,13 @@ class SourcePlanner:
         return None if is_other else order_of(terms, sorts, scope, may_stop=may_stop)
 
     def _documents(
-        self, node: Source, table: str, access: Access, *, is_repeated: bool
+        self,
+        node: Source,
+        table: str,
+        access: Access,
+        first: Callable[[Row], FirstRows | None],
+        *,
+        is_repeated: bool,
     ) -> Callable[[Row], Iterable[Element]]:
         reads_all = access.index is None and access.ranges is None and not access.arms
         if reads_all:
@@ -283,6 +322,8 @@ class SourcePlanner:
                 return _ranged(found)
             if reads_all:
                 pairs = found.documents(keep=readings[table] > 1)
+            elif isinstance(found, ProvableTable):
+                pairs = found.accessed(access, row, first(row), warns=warns)
             else:
                 pairs = documents_of(found, access, row, warns=warns)
             return ((each, MISSING, key) for key, each in pairs)
@@ -410,6 +451,23 @@ class SourcePlanner:
             return None
         is_apart = max(uses_left.possible) < width <= min(uses_right.possible)
         return (of_left, of_right) if is_apart and max(uses_right.possible) < end else None
+
+
+def _first_rows(
+    matches: Sequence[IndexMatch], access: Access, wishes: Wishes
+) -> Callable[[Row], FirstRows | None]:
+    """The rows that a LIMIT takes, if they are known before any is read."""
+    limit = wishes.needs.limit
+    match = next((each for each in matches if each.index is access.index), None)
+    if limit is None or match is None or (wishes.order and not access.is_ordered):
+        return lambda row: None
+    exact = match.ranges([each.node for each in wishes.where])
+
+    def first(row: Row) -> FirstRows | None:
+        ranges, rows = None if exact is None else exact(row), limit(row)
+        return FirstRows(ranges, rows) if ranges is not None and rows else None
+
+    return first
 
 
 def _bounds(node: Node) -> Iterator[tuple[str, Node, Node]]:

@@ -203,7 +203,7 @@ class Terms:
 
     def _comparison(self, operator: str, left: Node, right: Node, scope: Scope) -> Iterator[Term]:
         field = self.field(left, scope)
-        operand = None if field is None else self._operand(right, scope)
+        operand = None if field is None else self.operand(right, scope)
         if field is None or operand is None:
             return
         evaluate, slots = operand
@@ -229,7 +229,7 @@ class Terms:
 
     def _among(self, node: In, scope: Scope) -> Iterator[Term]:
         field = self.field(node.operand, scope)
-        operand = None if field is None else self._operand(node.collection, scope, self._compiler.candidates)
+        operand = None if field is None else self.operand(node.collection, scope, self._compiler.candidates)
         if field is not None and operand is not None:
             evaluate, slots = operand
 
@@ -275,7 +275,7 @@ class Terms:
         if field is None:
             return
         pattern, escape = (
-            self._operand(each or Literal_(None), scope) for each in (node.pattern, node.escape)
+            self.operand(each or Literal_(None), scope) for each in (node.pattern, node.escape)
         )
         if pattern is None or escape is None:
             return
@@ -306,7 +306,7 @@ class Terms:
     def _name(self, field: FieldPath) -> str:
         return ".".join(field.names) or (self._key.name if self._key else "metadata.id")
 
-    def _operand(
+    def operand(
         self, node: Node, scope: Scope, compile_: Callable[[Node, Scope], Evaluate] | None = None
     ) -> tuple[Evaluate, frozenset[int]] | None:
         """Compile the other operand. None if it depends on documents of this source, or of later ones."""

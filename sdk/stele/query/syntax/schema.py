@@ -17,6 +17,7 @@ class Index(msgspec.Struct, frozen=True):
     """An index. `fields` are paths in the document, such as `address.city`.
 
     `contents` are those of each field, if the node knows them. `is_watched`: a transaction reads it.
+    A `provable` index has the count of each range, and the total of the field `sum`.
     """
 
     name: str
@@ -24,6 +25,8 @@ class Index(msgspec.Struct, frozen=True):
     unique: bool = False
     contents: tuple[Contents, ...] | None = None
     is_watched: bool = False
+    provable: bool = False
+    sum: str | None = None
 
 
 def path_of(field: str) -> tuple[str, ...]:
@@ -34,10 +37,15 @@ def path_of(field: str) -> tuple[str, ...]:
 _NAME = re.compile(r'"((?:[^"]|"")+)"|([^".]+)')
 
 
-def create_index(table: str, fields: Sequence[str]) -> str:
+def create_index(table: str, fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
     """The statement that creates an index. `fields` are paths such as `address.city`."""
-    paths = [".".join(map(quoted, path_of(each))) for each in fields]
-    return f"CREATE INDEX ON {quoted(table)} ({', '.join(paths)})"
+    kind = "PROVABLE INDEX" if provable else "INDEX"
+    summed = "" if sum is None else f" SUM ({_written(sum)})"
+    return f"CREATE {kind} ON {quoted(table)} ({', '.join(map(_written, fields))}){summed}"
+
+
+def _written(field: str) -> str:
+    return ".".join(map(quoted, path_of(field)))
 
 
 def quoted(text: str) -> str:
@@ -65,13 +73,14 @@ class Table(msgspec.Struct, frozen=True):
     declaration: Declaration | None = None
 
 
-def index_name(fields: Sequence[str]) -> str:
+def index_name(fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
     """The default name of an index.
 
     Made from letters and digits of its fields, up to the maximum length. Others than ASCII's are replaced by
-    their code points.
+    their code points. That of a provable index differs, so that it can replace an ordinary one.
     """
-    text = "".join(each if each.isascii() else f"{ord(each):x}" for each in "_".join(("by", *fields)))
+    words = (*["provable"] * provable, *([] if sum is None else [sum]), "by", *fields)
+    text = "".join(each if each.isascii() else f"{ord(each):x}" for each in "_".join(words))
     return "".join(each if each.isascii() and each.isalnum() else "_" for each in text)[:NAME_LENGTH_MAX]
 
 
@@ -117,6 +126,10 @@ class CreateIndex(msgspec.Struct, frozen=True, tag=True):
     name: str
     fields: tuple[str, ...]
     unique: bool = False
+    provable: bool = False
+    sum: str | None = None
+    is_optional: bool = False
+    """IF NOT EXISTS"""
 
 
 class DropIndex(msgspec.Struct, frozen=True, tag=True):

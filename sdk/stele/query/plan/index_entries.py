@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from stele.format import index_keys as encoding
+from stele.format.limits import TREE_KEY_SIZE_BYTES_MAX
 from stele.query.values.decimals import digits_of
 from stele.query.values.indexed import Declared
 from stele.query.values.model import Value, is_number
@@ -13,7 +14,6 @@ from stele.query.values.order import TIME, order_key
 from stele.query.values.ranges import Bound, Range
 from stele.query.values.timestamps import Timestamp
 from stele.rules.index_layout import Layout
-from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 _DECLARED: dict[str, Declared] = {"DECIMAL": "number", "DATE": "time", "TIMESTAMP": "time"}
 
@@ -24,10 +24,26 @@ def declared_in(layout: Layout) -> list[Declared]:
     return ["" if each is None else _DECLARED.get(each.type, "inside") for each in found]
 
 
-def entries_in(wanted: Sequence[Range], declared: Sequence[Declared]) -> list[encoding.Range]:
-    """The entries that ranges cover, in order, and each once."""
+def entries_in(
+    wanted: Sequence[Range], declared: Sequence[Declared], size_bytes_max: int
+) -> list[encoding.Range]:
+    """The entries that ranges cover, in order, and each once. `size_bytes_max` bounds an entry's values."""
+    return _disjoint([_entries(each, declared, size_bytes_max) for each in wanted])
+
+
+def in_tree(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
+    """The same entries of a provable index, as disjoint ranges with bounds no longer than its keys."""
+
+    def bound(key: bytes) -> bytes:
+        return key if len(key) <= TREE_KEY_SIZE_BYTES_MAX else encoding.end_of(key[:TREE_KEY_SIZE_BYTES_MAX])
+
+    found = [encoding.Range(bound(low), bound(high)) for low, high in wanted]
+    return _disjoint([each for each in found if not each.high or each.low < each.high])
+
+
+def _disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
     found: list[encoding.Range] = []
-    for each in sorted([_entries(each, declared) for each in wanted]):
+    for each in sorted(wanted):
         last = found[-1] if found else None
         if last is None or (last.high and each.low >= last.high):
             found.append(each)
@@ -36,14 +52,14 @@ def entries_in(wanted: Sequence[Range], declared: Sequence[Declared]) -> list[en
     return found
 
 
-def _entries(wanted: Range, declared: Sequence[Declared]) -> encoding.Range:
+def _entries(wanted: Range, declared: Sequence[Declared], size_bytes_max: int) -> encoding.Range:
     """The entries that a range covers. No entry has values as long as those cut off here."""
     start = encoding.encode([*map(_held, wanted.equal, declared)])
     next_field = declared[len(wanted.equal)] if len(wanted.equal) < len(declared) else ""
     low, high = (_entry(start, each, next_field) for each in wanted.span)
-    if len(high) > INDEX_VALUES_SIZE_BYTES_MAX:
-        high = encoding.end_of(high[:INDEX_VALUES_SIZE_BYTES_MAX])
-    return encoding.Range(low[:INDEX_VALUES_SIZE_BYTES_MAX], high)
+    if len(high) > size_bytes_max:
+        high = encoding.end_of(high[:size_bytes_max])
+    return encoding.Range(low[:size_bytes_max], high)
 
 
 def _held(value: Value, declared: Declared) -> Value:

@@ -1,0 +1,274 @@
+"""Find the ranges of a provable index that hold exactly the documents which meet a condition.
+
+Unlike with terms.py, the condition is not evaluated again. So there are no ranges wherever a document could
+compare otherwise than its key, or cause a warning or an error.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import partial, reduce
+from typing import NamedTuple
+
+from stele.format import index_keys
+from stele.format.index_keys import Instant, Range, encode, end_of
+from stele.query.bind.scope import Scope
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.compiler import Compiler
+from stele.query.execute.run import Evaluate, Row, Unbound
+from stele.query.plan.access_path import RANGES_MAX
+from stele.query.plan.index_entries import in_tree
+from stele.query.plan.terms import ALTERNATIVES_MAX, Steps, Terms
+from stele.query.syntax.schema import Index, path_of
+from stele.query.syntax.tree import In, IsType, Like, Literal_, Name, Node, Operation, Path, chain
+from stele.query.values import like
+from stele.query.values.decimals import as_number, digits_of
+from stele.query.values.model import Value, as_time, is_known, is_number, plain
+from stele.query.values.number_texts import is_number_text
+from stele.query.values.order import MIRRORED
+from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration, Field, field_named
+
+ExactRanges = Callable[[Row], list[Range] | None]
+"""Computes disjoint ranges in ascending order; None if there are no exact ones for these parameters."""
+
+_EQUALITIES = ("=", "IN", "IS NULL")
+_MIRRORED = MIRRORED | {"<>": "<>"}
+
+
+class _Inexact(Exception):
+    """Only the documents can decide the condition."""
+
+
+class Column(NamedTuple):
+    """A declared field. `is_required`: every document has a value in it."""
+
+    path: tuple[str, ...]
+    field: Field
+    is_required: bool
+
+
+@dataclass(frozen=True, eq=False)
+class _Test:
+    """A comparison of the index's field at `place`."""
+
+    place: int
+    operator: str
+    operand: Evaluate = lambda row: None
+
+
+_Alternatives = list[list[_Test]]
+"""A condition in disjunctive normal form."""
+
+
+class _Keys(NamedTuple):
+    """Encoded values of one field: single ones, or spans of them."""
+
+    values: frozenset[bytes] = frozenset()
+    spans: Sequence[Range] = ()
+
+    def has(self, value: bytes) -> bool:
+        return value in self.values or any(low <= value < high for low, high in self.spans)
+
+    def intersection(self, other: _Keys) -> _Keys:
+        spans = [Range(max(a.low, b.low), min(a.high, b.high)) for a in self.spans for b in other.spans]
+        values = frozenset([*filter(other.has, self.values), *filter(self.has, other.values)])
+        return _Keys(values, [each for each in spans if each.low < each.high])
+
+
+class IndexMatch:
+    """Matches the expressions of a query over one table with a provable index of it."""
+
+    def __init__(
+        self, index: Index, declaration: Declaration, compiler: Compiler, terms: Terms, scope: Scope
+    ) -> None:
+        self.index = index
+        self._declaration = declaration
+        self._compiler = compiler
+        self._terms = terms
+        self._scope = scope
+        self._columns = [self._indexed(each) for each in index.fields]
+        self.summed = None if index.sum is None else self._indexed(index.sum)
+
+    def column(self, node: Node) -> Column | None:
+        """The declared field that an expression reads in every document, without an error."""
+        named = self._terms.field(node, self._scope)
+        found = None if named is None else _declared(self._declaration, named.steps)
+        if named is None or found is None:
+            return None
+        if found.is_required or found == self.summed:
+            return found
+        return found if named.is_exact and not self._compiler.dialect.refuses_missing else None
+
+    def ranges(self, conditions: Iterable[Node]) -> ExactRanges | None:
+        """The ranges of the documents that meet all conditions; None if no parameters give exact ones."""
+        try:
+            alternatives = self._all_of(conditions)
+        except _Inexact:
+            return None
+        return partial(self._ranges, alternatives) if all(map(_is_prefix, alternatives)) else None
+
+    def _indexed(self, field: str) -> Column:
+        found = _declared(self._declaration, tuple([(name, False) for name in path_of(field)]))
+        if found is None:
+            raise ValueError(f"field {field} of provable index {self.index.name!r} is not declared")
+        return found
+
+    # Planning. These methods raise _Inexact.
+
+    def _all_of(self, nodes: Iterable[Node]) -> _Alternatives:
+        found: _Alternatives = [[]]
+        for sides in map(self._alternatives, nodes):
+            if len(found) * len(sides) > ALTERNATIVES_MAX or len(found[0]) > RANGES_MAX:
+                raise _Inexact
+            found = [[*tests, *side] for tests in found for side in sides]
+        return found
+
+    def _alternatives(self, node: Node) -> _Alternatives:
+        match node:
+            case Operation(operator="AND"):
+                return self._all_of(chain(node))
+            case Operation(operator="OR"):
+                return [tests for each in chain(node) for tests in self._alternatives(each)]
+            case Operation(operator="BETWEEN", operands=(value, low, high)):
+                return [[self._comparison(">=", value, low), self._comparison("<=", value, high)]]
+        return [[self._test(node)]]
+
+    def _test(self, node: Node) -> _Test:
+        match node:
+            case Operation(operator=operator, operands=(left, right)) if operator in _MIRRORED:
+                return self._comparison(operator, left, right)
+            case In():
+                candidates = self._operand(node.collection, self._compiler.candidates)
+                return _Test(self._place(node.operand), "IN", candidates)
+            case Like(escape=None):
+                return _Test(self._place(node.operand), "LIKE", self._operand(node.pattern))
+            case IsType(type="NULL"):
+                return _Test(self._place(node.operand), "IS NULL")
+            case Operation(operator="NOT", operands=(IsType(type="NULL", operand=operand),)):
+                return _Test(self._place(operand), "IS NOT NULL")
+            case Operation(operator="NOT", operands=(operand,)):
+                return self._comparison("=", operand, Literal_(False))
+            case Name() | Path():
+                return self._comparison("=", node, Literal_(True))
+        raise _Inexact
+
+    def _comparison(self, operator: str, left: Node, right: Node) -> _Test:
+        if self.column(left) is None:
+            operator, left, right = _MIRRORED[operator], right, left
+        return _Test(self._place(left), operator, self._operand(right))
+
+    def _place(self, node: Node) -> int:
+        found = self.column(node)
+        if found is None or found not in self._columns:
+            raise _Inexact
+        return self._columns.index(found)
+
+    def _operand(self, node: Node, compile_: Callable[[Node, Scope], Evaluate] | None = None) -> Evaluate:
+        found = self._terms.operand(node, self._scope, compile_ or self._compiler.operand)
+        if found is None:
+            raise _Inexact
+        return found[0]
+
+    # Running.
+
+    def _ranges(self, alternatives: _Alternatives, row: Row) -> list[Range] | None:
+        try:
+            tests = dict.fromkeys([test for each in alternatives for test in each])
+            keys = {each: self._keys(each, plain(each.operand(row))) for each in tests}
+            found = in_tree([part for each in alternatives for part in _composite(each, keys)])
+        except (_Inexact, EvaluationFailed, Unbound):
+            return None
+        return found if len(found) <= RANGES_MAX else None
+
+    def _keys(self, test: _Test, value: Value) -> _Keys:
+        field = self._columns[test.place].field
+        match test.operator:
+            case "IS NULL":
+                return _Keys(frozenset([encode([None])]))
+            case "IS NOT NULL":
+                return _Keys(spans=[index_keys.present([])])
+            case "LIKE":
+                return _matching(field, value)
+            case "IN":
+                if not isinstance(value, list):
+                    raise _Inexact
+                found = [self._compared(field, "=", plain(each)).values for each in value]
+                return _Keys(frozenset().union(*found))
+        return self._compared(field, test.operator, value)
+
+    def _compared(self, field: Field, operator: str, value: Value) -> _Keys:
+        if not is_known(value):
+            return _Keys()
+        is_ion = self._compiler.dialect.is_ion
+        held, excess = _held(field, value, takes_texts=not is_ion)
+        if operator == "=":
+            return _Keys() if excess else _Keys(frozenset([encode([held])]))
+        orders_texts = type(held) is str and operator != "<>" and not is_ion
+        if orders_texts and ("0" <= held < ":" or is_number_text(held)):
+            raise _Inexact  # Texts of times compare by instant, and those of numbers cause a warning.
+        is_included = "=" in operator and not excess
+        below = index_keys.between([], high=held, with_high=is_included or excess < 0)
+        above = index_keys.between([], low=held, with_low=is_included or excess > 0)
+        return _Keys(spans=[span for sign, span in (("<", below), (">", above)) if sign in operator])
+
+
+def _declared(declaration: Declaration, steps: Steps) -> Column | None:
+    found: list[Field] = []
+    for name, is_quoted in steps:
+        field = field_named(found[-1].fields if found else declaration.fields, name)
+        if field is None or (is_quoted and field.name != name):
+            return None
+        found.append(field)
+    path = tuple([each.name for each in found])
+    return Column(path, found[-1], all(each.not_null for each in found)) if found else None
+
+
+def _is_prefix(tests: Sequence[_Test]) -> bool:
+    """Whether all fields before the last tested one have an equality."""
+    equal = {each.place for each in tests if each.operator in _EQUALITIES}
+    return equal.issuperset(range(max([each.place for each in tests], default=0)))
+
+
+def _composite(tests: Sequence[_Test], keys: dict[_Test, _Keys]) -> list[Range]:
+    """The ranges of the entries that pass all tests."""
+    starts, spans = [b""], list[Range]()
+    for place in sorted({each.place for each in tests}):
+        found = reduce(_Keys.intersection, [keys[each] for each in tests if each.place == place])
+        if len(starts) * (len(found.values) + len(found.spans)) > RANGES_MAX:
+            raise _Inexact
+        spans = [Range(start + low, start + high) for start in starts for low, high in found.spans]
+        starts = [start + value for start in starts for value in found.values]
+    return [*spans, *[Range(start, end_of(start)) for start in starts]]
+
+
+def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]:
+    """The nearest value that a key can hold, and the sign of its excess. Raises _Inexact for another type."""
+    match field.type:
+        case "DECIMAL" if is_number(number := as_number(value) if takes_texts else value):
+            return Decimal(digits_of(number)), 0
+        case "DATE" | "TIMESTAMP" if type(time := as_time(value) if takes_texts else value) is Timestamp:
+            return Instant(time.instant_ns), 0
+        case "INT" | "FLOAT" if is_number(value):
+            exact = Decimal(digits_of(value))
+            if math.isfinite(nearest := float(exact)):
+                return nearest, int(digits_of(nearest).compare(exact))
+        case "STRING" if type(value) is str:
+            return value, 0
+        case "BOOL" if type(value) is bool:
+            return value, 0
+    raise _Inexact
+
+
+def _matching(field: Field, pattern: Value) -> _Keys:
+    """The texts that are LIKE 'prefix%'. Statements that write refuse some backslashes."""
+    if field.type != "STRING" or type(pattern) is not str or "\\" in pattern:
+        raise _Inexact
+    prefix, _ = like.prefix(pattern)
+    if pattern != f"{prefix}%":
+        raise _Inexact
+    start = encode([prefix])[:-1]  # Without the byte that ends a text.
+    return _Keys(spans=[Range(start, end_of(start))])

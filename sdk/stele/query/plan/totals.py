@@ -1,0 +1,83 @@
+"""Answer COUNT, SUM and AVG from the summaries of a provable index, without reading documents."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+from stele.query.bind.dialect import Dialect
+from stele.query.bind.scope import Scope
+from stele.query.execute.run import Row, Rows, Table
+from stele.query.plan.exact_ranges import ExactRanges, IndexMatch
+from stele.query.plan.terms import Terms
+from stele.query.syntax.schema import quoted
+from stele.query.syntax.tree import Aggregate, Literal_, Node
+from stele.query.values.arithmetic import mean
+from stele.query.values.decimals import DeclaredDecimal
+from stele.query.values.model import Value, is_known, plain
+
+_SUMMING = ("SUM", "AVG")
+
+
+class Totals(NamedTuple):
+    """The ranges of an index whose count and sum give all aggregates of a query."""
+
+    table: str
+    match: IndexMatch
+    ranges: ExactRanges
+
+    def instead_of(self, rows: Rows, aggregates: Iterable[Aggregate], dialect: Dialect) -> Rows:
+        """The row of these aggregates from the summaries where a run allows it, otherwise `rows`."""
+        functions = [each.function for each in aggregates]
+
+        def totalled(row: Row) -> Iterable[Row]:
+            table = row[0].tables[self.table]
+            ranges = self.ranges(row) if isinstance(table, Table) else None
+            found = None if ranges is None else table.total(self.match.index.name, ranges)
+            if found is None:
+                return rows(row)
+            count, units = found
+            return [(*row, *[self._value(each, count, units, dialect) for each in functions])]
+
+        return totalled
+
+    def _value(self, function: str, count: int, units: int, dialect: Dialect) -> Value:
+        if function == "COUNT":
+            return count
+        if not count:
+            return None
+        total: Value = units
+        if (summed := self.match.summed) is not None and summed.field.type == "DECIMAL":
+            total = (Decimal if dialect.is_ion else DeclaredDecimal)(f"{units}e-{summed.field.scale}")
+        return total if function == "SUM" else mean(dialect.dividend(total), count)
+
+
+def totals_of(
+    table: str, matches: Iterable[IndexMatch], aggregates: Sequence[Aggregate], where: Sequence[Node]
+) -> Totals | None:
+    """The totals of the first index that has them."""
+    for match in matches if aggregates else ():
+        if all(_is_summarized(each, match) for each in aggregates) and (ranges := match.ranges(where)):
+            return Totals(table, match, ranges)
+    return None
+
+
+def summed_field(aggregates: Sequence[Aggregate], terms: Terms, scope: Scope) -> str | None:
+    """The path of the field in SUM and AVG, if there is just one."""
+    summed = [each.argument for each in aggregates if each.function in _SUMMING]
+    fields = [None if each is None else terms.field(each, scope) for each in summed]
+    paths = {".".join(map(quoted, each.names)) if each and each.names else None for each in fields}
+    return paths.pop() if len(paths) == 1 else None
+
+
+def _is_summarized(node: Aggregate, match: IndexMatch) -> bool:
+    if node.distinct or node.function not in ("COUNT", *_SUMMING):
+        return False
+    if node.argument is None:
+        return True
+    is_count = node.function == "COUNT"
+    if isinstance(node.argument, Literal_):
+        return is_count and is_known(plain(node.argument.value))
+    column = match.column(node.argument)
+    return column is not None and (column == match.summed or (is_count and column.is_required))
