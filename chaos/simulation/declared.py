@@ -6,12 +6,14 @@ import json
 import operator
 from datetime import UTC, datetime
 from fractions import Fraction
+from functools import lru_cache
 from typing import Any
 
 from stele.rules.declaration import Condition, Declaration, Field
 
 _COMPARISONS = {">=": operator.ge, "<": operator.lt}
 _TYPES_BY_VALUE = ("DECIMAL", "TIMESTAMP")
+_VALUES_CACHED = 4_096
 
 
 def fits(declaration: Declaration | None, payload: bytes, *, is_new: bool = True) -> bool:
@@ -60,8 +62,12 @@ def key_type(declaration: Declaration | None, name: str) -> str:
 
 def indexed(declaration: Declaration | None, name: str, payload: bytes) -> Any:
     """The value that an index has of a document; None if it is null or missing."""
+    return _indexed(key_type(declaration, name), name, payload)
+
+
+@lru_cache(_VALUES_CACHED)
+def _indexed(kind: str, name: str, payload: bytes) -> Any:
     written = {each.lower(): value for each, value in json.loads(payload).items()}.get(name)
-    kind = key_type(declaration, name)
     if written is None or not kind:
         return written
     return Fraction(str(written)) if kind == "DECIMAL" else datetime.fromisoformat(written)

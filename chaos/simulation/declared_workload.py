@@ -14,7 +14,7 @@ from msgspec.structs import astuple, replace
 
 from chaos.simulation.declared import fits, stored
 from chaos.simulation.model import Model, Place
-from chaos.simulation.state import Table
+from chaos.simulation.state import Index, Table
 from chaos.simulation.workload import LEDGERS, TABLES, Make, Workload
 from node.stamps import Stamps
 from stele.format.index_keys import between
@@ -25,6 +25,7 @@ from storage.commands import (
     Condition,
     CreateDeclaredTable,
     CreateIndex,
+    CreateProvableIndex,
     CreateTable,
     DeclareTable,
     DropTable,
@@ -33,9 +34,9 @@ from storage.commands import (
     Updating,
 )
 
-_POSTINGS = "postings"
+POSTINGS = "postings"
 """The table that is mostly write-once. It has more keys, because each can be written only once."""
-_POSTING_KEYS = 40
+POSTING_KEYS = 40
 _BY = "simulation"
 
 _AMOUNT = Field("DECIMAL", "amount", precision=38, scale=2)
@@ -112,7 +113,7 @@ _CHANGES: tuple[Mapping[str, object], ...] = (
 class DeclaredWorkload(Workload):
     """It reads `model` where a leader reads its store. Requests may be outdated when they are applied."""
 
-    tables = (*TABLES, _POSTINGS)
+    tables = (*TABLES, POSTINGS)
     indexes = (
         *Workload.indexes,
         ("by_amount", "amount", False),
@@ -127,7 +128,7 @@ class DeclaredWorkload(Workload):
     def place(self) -> Place:
         ledger, table, key = super().place()
         if self._rng.random() < 0.2:
-            return ledger, _POSTINGS, f"p{self._rng.randrange(_POSTING_KEYS)}"
+            return ledger, POSTINGS, f"p{self._rng.randrange(POSTING_KEYS)}"
         return ledger, table, key
 
     def request(self) -> Make:
@@ -149,7 +150,7 @@ class DeclaredWorkload(Workload):
         return None if found is None else found.tables.get(name)
 
     def _create_table(self, ledger: str, table: str, stamps: Stamps) -> CreateTable:
-        write_once = table == _POSTINGS and self._rng.random() < 0.6
+        write_once = table == POSTINGS and self._rng.random() < 0.6
         plain = astuple(super()._create_table(ledger, table, stamps))
         return replace(
             CreateDeclaredTable(*plain), declaration=self._rng.choice(_DECLARATIONS), write_once=write_once
@@ -159,24 +160,22 @@ class DeclaredWorkload(Workload):
         """A declaration that the present documents fit. Sometimes it switches write-once on, or off."""
         payloads = table.live().values()
         possible = [each for each in _DECLARATIONS if all(fits(each, one, is_new=False) for one in payloads)]
-        is_switched = self._rng.random() < (0.3 if name == _POSTINGS else 0.02)
+        is_switched = self._rng.random() < (0.3 if name == POSTINGS else 0.02)
         wanted = self._rng.choice(possible), (table.write_once_seq is not None) != is_switched
         basis = table.declaration, self._model.ledgers[ledger].size - 1
         table_id = f"{name}@{table.created_seq}"
-        return lambda stamps: [DeclareTable(ledger, name, *_origin(stamps), b"", table_id, *wanted, *basis)]
+        return lambda stamps: [DeclareTable(ledger, name, *origin(stamps), b"", table_id, *wanted, *basis)]
 
     def _restoration(self, ledger: str, name: str, table: Table) -> Make:
-        """Drops a table unless it is dropped, and restores it with its unique indexes."""
+        """Drops a table unless it is dropped, and restores it with its unique and provable indexes."""
         is_active, table_id = table.active, f"{name}@{table.created_seq}"
         indexes = table.indexes if is_active else table.indexes_at_drop
-        unique = [(each, (index.field,)) for each, index in indexes.items() if index.unique]
+        kept = [(each, index) for each, index in indexes.items() if index.unique or index.provable]
 
         def make(stamps: Stamps) -> Sequence[Command]:
-            restored = tuple(
-                [CreateIndex(ledger, name, each, fields, True, *_origin(stamps)) for each, fields in unique]
-            )
-            undrop = UndropWithIndexes(ledger, name, table_id, *_origin(stamps), indexes=restored)
-            return [DropTable(ledger, name, *_origin(stamps)), undrop] if is_active else [undrop]
+            restored = tuple([creation_of(ledger, name, each, index, stamps) for each, index in kept])
+            undrop = UndropWithIndexes(ledger, name, table_id, *origin(stamps), indexes=restored)
+            return [DropTable(ledger, name, *origin(stamps)), undrop] if is_active else [undrop]
 
         return make
 
@@ -228,6 +227,11 @@ class DeclaredWorkload(Workload):
         return Condition(place[1], None, None, None, "unchanged", index="by_amount", low=low, high=high)
 
 
-def _origin(stamps: Stamps) -> tuple[bytes, int, str, bytes]:
+def creation_of(ledger: str, table: str, name: str, index: Index, stamps: Stamps) -> CreateIndex:
+    members = ledger, table, name, (index.field,), index.unique, *origin(stamps)
+    return CreateProvableIndex(*members, sum=index.sum) if index.provable else CreateIndex(*members)
+
+
+def origin(stamps: Stamps) -> tuple[bytes, int, str, bytes]:
     at = stamps.now_us()
     return stamps.transaction_id(at), at, _BY, stamps.salt()

@@ -8,19 +8,17 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from decimal import Context
-from fractions import Fraction
 from typing import TypeAlias
 
 from msgspec.structs import replace
 
 from chaos.simulation import approvals
 from chaos.simulation.declared import fits, indexed, key_type
+from chaos.simulation.provable import encoded, lacks_amount, roots_of, types_of
 from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
 from chaos.simulation.updates import updated
 from stele.format.expiring_key import expires_at
-from stele.format.index_keys import encode
 from storage import limits
 from storage.commands import (
     BuildIndex,
@@ -31,6 +29,7 @@ from storage.commands import (
     CreateDeclaredTable,
     CreateIndex,
     CreateLedger,
+    CreateProvableIndex,
     CreateTable,
     DeclareTable,
     DropIndex,
@@ -76,11 +75,16 @@ class Model:
         """Whether the log requires a version of the protocol with stricter checks."""
         self.expires_by_own_age = False
         self._at = 0
+        self._to_seal: dict[bytes, Ledger] = {}
+        """Ledgers in which the current entry has erased from a table with a root."""
 
     def apply(self, index: int, group: Group) -> list[Answer]:
         """Runs the entry at `index`; entries come in their order."""
         self.index, self._at = index, group.at
-        return [self._command(command) for command in group.commands]
+        answers = [self._command(command) for command in group.commands]
+        while self._to_seal:
+            self._seal(self._to_seal.popitem()[1])
+        return answers
 
     def shown(self, place: Place, index: int) -> Shown | None:
         """What a read of a document shows right after the entry at `index`."""
@@ -140,16 +144,13 @@ class Model:
             case SignApproval():
                 return self._sign(ledger, command)
             case BuildIndex():
-                # Tables are small, so that an index is ready once it is created.
-                found = ledger.tables.get(command.table)
-                numbers = () if found is None else [each.created_seq for each in found.indexes.values()]
-                return Answer("unchanged" if command.created_seq in numbers else "index-unknown")
+                return _continue_build(ledger, command)
             case Transact():
                 return self._transact(ledger, command)
             case Erase():
                 return self._erase(ledger, command)
             case Seal():
-                return self._seal(ledger, command)
+                return self._seal(ledger) if command.id == ledger.id else Answer("ledger-unknown")
             case CloseTime():
                 ledger.closed_at = max(ledger.closed_at, command.at)
                 return Answer("unchanged")
@@ -182,9 +183,11 @@ class Model:
         ledger.forgotten_size = max(ledger.forgotten_size, end)
         return Answer("unchanged")
 
-    def _seal(self, ledger: Ledger, command: Seal) -> Answer:
-        if command.id != ledger.id:
-            return Answer("ledger-unknown")
+    def _seal(self, ledger: Ledger) -> Answer:
+        before, ledger.roots = ledger.roots, roots_of(ledger)
+        if changed := [each for each in before | ledger.roots if before.get(each) != ledger.roots.get(each)]:
+            ledger.root_blocks[ledger.size] = {each: ledger.roots.get(each) for each in changed}
+            self._next_block(ledger, ())
         if ledger.sealed_size == ledger.size:
             return Answer("nothing-to-seal")
         sealed = self._next_block(ledger, ())
@@ -250,6 +253,9 @@ class Model:
             command.checked_seq is not None and command.checked_seq < table.last_seq
         ):
             return Answer("condition-failed")
+        provable = [each for each in table.indexes.values() if each.provable]
+        if any(types_of(before, each) != types_of(command.declaration, each) for each in provable):
+            return Answer("rule-refused")
         if was_write_once and not command.write_once:
             return Answer("write-once")
         table.declaration = command.declaration
@@ -257,7 +263,7 @@ class Model:
             table.write_once_seq = ledger.size
         for index in table.indexes.values():
             if not index.failed and key_type(before, index.field) != key_type(table.declaration, index.field):
-                index.ready_seq, index.failed = ledger.size, _is_violated(table, index, table.live())
+                _build(table, index, "", ledger.size)
         return self._catalogue_block(ledger, command.table)
 
     def _drop_table(self, ledger: Ledger, command: DropTable) -> Answer:
@@ -299,7 +305,14 @@ class Model:
         if command.index in table.indexes:
             return Answer("index-exists")
         index = Index(ledger.size, command.fields[0], command.unique, ready_seq=ledger.size)
-        index.failed = _is_violated(table, index, table.live())
+        if isinstance(command, CreateProvableIndex):
+            index.provable, index.sum = True, command.sum
+            if types_of(table.declaration, index) is None:
+                return Answer("rule-refused")
+            if not ledger.has_roots_table:
+                ledger.has_roots_table = True
+                index.created_seq = self._next_block(ledger, ()).seq + 1
+        _build(table, index, "", ledger.size)
         table.indexes[command.index] = index
         return self._catalogue_block(ledger, command.table)
 
@@ -394,7 +407,7 @@ class Model:
         command = replace(command, operations=operations)
         refused = _declared_refusal(ledger, operations) or _delete_refusal(ledger, operations)
         refused = refused or self._approval_refusal(ledger, command, request)
-        refused = refused or _unique_refusal(ledger, command.operations)
+        refused = refused or _entries_refusal(ledger, command.operations)
         answer = Answer(refused) if refused else self._commit(ledger, command)
         if key is not None and not refused:
             ledger.answers[key] = (command.request_digest, answer)
@@ -415,12 +428,12 @@ class Model:
             known = ledger.tables[name].documents.get(key)
             version = -1 if known is None else known.version
             ledger.tables[name].changes.append(Change(ledger.size, key, (version, version + count)))
-        for operation in command.operations:
+        for place, operation in enumerate(command.operations):
             table = ledger.tables[operation.table]
             before = table.documents.get(operation.key)
             version = 0 if before is None else before.version + 1
             payload = operation.payload if operation.op == "put" else None
-            document = Document(version, ledger.size, payload)
+            document = Document(version, ledger.size, payload, operation.salt, place)
             if before is not None:
                 document.erased, document.erased_at = before.erased, before.erased_at
                 document.seqs, document.ats, document.payloads = before.seqs, before.ats, before.payloads
@@ -486,7 +499,29 @@ class Model:
         if document.payload is not None and document.version in fresh:
             document.erased_seq = ledger.size
         table.last_seq = ledger.size
+        if any(each.created_seq in ledger.roots for each in table.indexes.values()):
+            self._to_seal[ledger.id] = ledger
         return self._next_block(ledger, fresh)
+
+
+def _continue_build(ledger: Ledger, command: BuildIndex) -> Answer:
+    table = ledger.tables.get(command.table, Table(0))
+    for index in table.indexes.values():
+        if index.created_seq == command.created_seq:
+            if index.built_to is not None:
+                _build(table, index, index.built_to, ledger.size - 1)
+            return Answer("unchanged")
+    return Answer("index-unknown")
+
+
+def _build(table: Table, index: Index, after: str, seq: int) -> None:
+    """One step of a build. A unique index must need only one."""
+    left, live = sorted(key for key in table.documents if key > after), table.live()
+    seen = left[: limits.INDEX_BUILD_DOCUMENTS]
+    is_unfit = any(lacks_amount(index, live[key]) for key in seen if key in live)
+    index.failed = is_unfit or _is_violated(table, index, live)
+    index.built_to = None if index.failed or seen == left else seen[-1]
+    index.ready_seq = seq
 
 
 def _move(ledger: Ledger, command: MoveLedger) -> Answer:
@@ -607,29 +642,37 @@ def _delete_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
 
 def _is_violated(table: Table, index: Index, documents: dict[str, bytes]) -> bool:
     """Whether the index is unique, and two of these documents have the same value in it."""
+    if not index.unique:
+        return False
     values = [indexed(table.declaration, index.field, payload) for payload in documents.values()]
     known = [each for each in values if each is not None]
-    return index.unique and len(set(known)) < len(known)
+    return len(set(known)) < len(known)
 
 
-def _unique_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
-    """Checks unique indexes against the state after the whole transaction."""
-    for name in {operation.table for operation in operations}:
-        table = ledger.tables[name]
-        left = table.live()
-        for operation in operations:
-            if operation.table == name and operation.op == "put":
-                left[operation.key] = operation.payload
-            elif operation.table == name:
-                left.pop(operation.key, None)
-        if any(not each.failed and _is_violated(table, each, left) for each in table.indexes.values()):
+def _entries_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
+    """Checks indexes against what the whole transaction leaves: its own documents first, then all."""
+    for name in dict.fromkeys(operation.table for operation in operations):
+        table, puts = ledger.tables[name], dict[str, bytes]()
+        strict = [each for each in table.indexes.values() if not each.failed and (each.unique or each.sum)]
+        if not strict:
+            continue
+        last = {each.key: each for each in operations if each.table == name}
+        for put in (each for each in last.values() if each.op == "put"):
+            puts[put.key] = put.payload
+            for index in strict:
+                if lacks_amount(index, put.payload):
+                    return "constraint-violation"
+                if _is_violated(table, index, puts):
+                    return "unique-violation"
+        left = {key: each for key, each in table.live().items() if key not in last} | puts
+        if any(_is_violated(table, each, left) for each in strict):
             return "unique-violation"
     return ""
 
 
 def _index_refusal(table: Table, condition: Condition, name: str, read_at: int) -> str:
     index = table.indexes.get(name)
-    if index is None or index.failed:
+    if index is None or index.state != "ready":
         return "condition-failed"
     if table.last_seq <= read_at:
         return ""
@@ -652,10 +695,7 @@ def _is_in_range(table: Table, index: Index, condition: Condition, change: Chang
         payload = None if version < 0 or erased_seq is not None else document.payloads[version]
         if payload is None:
             continue
-        value = indexed(table.declaration, index.field, payload)
-        if isinstance(value, Fraction):
-            value = Context(prec=38).divide(value.numerator, value.denominator)
-        values = encode([value])
+        values = encoded(indexed(table.declaration, index.field, payload))
         if condition.low <= values and (not condition.high or values < condition.high):
             return True
     return False

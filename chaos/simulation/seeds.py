@@ -32,7 +32,16 @@ class Summary:
         return 60 * self.seeds / self.elapsed_s if self.elapsed_s else 0.0
 
     def line(self) -> str:
-        shown = ("committed", "acknowledged", "reads", "leaders", "crashes", "memberships", "installed")
+        shown = (
+            "committed",
+            "acknowledged",
+            "reads",
+            "leaders",
+            "crashes",
+            "memberships",
+            "installed",
+            "roots",
+        )
         happened = ", ".join(f"{self.counts[name]:,} {name}" for name in shown)
         return f"{self.seeds:,} seeds, {self.seeds_per_minute:,.0f} a minute: {happened}"
 

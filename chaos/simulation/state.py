@@ -33,6 +33,9 @@ class Document:
     version: int
     seq: int
     payload: bytes | None
+    salt: bytes
+    place: int
+    """The position of the newest revision in its block."""
     erased: set[int] = field(default_factory=set)
     seqs: list[int] = field(default_factory=list)
     """The block of each version."""
@@ -56,7 +59,7 @@ class Document:
 
 @dataclass(slots=True)
 class Index:
-    """An index of one field. If it found duplicates while it was built, writes do not maintain it."""
+    """An index of one field. If its build failed, writes do not maintain it."""
 
     created_seq: int
     field: str
@@ -64,6 +67,31 @@ class Index:
     ready_seq: int
     """The block that built it last."""
     failed: bool = False
+    provable: bool = False
+    sum: str | None = None
+    built_to: str | None = None
+    """During a build, the last key that it has seen."""
+
+    @property
+    def state(self) -> str:
+        return "failed" if self.failed else "ready" if self.built_to is None else "building"
+
+
+class Entry(NamedTuple):
+    """A document in a provable index. `seq` and `place` locate the leaf of its revision."""
+
+    key: bytes
+    amount: int
+    salt: bytes
+    seq: int
+    place: int
+
+
+class Root(NamedTuple):
+    """What the root document of a provable index covers."""
+
+    erased: int
+    entries: list[Entry]
 
 
 class Change(NamedTuple):
@@ -117,6 +145,11 @@ class Ledger:
     forgotten_until: int = 0
     """As in `storage.rows.LedgerRow`."""
     requests: dict[bytes, Request] = field(default_factory=dict)
+    has_roots_table: bool = False
+    roots: dict[int, Root] = field(default_factory=dict)
+    """As of the newest seal, by the block that created the index."""
+    root_blocks: dict[int, dict[int, Root | None]] = field(default_factory=dict)
+    """The root documents that each block has written or deleted."""
 
     def next_at(self, now: int) -> int:
         """The time of the next block. No two have the same, and none has one that a reader was told about."""

@@ -21,6 +21,7 @@ from chaos.simulation.nemesis import Nemesis
 from chaos.simulation.network import Network
 from chaos.simulation.node import SimulatedNode
 from chaos.simulation.promises import Promises
+from chaos.simulation.provable_workload import BUILD_DOCUMENTS, ProvableWorkload
 from chaos.simulation.scheduler import Scheduler, Sink
 from chaos.simulation.violation import Violation
 from chaos.simulation.workload import Workload
@@ -36,7 +37,8 @@ _RESTART_S_MIN = 0.005
 _GREETING_S_MAX = 0.05
 _LOST_S_MAX = 0.1
 _DECLARED_ONE_IN = 6
-"""Seeds with declared and write-once tables. These refuse more, so other rules are reached less often."""
+"""Seeds with declared and write-once tables. These refuse more, so other rules are reached less often. Every
+second one of them has provable indexes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,9 @@ class World:
         self.weather = weather or Weather.drawn(rng)
         self._is_declared = seed % _DECLARED_ONE_IN == 1
         self.limits = small_limits(rng) | small_storage_limits(seed)
+        self._is_provable = self._is_declared and seed // _DECLARED_ONE_IN % 2 == 1
+        if self._is_provable:
+            self.limits["INDEX_BUILD_DOCUMENTS"] = BUILD_DOCUMENTS
         self.upgraded_s = upgraded_s(seed, self.weather.seconds)
         settings = f"{self.weather} {self.limits} upgraded_s={self.upgraded_s}"
         self.scheduler.note("world", f"seed={seed} nodes={nodes} {settings}")
@@ -124,7 +129,8 @@ class World:
         """
         self.start()
         rng = self.scheduler.rng
-        workload = DeclaredWorkload(rng, self.promises.model) if self._is_declared else Workload(rng)
+        declared = ProvableWorkload if self._is_provable else DeclaredWorkload
+        workload = declared(rng, self.promises.model) if self._is_declared else Workload(rng)
         weather = self.weather
         clients = [
             Client(f"client{number}", self, workload, weather, reads_only=number >= weather.writers)
@@ -152,6 +158,7 @@ class World:
             ),
             memberships=self.promises.memberships,
             upgraded=promises.model.is_strict,
+            roots=sum(len(each.root_blocks) for each in promises.model.ledgers.values()),
             histories=1,
         )
 

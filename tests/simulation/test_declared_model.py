@@ -16,6 +16,7 @@ from chaos.simulation.contents import check_contents
 from chaos.simulation.declared_workload import DeclaredWorkload
 from chaos.simulation.model import Model
 from chaos.simulation.promises import answer_of
+from chaos.simulation.provable_workload import BUILD_DOCUMENTS, ProvableWorkload
 from chaos.simulation.reviewers import review
 from chaos.simulation.workload import RULED
 from node.api.v1.journal import block_body
@@ -58,10 +59,10 @@ def verify(store, name):
     assert chain.erasures.awaited == 0
 
 
-def play(seed, folder):
+def play(seed, folder, kind=DeclaredWorkload, seal_period=25):
     """Plays one history, and counts the outcomes by kind of command."""
     rng, driver, model, counts = random.Random(seed), Driver(folder / "first"), Model(), Counter()
-    workload, stamps = DeclaredWorkload(rng, model), Stamps(lambda: driver.tick() * 1_000, rng.randbytes)
+    workload, stamps = kind(rng, model), Stamps(lambda: driver.tick() * 1_000, rng.randbytes)
     commands = [RequireVersion(LATEST_VERSION)]
     try:
         for index in range(1, ENTRIES):
@@ -80,11 +81,17 @@ def play(seed, folder):
                 check_contents(model, driver.store.machine, blocks_max=2)
             commands = [each for _ in range(rng.choice((1, 1, 3))) for each in workload.request()(stamps)]
             commands += review(driver.store.machine, stamps, RULED, rng)
-            if index % 25 == 0:
+            if index % seal_period == 0:
                 commands.append(driver.seal(workload.place()[0]))
         check_contents(model, driver.store.machine)
         for name in model.ledgers:
             verify(driver.store, name)
+        for ledger in model.ledgers.values():
+            for root in (each for roots in ledger.root_blocks.values() for each in roots.values()):
+                counts[
+                    "root", "deleted" if root is None else "split" if len(root.entries) > 32 else "bucket"
+                ] += 1
+                counts["root", "erased"] += bool(root and root.erased)
     finally:
         gc.collect()
         driver.store.close()
@@ -109,5 +116,20 @@ def test_the_store_agrees_with_the_model(seeds, tmp_path):
         "DeclareTable": ("committed", "condition-failed", "write-once"),
         "UndropWithIndexes": ("committed",),
         "Erase": ("committed",),
+    }
+    assert [(name, kind) for name, kinds in reached.items() for kind in kinds if not counts[name, kind]] == []
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(2), pytest.param(range(2, 50), marks=[pytest.mark.slow, pytest.mark.timeout(900)])]
+)
+def test_provable_indexes_agree_with_the_model(seeds, tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", BUILD_DOCUMENTS)
+    counts = sum((play(seed, tmp_path / str(seed), ProvableWorkload, 7) for seed in seeds), Counter())
+    reached = {
+        "CreateProvableIndex": ("committed", "rule-refused"),
+        "BuildIndex": ("unchanged",),
+        "DeclareTable": ("rule-refused",),
+        "root": ("bucket", "split", "erased", "deleted"),
     }
     assert [(name, kind) for name, kinds in reached.items() for kind in kinds if not counts[name, kind]] == []
