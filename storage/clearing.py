@@ -157,7 +157,12 @@ class Clearing:
             progress = keys.index_progress_of_table(*place)
             if next(self._engine.scan(progress, keys.end_of(progress)), None) is None:
                 continue  # There is no index, and none that was dropped is left in the files.
-            for prefix in (keys.index_entries_of_table(*place), keys.index_changes_of_table(*place)):
+            for rows_of in (
+                keys.index_entries_of_table,
+                keys.index_trees_of_table,
+                keys.index_changes_of_table,
+            ):
+                prefix = rows_of(*place)
                 ranges.append((prefix, keys.end_of(prefix)))
         return ranges
 

@@ -179,10 +179,16 @@ class CreateIndex(msgspec.Struct, array_like=True, frozen=True, tag="create-inde
     table_id: str = ""
 
 
-class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-with-indexes"):
-    """Restore a table, and then its unique indexes, before any write."""
+class CreateProvableIndex(CreateIndex, array_like=True, frozen=True, tag="create-provable-index"):
+    """Also keep a Merkle tree of the index, with the sums of the field `sum` (storage/index/provable.py)."""
 
-    indexes: tuple[CreateIndex, ...] = ()
+    sum: str | None = None
+
+
+class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-with-indexes"):
+    """Restore a table, and then its unique and provable indexes, before any write."""
+
+    indexes: tuple[CreateIndex | CreateProvableIndex, ...] = ()
 
 
 class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):
@@ -572,6 +578,7 @@ Command = (
     | UndropTable
     | UndropWithIndexes
     | CreateIndex
+    | CreateProvableIndex
     | DropIndex
     | SetRetention
     | PlaceHold

@@ -23,6 +23,7 @@
     W ledger | size | level | page           the state map's tree, from a clean stop to the next start
     Z ledger | size                          seals, by the journal's size right after each
     P ledger | table | index | values | key  entries of secondary indexes, as of now (storage/index)
+    p ledger | table | index | part          trees of provable indexes (storage/index/provable.py)
     H ledger | table | seq                   recent changes of a table's indexes, by block
     O ledger | table | index                 build progress of indexes, and dropped ones to be cleared
     A ledger | transaction id                requests that wait for approvals
@@ -51,7 +52,7 @@ LEDGERS = b"L"
 DROPPED_LEDGERS = b"G"
 DELETIONS = b"Y"
 INDEX_PROGRESS = b"O"
-PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOA"
+PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOAp"
 BEHIND_ALL = b"\xff"
 EVERYTHING = (b"", BEHIND_ALL)
 
@@ -66,7 +67,7 @@ _tile = struct.Struct(">cIBQ").pack
 _state_page = struct.Struct(">cIQBI")
 _revision_place = struct.Struct(">QI")
 INDEX_PREFIX_SIZE_BYTES = struct.calcsize(">cIQQ")
-"""Size of the prefix `index_entries`, with which all keys of kinds P, H and O begin."""
+"""Size of the prefix `index_entries`, with which all keys of kinds P, p, H and O begin."""
 _KEY_ID_SIZE_BYTES = 4
 _REQUEST_HASH_SIZE_BYTES = 16
 _SIZE_AT = 5
@@ -241,6 +242,15 @@ def index_entries(number: int, table: int, index: int) -> bytes:
 def index_entries_of_table(number: int, table: int) -> bytes:
     """Prefix of the entries of all indexes that a table has or had."""
     return _ledger_u64(b"P", number, table)
+
+
+def index_tree(number: int, table: int, index: int) -> bytes:
+    """Prefix of the tree of a provable index."""
+    return _ledger_u64_u64(b"p", number, table, index)
+
+
+def index_trees_of_table(number: int, table: int) -> bytes:
+    return _ledger_u64(b"p", number, table)
 
 
 def index_changes_of_table(number: int, table: int) -> bytes:

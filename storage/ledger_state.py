@@ -12,6 +12,7 @@ from stele.format.block import leaf_end, parse_header
 from stele.format.erasure import parse_erasure
 from stele.format.errors import FormatError
 from stele.format.state_map import key_hash_prefix
+from stele.format.system_tables import ROOTS_TABLE
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import keys, limits, rows
 from storage.approval_requests import Pending
@@ -210,6 +211,32 @@ class LedgerState:
     def unsealed_keys(self) -> int:
         """About how many keys were revised since the newest seal; some may count twice."""
         return self.map.staged_rows + len(self.unsealed)
+
+    @property
+    def needs_seal(self) -> bool:
+        """Whether there are blocks since the newest seal, or a provable index waits for its first root."""
+        if self.sealed is None or self.sealed.size < self.size:
+            return True
+        is_waiting = any(each.tree and not each.tree.is_published for each in self.ready_provable())
+        return is_waiting and self.phase == "live" and self.row.move is None
+
+    @property
+    def roots_name(self) -> str:
+        """The name that the table with the roots of provable indexes has, or would get."""
+        name, number = ROOTS_TABLE, 1
+        while name in self.tables and not self.tables[name].entry.system:
+            number += 1
+            name = f"{ROOTS_TABLE}_{number}"
+        return name
+
+    @property
+    def roots_table(self) -> TableState | None:
+        return self.tables.get(self.roots_name)
+
+    def ready_provable(self) -> list[Index]:
+        """The provable indexes that are ready."""
+        kept = (each for table in self.indexed.values() for each in table.kept_indexes)
+        return [each for each in kept if each.provable and each.progress.state == "ready"]
 
     @property
     def has_all_tables(self) -> bool:

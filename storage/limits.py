@@ -1,6 +1,7 @@
 """Every bound of the storage package, with its unit in its name."""
 
 from stele.format.deprecation import moved
+from stele.rules import index_layout
 from stele.rules.changes import RETENTION_DAYS_MAX
 
 PAYLOAD_SIZE_BYTES_MAX = 1 << 20
@@ -94,7 +95,7 @@ SCAN_SIZE_BYTES_MAX = 8 << 20
 
 INDEXES_PER_TABLE_MAX = 16
 INDEX_FIELDS_MAX = 8
-INDEX_FIELD_LENGTH_MAX = 256
+INDEX_FIELD_LENGTH_MAX = index_layout.INDEX_FIELD_LENGTH_MAX
 """Characters of the path to a field."""
 
 INDEX_VALUES_SIZE_BYTES_MAX = 1_024
@@ -103,6 +104,15 @@ INDEX_VALUES_SIZE_BYTES_MAX = 1_024
 INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
 """Documents, or their content, that one command adds to an index that is being built: a few milliseconds."""
+
+INDEXES_CACHED = index_layout.INDEXES_CACHED
+"""Definitions of indexes whose parsed fields are cached."""
+
+INDEX_STAGED_CHANGES_MAX = 32_768
+"""Changes of a provable index since the newest seal, beyond which apply makes a seal itself."""
+
+INDEX_TOTAL_CHANGES_MAX = 4_096
+"""Changes of a table since a view's block that a total reverts. Beyond that, queries read the documents."""
 
 INDEX_CHANGES_KEPT = 32_768
 """Changes of documents, at least, for which a table's indexes can show the past. At most twice as many are

@@ -278,6 +278,11 @@ class StoredBlock(msgspec.Struct, array_like=True, frozen=True, dict=True):
             ]
         )
 
+    def leaf(self, index: int) -> bytes:
+        """One of `leaves`, without building the others."""
+        commitment = self.commitments[index * HASH_SIZE_BYTES : (index + 1) * HASH_SIZE_BYTES]
+        return _LEAF_START + commitment.hex().encode() + self.leaf_ends[index]
+
     @cached_property
     def header(self) -> bytes:
         if not self.head.startswith(_PACKED):

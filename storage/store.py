@@ -26,6 +26,7 @@ from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
 from storage.errors import BlockUnknown, FormatUnknown, LedgerReplaced, LedgerUnknown, NotSealed, TableUnknown
 from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
+from storage.index.sealed import SealedIndex, sealed_index
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, first_outcome
@@ -235,6 +236,10 @@ class Store:
         elif not 0 <= seq < state.size:
             raise BlockUnknown(seq, state.size)
         return View(self.engine, state, seq)
+
+    def sealed_index(self, ledger: str, table: str, index: str) -> SealedIndex | None:
+        """As `storage.index.sealed.sealed_index`. Raises LedgerUnknown."""
+        return sealed_index(self.engine, self._state(ledger), table, index)
 
     def usage(self, ledger: str) -> LedgerUsage:
         """Raises LedgerUnknown."""

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple, TypeVar
 
+from stele.format.index_keys import Range
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from storage import keys, limits, rows
@@ -28,6 +29,7 @@ from storage.index.reading import (
     reaches,
 )
 from storage.index.survey import Survey
+from storage.index.totals import total_as_of
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
@@ -430,6 +432,22 @@ class View:
     ) -> tuple[list[Content], bytes | None]:
         """Like `index_range`, but only keys and payloads."""
         return self._index_page(table, index, wanted, limit, size_bytes_max, _content)
+
+    def index_total(self, table: str, index: str, low: bytes, high: bytes) -> tuple[int, int] | None:
+        """Count, and sum in units, of a range of a provable index. Raises as `get`.
+
+        None if the documents must be read instead: the view is too old, or the index is gone.
+        """
+        now, kept = self._indexed(table), self.held_indexes.get((table, index))
+        known = None if now is None else now.indexes.get(index)
+        if now is None or known is None or (kept is not None and kept.source is not known):
+            return None
+
+        def payload_at(key: str, seq: int) -> bytes:
+            found = self._newest(now, key, seq)
+            return b"" if found is None else found.payload
+
+        return total_as_of(self._disk, now, known, Range(low, high), self.seq, payload_at)
 
     def _index_page(
         self,

@@ -15,6 +15,7 @@ from consensus.errors import ConsensusError
 from node.ledger.applied import AnnouncingMachine
 from node.ledger.committer import CommitError, Submitter
 from node.stamps import Stamps
+from storage.apply.index_roots import BY_CLUSTER
 from storage.commands import Seal
 from storage.errors import NotSealed
 from storage.ledger_state import LedgerState
@@ -31,7 +32,7 @@ _log = structlog.get_logger("node.sealing")
 SEAL_AHEAD_PAUSE_S = 0.001
 """The pause after an entry before hashing ahead of a seal, which lets answers go first."""
 
-SEALED_BY = "stele"
+SEALED_BY = BY_CLUSTER
 """The principal of seals, which no client requests."""
 
 
@@ -149,7 +150,7 @@ class Sealing:
         if wanted is not None and (wanted[0] != state.row.id or sealed_size >= wanted[1]):
             del self._wanted[name]
             wanted = None
-        if sealed_size == state.size or state.phase == "copying":
+        if not state.needs_seal or state.phase == "copying":
             return
         if wanted is not None or state.unsealed_keys >= SEAL_KEYS:
             self._propose(name)
@@ -170,9 +171,9 @@ class Sealing:
             return
         if self._stopped or name in self._under_way or not self._leads():
             return
-        sealed = state.sealed
-        if sealed is not None and sealed.size == state.size:
+        if not state.needs_seal:
             return
+        sealed = state.sealed
         timer = self._timers.pop(name, None)
         if timer is not None:
             timer.cancel()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from functools import partial
+from hashlib import sha256
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ from storage import limits
 from storage.apply.approved import changed_rules, misnamed, rules_replaced
 from storage.apply.erasure import find_table
 from storage.apply.index_building import build, give_up, redeclare
+from storage.apply.index_roots import BY_CLUSTER, derived_id
 from storage.apply.transact import append_block
 from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
@@ -29,6 +31,7 @@ from storage.commands import (
     BuildIndex,
     CreateDeclaredTable,
     CreateIndex,
+    CreateProvableIndex,
     CreateSystemTable,
     CreateTable,
     DeclareTable,
@@ -66,7 +69,7 @@ def change_catalogue(
     if isinstance(command, UndropWithIndexes) and not isinstance(outcome, Refused):
         for each in command.indexes:
             if not transition.has_committed(state, each.tx):
-                _change(state, transition, each, RESTORING)
+                _change(state, transition, each, RESTORING if each.unique else BEGUN)
     return outcome
 
 
@@ -95,7 +98,17 @@ def _change(
     if isinstance(command, SetApprovals) and command.signed is not None:
         signers = [SignerKey.parse(each.key) for each in command.signed.signatures]
         refused = refused or misnamed(transition, table, signers)
+    if not refused and isinstance(command, CreateProvableIndex) and state.roots_table is None:
+        # The index then gets the next block, so its entry must be made again.
+        return _create_roots(state, transition, command) or _change(state, transition, command, begun)
     return refused or _write(state, transition, command, entry, begun)
+
+
+def _create_roots(state: LedgerState, transition: Transition, cause: CreateProvableIndex) -> Refused | None:
+    tx, salt = derived_id(state, cause.tx), sha256(cause.salt).digest()
+    command = CreateSystemTable(state.name, state.roots_name, tx, cause.at, BY_CLUSTER, salt)
+    outcome = _change(state, transition, command)
+    return outcome if isinstance(outcome, Refused) else None
 
 
 def _next_entry(
@@ -124,6 +137,9 @@ def _next_entry(
             return _UNCHANGED if declared == entry else _outdated(table, command) or declared
         case CreateIndex():
             index = IndexDefinition(command.index, state.size, command.fields, command.unique)
+            if isinstance(command, CreateProvableIndex):
+                roots = state.roots_table
+                index = replace(index, roots=state.roots_name if roots is None else roots.id, sum=command.sum)
             return replace(entry, indexes=(*indexes, index))
         case DropIndex():
             return _without_index(entry, command)

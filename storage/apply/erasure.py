@@ -147,6 +147,10 @@ def chosen_revisions(
     if table is None:
         return Refused("table-unknown", f"there is no table {command.table!r}")
     table_id, number = table
+    if (roots := state.roots_table) is not None and roots.id == table_id:
+        return Refused(
+            "rule-refused", f"the system table {roots.name!r} has only hashes, and cannot be erased"
+        )
     alone = transition.erasure_rows_left == limits.ERASURE_WALK_ROWS_MAX
     transition.erasure_rows_left -= limits.ERASURE_ROWS_EACH
     stem = keys.revisions_of_table(state.number, number) + command.key.encode() + b"\0"

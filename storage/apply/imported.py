@@ -24,7 +24,13 @@ from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.block_times import keep_longer
 from storage.apply.erasure import chosen_revisions, erase_rows, find_table, named_revisions
-from storage.apply.imported_indexes import finish_indexes, imported_changes, index_ahead, take_entry
+from storage.apply.imported_indexes import (
+    adopt_roots,
+    finish_indexes,
+    imported_changes,
+    index_ahead,
+    take_entry,
+)
 from storage.apply.index_writes import write_changes
 from storage.apply.retained import protection_of
 from storage.apply.revision_checks import INVALID, BlockInvalid, check_revision, checked_leaf, described
@@ -101,6 +107,8 @@ def import_blocks(
                     f"the leader finishes the import of ledger {state.name!r}, but {detail}"
                 )
             return Refused("import-refused", detail)
+        if refused := adopt_roots(state, transition):
+            return refused
         # Entries of earlier versions have no nonce.
         copy_id = state.next_copy_id(command.copy_nonce, index) if command.copy_nonce else state.row.copy_id
         transition.change_row(state, importing=False, awaits=0, copy_id=copy_id)
@@ -280,7 +288,7 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     changes = imported_changes(state, transition, operations)
     write_revisions(state, transition, tx, header.at_us, header.seq, operations, signed, erased)
     extend_journal(state, transition, block.header, stored, header.at_us)
-    write_changes(transition, changes, header.seq)
+    write_changes(state, transition, changes, header.seq)
 
 
 def _checked(

@@ -6,9 +6,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from stele.rules.provable import root_key
 from stele.rules.table import TableEntry
 from storage.apply.catalogue import begin_indexes, end_indexes
 from storage.apply.index_building import redeclare
+from storage.apply.index_roots import root_document, root_keys
 from storage.apply.index_writes import TableChange, changes_of
 from storage.apply.transition import Transition
 from storage.commands import Operation
@@ -53,6 +55,35 @@ def imported_changes(
         for index in state.tables[name].kept_indexes:
             transition.indexes.forget(index, BEGUN)
     return []
+
+
+def adopt_roots(state: LedgerState, transition: Transition) -> Refused | None:
+    """Refuse to finish an import until this replica has computed the roots that it would cosign."""
+    roots = state.roots_table
+    if roots is None or not (stated := root_keys(transition, roots)):
+        return None
+    if not state.row.indexes_ahead:
+        index_ahead(state, transition)
+    indexes = {}
+    for table in state.tables.values():
+        for each in table.indexes.values():
+            if each.provable and root_key(each.definition) in stated:
+                indexes[root_key(each.definition)] = each
+                if each.progress.state == "failed" and each.progress.ready_seq < state.size - 1:
+                    transition.indexes.set_progress(each, BEGUN)  # The cause may be gone by now.
+                    begin_indexes(state, transition, table)
+    if any(each.progress.state == "building" for each in indexes.values()):
+        detail = "provable indexes are being rebuilt: repeat this when `stele index list` shows them as ready"
+        return Refused("overloaded", detail)
+    if state.needs_seal:
+        return None  # Replicas cosign only the next seal, which gets their own roots.
+    trees = {key: transition.indexes.tree(each) for key, each in indexes.items() if each.is_kept}
+    for key in stated:
+        if key not in trees or trees[key].document().encode() != root_document(transition, roots, key):
+            return Refused("import-refused", f"root {key!r} in {roots.name!r} does not match the documents")
+    for tree in trees.values():
+        tree.publish(transition.batch)
+    return None
 
 
 def finish_indexes(state: LedgerState, transition: Transition) -> None:

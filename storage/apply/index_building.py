@@ -7,18 +7,30 @@ apply.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
+from functools import partial
+
 import msgspec
 
 from stele.rules.declaration import Declaration
+from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document, is_rekeyed
-from storage import keys, limits, rows
+from storage import limits, rows
 from storage.apply.transition import Transition
-from storage.errors import InvariantBroken
 from storage.index.definition import BEGUN, REKEYING, Index, IndexValueTooLarge, Progress
+from storage.index.provable import Leaves
 from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState
 
 _PUT = rows.OP_NUMBERS["put"]
+
+
+@dataclass(slots=True)
+class _Part:
+    """What one command adds to the tree of a provable index."""
+
+    entries: dict[bytes, tuple[int, bytes]] = field(default_factory=dict)
+    erased: int = 0
 
 
 def build(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
@@ -27,11 +39,17 @@ def build(state: LedgerState, transition: Transition, table: TableState, index: 
         # It sees all documents before the index is ready. Readers of a former build keep theirs.
         index.survey = Survey(len(index.definition.fields))
         index.survey.after = None
-    progress = _add(state, transition, table, index)
+    progress = _add(state, transition, table, index, part := _Part())
     if progress.state == "failed":
+        if index.provable:
+            progress = msgspec.structs.replace(progress, ready_seq=state.size - 1)
         give_up(state, transition, table, index, progress)
-    else:
-        transition.indexes.set_progress(index, progress)
+        return
+    transition.indexes.set_progress(index, progress)
+    if index.provable:
+        transition.indexes.change_tree(index, state.size - 1, part.entries, part.erased)
+        if progress.state == "ready":
+            transition.changed(state)  # It needs a seal now.
 
 
 def redeclare(
@@ -63,7 +81,10 @@ def give_up(
         transition.indexes.forget_log(table)
 
 
-def _add(state: LedgerState, transition: Transition, table: TableState, index: Index) -> Progress:
+def _add(
+    state: LedgerState, transition: Transition, table: TableState, index: Index, part: _Part
+) -> Progress:
+    leaves = Leaves(table.id, partial(transition.block, state))
     progress, size_bytes = index.progress, 0
     done, after = progress.documents_done, progress.after
     start = table.current_prefix + (after.encode() + b"\0" if after else b"")
@@ -73,16 +94,18 @@ def _add(state: LedgerState, transition: Transition, table: TableState, index: I
         after = key[len(table.current_prefix) :].decode()
         current = rows.decode_current(row)
         if current.op != _PUT:
+            part.erased += current.op == rows.CURRENT_ERASED
             continue
-        place = after.encode() + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
-        revision = transition.revision(table.revisions_prefix + place)
-        if revision is None:
-            raise InvariantBroken(f"the newest revision of {after!r} in table {table.id!r} is missing")
+        revision = transition.newest(table, after, current)
         size_bytes += len(revision)
-        values = index.values_of(Document(revision[rows.REVISION_HEAD_SIZE_BYTES :]))
+        values = index.values_of(document := Document(revision[rows.REVISION_HEAD_SIZE_BYTES :]))
         try:
+            if index.provable:
+                place, amount = index.provable.entry(after, document)
+                tag = leaves.tag(after, current.seq, rows.decode_revision(revision), index.number)
+                part.entries[place] = amount, tag
             encoded = index.encoded(values)
-        except IndexValueTooLarge as error:
+        except (IndexValueTooLarge, RuleBroken) as error:
             return msgspec.structs.replace(progress, state="failed", detail=f"document {after!r}: {error}")
         if index.definition.unique and None not in values:
             holder = transition.indexes.holder(index, encoded)

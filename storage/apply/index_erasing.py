@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from stele.rules.provable import tree_key
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.apply.transition import Transition
@@ -36,6 +37,13 @@ def erase_from_indexes(
             transition.indexes.change(indexes, [DocumentChange(key, before, nothing)])
             unknown = DocumentChange(key, (None,) * len(indexes), nothing)
             transition.indexes.log(table, indexes, [unknown], seq)
+            for index, values in zip(indexes, before, strict=True):
+                if index.provable:
+                    removed = {tree_key(values, key): None} if values else {}
+                    transition.indexes.change_tree(index, seq, removed, int(index.has_passed(key)))
+    # Until the next seal, the nodes or the staged changes of a tree may have an erased revision.
+    if any(each.tree and each.tree.is_published for each in table.kept_indexes):
+        transition.indexes.seals_due.add(table.ledger.number)
     written = sorted([row_key for row_key in transition.revision_rows if row_key.startswith(stem)])
     for row_key, _ in chosen:
         block, _ = keys.place_of(row_key[len(stem) :])

@@ -7,17 +7,21 @@ values.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from functools import partial
+from typing import Any, NamedTuple
 
+from stele.format.index_keys import encode
+from stele.rules.errors import ConstraintViolated, RuleBroken
 from stele.rules.index_layout import Document
-from storage import keys, rows
+from stele.rules.provable import tree_key
+from storage import rows
 from storage.apply.transition import Transition
 from storage.commands import Operation
-from storage.errors import InvariantBroken
 from storage.index.change_log import DocumentChange, Entry
 from storage.index.definition import Index, IndexValueTooLarge
+from storage.index.provable import Leaves
 from storage.ledger_state import LedgerState, TableState
-from storage.outcomes import Refused
+from storage.outcomes import Refused, Violated
 
 _PUT = rows.OP_NUMBERS["put"]
 
@@ -28,6 +32,10 @@ class TableChange(NamedTuple):
     table: TableState
     indexes: tuple[Index, ...]
     documents: list[DocumentChange]
+    amounts: dict[tuple[int, str], int]
+    """By the number of a provable index and a document's key."""
+    were_erased: set[str]
+    """The documents whose newest revision was erased before the transaction."""
 
 
 def changes_of(
@@ -47,11 +55,37 @@ def changes_of(
     return found
 
 
-def write_changes(transition: Transition, changes: Sequence[TableChange], seq: int) -> None:
+def write_changes(
+    state: LedgerState, transition: Transition, changes: Sequence[TableChange], seq: int
+) -> None:
     """Applies the changes that block `seq` makes in indexes, and logs them."""
-    for table, indexes, documents in changes:
-        transition.indexes.change(indexes, documents)
-        transition.indexes.log(table, indexes, documents, seq)
+    for change in changes:
+        transition.indexes.change(change.indexes, change.documents)
+        transition.indexes.log(change.table, change.indexes, change.documents, seq)
+        for place, index in enumerate(change.indexes):
+            if index.provable:
+                _change_tree(state, transition, change, place, seq)
+
+
+def _change_tree(
+    state: LedgerState, transition: Transition, change: TableChange, place: int, seq: int
+) -> None:
+    table, index = change.table, change.indexes[place]
+    leaves, erased = Leaves(table.id, partial(transition.block, state)), 0
+    entries: dict[bytes, tuple[int, bytes] | None] = {}
+    for each in change.documents:
+        key = each.key
+        current = rows.decode_current(transition.current_rows[table.current_prefix + key.encode()])
+        if before := each.before[place]:
+            entries[tree_key(before, key)] = None
+        if after := each.after[place]:
+            tag = leaves.tag(
+                key, seq, rows.decode_revision(transition.newest(table, key, current)), index.number
+            )
+            entries[tree_key(after, key)] = change.amounts[index.number, key], tag
+        if index.has_passed(key):  # An import writes revisions that are erased already.
+            erased += (current.op == rows.CURRENT_ERASED) - (key in change.were_erased)
+    transition.indexes.change_tree(index, seq, entries, erased)
 
 
 def _changes_of_table(
@@ -61,23 +95,27 @@ def _changes_of_table(
     nothing = (b"",) * len(indexes)
     documents: list[DocumentChange] = []
     holders: dict[bytes, str] = {}
+    change = TableChange(table, indexes, documents, {}, set())
     for key, operation in written.items():
         after: tuple[Entry, ...] = nothing
         if operation.op == "put":
             document, entries = Document(operation.payload), list[bytes]()
             for index in indexes:
-                values = index.values_of(document)
-                try:
-                    encoded = index.encoded(values)
-                except IndexValueTooLarge as error:
-                    return _too_large(table, key, error)
+                if isinstance(found := _new_entry(table, index, key, document), Refused):
+                    return found
+                values, encoded, amount = found
+                if index.provable:
+                    change.amounts[index.number, key] = amount
                 entries.append(encoded)
                 if index.definition.unique and None not in values:
                     other = holders.setdefault(index.prefix + encoded, key)
                     if other != key:
                         return _violation(table, index, key)
             after = tuple(entries)
-        documents.append(DocumentChange(key, _entries_now(transition, table, indexes, key) or nothing, after))
+        current = transition.current(table, table.current_prefix + key.encode())
+        if current is not None and current.op == rows.CURRENT_ERASED:
+            change.were_erased.add(key)
+        documents.append(DocumentChange(key, _entries_now(transition, table, key, current) or nothing, after))
     for place, index in enumerate(indexes):
         if not index.definition.unique:
             continue
@@ -88,7 +126,7 @@ def _changes_of_table(
                 # Another document that the transaction writes has other values now, or was found above.
                 if holder and holder not in written:
                     return _violation(table, index, each.key)
-    return TableChange(table, indexes, documents)
+    return change
 
 
 def forbidden_lines(
@@ -105,7 +143,8 @@ def forbidden_lines(
         place, key = (operation.table, operation.key), operation.key
         if place not in held:
             indexes = table.kept_indexes
-            entries = _entries_now(transition, table, indexes, key) or ()
+            current = transition.current(table, table.current_prefix + key.encode())
+            entries = _entries_now(transition, table, key, current) or ()
             held[place] = [index.prefix + entry for index, entry in zip(indexes, entries, strict=False)]
         refused = _line_refusal(transition, table, operation, holders)
         if isinstance(refused, Refused):
@@ -128,11 +167,9 @@ def _line_refusal(
         return wanted
     document = Document(operation.payload)
     for index in table.kept_indexes:
-        values = index.values_of(document)
-        try:
-            encoded = index.encoded(values)
-        except IndexValueTooLarge as error:
-            return _too_large(table, operation.key, error)
+        if isinstance(found := _new_entry(table, index, operation.key, document), Refused):
+            return found
+        values, encoded, _ = found
         if index.definition.unique and None not in values:
             holder = holders.get(index.prefix + encoded)
             if holder is None:
@@ -143,8 +180,20 @@ def _line_refusal(
     return wanted
 
 
-def _too_large(table: TableState, key: str, error: IndexValueTooLarge) -> Refused:
-    return Refused("index-value-too-large", f"document {key!r} in {table.name!r}: {error}")
+def _new_entry(
+    table: TableState, index: Index, key: str, document: Document
+) -> tuple[list[Any], bytes, int] | Refused:
+    """The values, their encoding and the amount of a document that obeys its table's declaration."""
+    values = index.values_of(document)
+    try:
+        if index.provable is None:
+            return values, index.encoded(values), 0
+        index.provable.checked_key(encoded := encode(values), key)
+        return values, encoded, index.provable.units(document)
+    except ConstraintViolated as error:
+        return Violated(error.code, str(error.within(table.name, key)), field=error.field, rule=error.rule)
+    except (IndexValueTooLarge, RuleBroken) as error:
+        return Refused("index-value-too-large", f"document {key!r} in {table.name!r}: {error}")
 
 
 def _violation(table: TableState, index: Index, key: str) -> Refused:
@@ -158,18 +207,12 @@ def _violation(table: TableState, index: Index, key: str) -> Refused:
 
 
 def _entries_now(
-    transition: Transition, table: TableState, indexes: Sequence[Index], key: str
+    transition: Transition, table: TableState, key: str, current: rows.Current | None
 ) -> tuple[bytes, ...] | None:
     """The entries of a document's newest revision in each index; None if it does not exist."""
-    encoded = key.encode()
-    current = transition.current(table, table.current_prefix + encoded)
     if current is None or current.op != _PUT:
         return None
-    place = encoded + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
-    row = transition.revision(table.revisions_prefix + place)
-    if row is None:
-        raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
-    return entries_of(indexes, row)
+    return entries_of(table.kept_indexes, transition.newest(table, key, current))
 
 
 def entries_of(indexes: Sequence[Index], revision: bytes) -> tuple[bytes, ...]:

@@ -29,7 +29,7 @@ from storage.apply.requested import (
     is_outdated,
 )
 from storage.apply.retained import deletion_protected, ledger_kept, protection_of, tables_kept
-from storage.apply.seal import forget_unsealed, seal, work_ahead
+from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
 from storage.apply.transition import Dispute, Transition
@@ -129,6 +129,7 @@ class LedgerMachine:
             outcomes = [entry.apply(self.ledgers.get(each.ledger), each) for each in group.commands]
         else:
             outcomes = [self._apply_command(transition, command, index) for command in group.commands]
+        seal_due(transition)
         transition.finish()
         transition.put(keys.APPLIED_INDEX, rows.U64.pack(index))
         self.disk.write(transition.batch)

@@ -14,6 +14,7 @@ from storage.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index import change_log
 from storage.index.definition import decode_progress
+from storage.index.provable import StoredTree
 from storage.journal.tree import JournalTree
 from storage.ledger_state import (
     CATALOGUE_TABLE,
@@ -160,6 +161,8 @@ def _load_indexes(disk: Disk, table: TableState) -> None:
         progress = disk.get(keys.index_progress(index.ledger, index.table, index.number))
         if progress is not None:
             index.progress = decode_progress(progress)
+        if index.provable:
+            index.tree = StoredTree.load(disk, index.tree_prefix)
     prefix = keys.index_changes_of_table(table.ledger.number, table.number)
     newest = disk.last(prefix, keys.end_of(prefix))
     if newest is not None:

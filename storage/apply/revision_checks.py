@@ -15,6 +15,7 @@ from stele.format.block import Header, leaf_bytes
 from stele.format.errors import FormatError
 from stele.format.names import check_document_key, check_table_name
 from stele.format.signed_write import Signature, SignerKey, encode_signed, signers_of, write_statement
+from stele.format.system_tables import is_roots_name
 from stele.rules import writes
 from stele.rules.changes import check_change, differences, table_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken
@@ -117,6 +118,10 @@ def _check_entry(state: LedgerState, header: Header, leaf: Leaf, entry: TableEnt
     check_change(state.row.id.hex(), before, after, header.seq, header.at_us, legacy.waived_in_imports)
     if refused := table_refusal(state, entry, header.seq, legacy):
         raise RuleBroken("rule-refused", refused.detail)
+    roots_id = None if state.roots_table is None else state.roots_table.id
+    is_other_roots = entry.system and is_roots_name(entry.name) and entry.name != state.roots_name
+    if is_other_roots or any(each.roots not in (None, roots_id) for each in entry.indexes):
+        raise RuleBroken("malformed", f"the roots of provable indexes belong in table {state.roots_name!r}")
     if header.revision_count != 1:
         raise RuleBroken("malformed", "it must be the only revision of its block")
     if entry.state == "dropped" and entry.created_seq == leaf.prev_seq:

@@ -9,6 +9,7 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.format.state_map import key_hash_prefix
 from storage import keys, limits, rows
+from storage.apply.index_roots import BY_CLUSTER, derived_id, write_roots
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Dispute, Transition
 from storage.commands import Seal
@@ -21,7 +22,7 @@ _sha256 = hashlib.sha256
 
 
 def seal(state: LedgerState, transition: Transition, command: Seal) -> Outcome:
-    """Appends a seal when there are blocks since the newest one.
+    """Appends a seal if the ledger needs one.
 
     If the proposer's last seal differs from this replica's, one of them has a wrong journal or state. Apply
     cannot know which: it continues with its own, and reports the difference in `Transition.disputes`.
@@ -29,19 +30,30 @@ def seal(state: LedgerState, transition: Transition, command: Seal) -> Outcome:
     if command.id != state.row.id:
         return Refused("ledger-unknown", f"the ledger {command.ledger!r} with that id was dropped")
     _compare_previous(transition, state, command)
-    sealed = state.sealed
-    if sealed is not None and sealed.size == state.size:
+    if not state.needs_seal:
         return Refused("nothing-to-seal", f"block {state.size - 1} of {command.ledger!r} is a seal")
+    return _append_seal(state, transition, command.tx, command.by)
+
+
+def seal_due(transition: Transition) -> None:
+    """Appends the seals that cannot wait for the leader. Call after the last command of an entry."""
+    for state in transition.seals_due():
+        if state.needs_seal:
+            _append_seal(state, transition, derived_id(state, b"seal"), BY_CLUSTER)
+
+
+def _append_seal(state: LedgerState, transition: Transition, tx: bytes, by: str) -> Committed:
+    write_roots(state, transition, tx)
     update_map(state, transition)
     seq = state.size
     at = state.next_at(transition.at)
-    information = information_bytes(command.by)
+    information = information_bytes(by)
     header = seal_header_bytes(
         ledger=state.row.id,
         seq=seq,
         prev=state.head,
         at_us=at,
-        tx=command.tx,
+        tx=tx,
         information_hash=_sha256(information).digest(),
         state_root=state.map.root,
         corrections=state.corrections,
@@ -49,7 +61,7 @@ def seal(state: LedgerState, transition: Transition, command: Seal) -> Outcome:
     extend_journal(state, transition, header, rows.StoredBlock(header, information), at)
     state.sealed = rows.Sealed(state.size, state.tree.root(state.size), state.map.root)
     transition.put(keys.seal(state.number, state.size), rows.encode(state.sealed))
-    outcome = Committed(seq, at, command.tx, ())
+    outcome = Committed(seq, at, tx, ())
     transition.record_commit(state, outcome)
     return outcome
 
@@ -73,6 +85,9 @@ def work_ahead(state: LedgerState, keys_min: int) -> None:
     """
     if len(state.unsealed) < keys_min or state.map.staged_rows >= limits.SEAL_STAGED_ROWS_MAX:
         return
+    for index in state.ready_provable():
+        if index.tree is not None:
+            index.tree.work_ahead()
     sealed_size = 0 if state.sealed is None else state.sealed.size
     if state.unsealed_from <= sealed_size:
         state.map.stage(_packed(state.unsealed))

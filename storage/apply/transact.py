@@ -170,7 +170,7 @@ def commit(
         signatures,
     )
     if changes:
-        write_changes(transition, changes, outcome.seq)
+        write_changes(state, transition, changes, outcome.seq)
     if missing or forbidden:
         return msgspec.structs.replace(outcome, missing=missing, forbidden=forbidden)
     return outcome
@@ -259,6 +259,8 @@ def _system_refusal(state: LedgerState, transition: Transition, operation: Opera
     table = state.tables.get(operation.table)
     if table is None or not table.entry.system:
         return Refused("table-unknown", f"there is no system table {operation.table!r}")
+    if table is state.roots_table:
+        return _write_refusal(state, table.name)
     if transition.current_row(table, table.current_prefix + operation.key.encode()) is not None:
         return Refused("write-once", f"document {operation.key!r} of {table.name!r} was written before")
     return None

@@ -172,6 +172,13 @@ class Transition:
     def written(self) -> None:
         """Call once, after the batch is written."""
         self._stored_current.written(self.rewritten)
+        if self._indexes is not None:
+            self._indexes.written()
+
+    def seals_due(self) -> list[LedgerState]:
+        """The ledgers whose provable indexes cannot wait for the leader's next seal."""
+        due = () if self._indexes is None else sorted(self._indexes.seals_due)
+        return [self._ledgers[number] for number in due if number in self._ledgers]
 
     def current(self, table: TableState, key: bytes) -> rows.Current | None:
         """The current revision whose row has this key, deleted ones included."""
@@ -236,6 +243,13 @@ class Transition:
         """The row of one revision."""
         row = self.revision_rows.get(key)
         return self.disk.get(key) if row is None else row
+
+    def newest(self, table: TableState, key: str, current: rows.Current) -> bytes:
+        """The row of a document's current revision."""
+        place = key.encode() + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
+        if (row := self.revision(table.revisions_prefix + place)) is None:
+            raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
+        return row
 
     def set_revision(self, key: bytes, row: bytes) -> None:
         self.revision_rows[key] = row

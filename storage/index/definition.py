@@ -7,13 +7,16 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from stele.format.deprecation import moved
 from stele.format.errors import InvalidName
 from stele.format.index_keys import KeyTooLarge, encode
 from stele.format.names import check_index_name
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, IndexInvalid, Layout, layout_of, parse_field
+from stele.rules.provable import Provable, provable_of
 from stele.rules.table import IndexDefinition
 from storage import keys, limits
+from storage.index.provable import StoredTree
 from storage.index.survey import Survey
 
 State = Literal["building", "ready", "failed", "dropped"]
@@ -27,7 +30,7 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
     """Build progress of an index: how many documents are in it, up to the key `after`.
 
     A view of block `ready_seq` or a later one can use it. `detail` says why building failed, or is that of
-    RESTORING or REKEYING.
+    RESTORING or REKEYING. If a provable index has failed, `ready_seq` is the newest block of that time.
     """
 
     state: State = "building"
@@ -60,16 +63,28 @@ class Index:
     """With which the keys of its entries begin."""
     layout: Layout = field(init=False)
     survey: Survey = field(init=False)
+    provable: Provable | None = field(init=False, default=None)
+    tree: StoredTree | None = field(init=False, default=None)
+    """Of a provable index, once it is loaded or written to."""
 
     def __post_init__(self) -> None:
         self.number = self.definition.created_seq
         self.prefix = keys.index_entries(self.ledger, self.table, self.number)
-        self.declare(None)
+        self.layout = layout_of(self.definition.fields, None)
         self.survey = Survey(len(self.definition.fields))
 
     def declare(self, declaration: Declaration | None) -> None:
         """Take the table's declaration. The caller rebuilds the index if `is_rekeyed`."""
         self.layout = layout_of(self.definition.fields, declaration)
+        self.provable = provable_of(self.definition, declaration) if self.definition.provable else None
+
+    @property
+    def tree_prefix(self) -> bytes:
+        return keys.index_tree(self.ledger, self.table, self.number)
+
+    def has_passed(self, key: str) -> bool:
+        """Whether the build has seen the document with this key."""
+        return self.progress.state == "ready" or key <= self.progress.after
 
     @property
     def is_kept(self) -> bool:
@@ -116,3 +131,6 @@ def check(name: str, fields: tuple[str, ...]) -> None:
         raise IndexInvalid("fields", f"an index has 1 to {limits.INDEX_FIELDS_MAX} fields, not {len(fields)}")
     if len(set(map(parse_field, fields))) < len(fields):
         raise IndexInvalid("fields", "an index cannot have the same field twice")
+
+
+moved(__name__, "stele.rules.index_layout")

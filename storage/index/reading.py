@@ -40,6 +40,8 @@ class IndexInfo(NamedTuple):
     documents_done: int
     documents_total: int
     detail: str
+    provable: bool = False
+    sum: str | None = None
 
 
 class IndexRange(NamedTuple):
@@ -76,6 +78,8 @@ def described(table: TableState, index: Index, seq: int) -> IndexInfo:
         done,
         max(done, table.documents),
         progress.detail,
+        index.definition.provable,
+        index.definition.sum,
     )
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from stele.format.index_tree import Changes
 from storage import keys, limits
 from storage.disk import Batch, Cursor, Disk
 from storage.index import change_log
 from storage.index.change_log import BlockChanges, DocumentChange
 from storage.index.definition import Index, Progress, encode_progress
+from storage.index.provable import StoredTree
 from storage.ledger_state import TableState
 
 _SIZE_OF_VALUES_SIZE_BYTES = 2
@@ -95,6 +97,28 @@ class IndexStep:
         """Prefixes of the indexes whose stored entries this step has deleted."""
         self._logs: dict[tuple[int, int], _Log] = {}
         self._changes_left = limits.INDEX_CONDITION_CHANGES_MAX
+        self._trees: set[StoredTree] = set()
+        self.seals_due: set[int] = set()
+        """The numbers of the ledgers that this step must seal at its end."""
+
+    def tree(self, index: Index) -> StoredTree:
+        """The tree of a provable index, for changes in this step."""
+        if index.tree is None:
+            index.tree = StoredTree(self._disk, index.tree_prefix)
+        self._trees.add(index.tree)
+        return index.tree
+
+    def change_tree(self, index: Index, seq: int, changes: Changes, erased: int) -> None:
+        """As `StoredTree.change`."""
+        tree = self.tree(index)
+        tree.change(self._batch, seq, changes, erased)
+        if tree.staged_changes > limits.INDEX_STAGED_CHANGES_MAX:
+            self.seals_due.add(index.ledger)
+
+    def written(self) -> None:
+        """Call once, after the batch is written."""
+        for tree in self._trees:
+            tree.written()
 
     def holder(self, index: Index, values: bytes) -> str:
         """The document that has these values in a unique index, empty when none has."""
@@ -168,6 +192,9 @@ class IndexStep:
         self._emptied.add(index.prefix)
         self._holders = {at: key for at, key in self._holders.items() if not at.startswith(index.prefix)}
         self._batch.delete_range(index.prefix, keys.end_of(index.prefix))
+        if index.provable:
+            self._batch.delete_range(index.tree_prefix, keys.end_of(index.tree_prefix))
+            index.tree = None
         self.set_progress(index, progress)
 
     def forget_log(self, table: TableState) -> None:

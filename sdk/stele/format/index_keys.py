@@ -45,6 +45,9 @@ class Range(NamedTuple):
     low: bytes
     high: bytes
 
+    def has(self, key: bytes) -> bool:
+        return self.low <= key and (not self.high or key < self.high)
+
 
 class Instant(int):
     """A time in nanoseconds, from the day before 0001-01-01 in UTC."""
@@ -128,6 +131,20 @@ def _decimal(number: Decimal) -> bytes:
     digits = f"{number:e}".partition("e")[0].lstrip("-").replace(".", "").rstrip("0")
     size = bytes([exponent + _EXPONENT_MAX]) + digits.encode() + _END
     return _NEGATIVE + size.translate(_INVERTED) if number.is_signed() else _POSITIVE + size
+
+
+def scalars_size_bytes(key: bytes, count: int) -> int:
+    """The size of the first values in a key, which are neither arrays nor objects."""
+    at = 0
+    for _ in range(count):
+        code = key[at : at + 1]
+        if code == _TEXT:
+            at = key.index(_END, at) + 1
+        elif code in (_POSITIVE, _NEGATIVE):
+            at = key.index(_END if code == _POSITIVE else _END.translate(_INVERTED), at + 2) + 1
+        else:
+            at += 1 + {_NUMBER: _BITS.size, _TIME: _INSTANT_SIZE_BYTES}.get(code, 0)
+    return at
 
 
 def end_of(start: bytes) -> bytes:

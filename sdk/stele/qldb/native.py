@@ -15,7 +15,7 @@ from amazon.ion.simple_types import IonPyDict
 from stele.format.block import Header, commitment, parse_header
 from stele.format.errors import FormatError
 from stele.format.merkle import leaf_hash, root_of_leaves
-from stele.format.system_tables import SYSTEM_TABLES
+from stele.format.system_tables import SYSTEM_TABLES, is_roots_name
 from stele.qldb.ids import is_id
 from stele.qldb.ion import IonValue
 from stele.rules.table import TableEntry
@@ -115,7 +115,7 @@ def _checked(revision: NativeRevision) -> TableEntry | None:
         raise Mismatch(f"{what} lacks its content")
     if not revision.table_id and leaf.table == CATALOGUE:
         return msgspec.json.decode(revision.json, type=TableEntry)
-    if not revision.table_id and leaf.table_name in SYSTEM_TABLES:
+    if not revision.table_id and (leaf.table_name in SYSTEM_TABLES or is_roots_name(leaf.table_name)):
         return None
     if leaf.table == CATALOGUE or not is_id(revision.table_id):
         raise Malformed(f"{what} has a wrong tableId")

@@ -1,0 +1,173 @@
+"""The stored tree of a provable index.
+
+Proofs need the tree as of the newest seal. So once its root is in the journal, changes are staged in a row
+for each block, and reach the nodes with the next seal. Before, during a build or an import, they reach the
+nodes at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from hashlib import sha256
+
+import msgspec
+
+from stele.format.block import leaf_bytes
+from stele.format.index_tree import Changes, IndexTree, TreeDamaged, tag_of
+from stele.format.merkle import leaf_hash
+from stele.rules.provable import RootDocument
+from storage import keys, rows
+from storage.disk import Batch, Rows
+from storage.errors import InvariantBroken
+
+HEAD, NODES, STAGED = b"h", b"n", b"s"
+"""The kinds of rows after `keys.index_tree`. A node's path follows, or the block of staged changes."""
+
+
+class Head(msgspec.Struct, array_like=True, frozen=True):
+    """`RootDocument.erased` for the stored nodes, and whether the newest seal has their root."""
+
+    erased: int = 0
+    is_published: bool = False
+
+
+class Staged(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What one block changes. Amounts are text, because they can exceed 64 bits."""
+
+    erased: int
+    entries: dict[bytes, tuple[str, bytes] | None]
+
+    @property
+    def changes(self) -> Changes:
+        return {key: each and (int(each[0]), each[1]) for key, each in self.entries.items()}
+
+
+decode_head = msgspec.msgpack.Decoder(Head).decode
+decode_staged = msgspec.msgpack.Decoder(Staged).decode
+
+
+class StoredTree:
+    """The tree of an index as of the newest block. Methods raise InvariantBroken for a damaged node."""
+
+    def __init__(self, disk: Rows, prefix: bytes) -> None:
+        """An empty tree. `prefix` is from `keys.index_tree`."""
+        self._disk = disk
+        self._prefix = prefix
+        self._tree = IndexTree(self._read)
+        self._unhashed: dict[bytes, tuple[int, bytes] | None] = {}
+        self._unwritten: dict[str, bytes | None] = {"": None}
+        """Nodes in the batch of the present step."""
+        self._staged_rows: list[bytes] = []
+        self.staged_changes = 0
+        self.erased = 0
+        self.is_published = False
+
+    @classmethod
+    def load(cls, disk: Rows, prefix: bytes) -> StoredTree:
+        """Raises msgspec.MsgspecError."""
+        tree, row = cls(disk, prefix), disk.get(prefix + HEAD)
+        tree.written()
+        tree.erased, tree.is_published = msgspec.structs.astuple(Head() if row is None else decode_head(row))
+        for key, row in disk.scan(prefix + STAGED, keys.end_of(prefix + STAGED)):
+            staged = decode_staged(row)
+            tree._staged_rows.append(key)
+            tree._take(staged.changes, staged.erased)
+        return tree
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether the newest seal has the present root."""
+        return self.is_published and not self._staged_rows
+
+    def change(self, batch: Batch, seq: int, changes: Changes, erased: int) -> None:
+        """Take all changes of block `seq`, or a part of the build. `erased` is a difference."""
+        self._take(changes, erased)
+        if not self.is_published:
+            self._flush(batch)
+            return
+        entries = {key: each and (str(each[0]), each[1]) for key, each in changes.items()}
+        self._staged_rows.append(key := self._prefix + STAGED + seq.to_bytes(8))
+        batch.put(key, rows.encode(Staged(erased, entries)))
+
+    def publish(self, batch: Batch) -> None:
+        """Store the nodes, for a seal that has `document`."""
+        self.is_published = True
+        self._flush(batch)
+
+    def written(self) -> None:
+        """Call after a batch of this tree is written."""
+        self._unwritten = {}
+
+    def document(self) -> RootDocument:
+        with self._hashed() as tree:
+            return RootDocument(self.erased, tree.root.hex())
+
+    def total(self, low: bytes, high: bytes) -> tuple[int, int]:
+        """As `IndexTree.total`."""
+        with self._hashed() as tree:
+            return tree.total(low, high)
+
+    def work_ahead(self) -> None:
+        """Hash the staged changes now, which makes the next seal quicker."""
+        with self._hashed():
+            pass
+
+    def _take(self, changes: Changes, erased: int) -> None:
+        self._unhashed.update(changes)
+        self.staged_changes += len(changes) or 1
+        self.erased += erased
+
+    def _flush(self, batch: Batch) -> None:
+        with self._hashed() as tree:
+            changed = tree.take_changed()
+        for path, row in sorted(changed.items()):
+            if row is None:
+                batch.delete(node_key(self._prefix, path))
+            else:
+                batch.put(node_key(self._prefix, path), row)
+        for key in self._staged_rows:
+            batch.delete(key)
+        batch.put(self._prefix + HEAD, rows.encode(Head(self.erased, self.is_published)))
+        self._unwritten |= changed
+        self._staged_rows, self.staged_changes = [], 0
+
+    @contextmanager
+    def _hashed(self) -> Iterator[IndexTree]:
+        try:
+            self._tree.update(self._unhashed)
+            self._unhashed = {}
+            yield self._tree
+        except TreeDamaged as error:
+            ledger, _, number = keys.index_of(self._prefix)
+            raise InvariantBroken(f"ledger {ledger}, index of block {number}: {error}") from error
+
+    def _read(self, path: str) -> bytes | None:
+        if path in self._unwritten:
+            return self._unwritten[path]
+        return self._disk.get(node_key(self._prefix, path))
+
+
+def node_key(prefix: bytes, path: str) -> bytes:
+    return prefix + NODES + path.encode()
+
+
+class Leaves:
+    """Finds the leaves of a table's live revisions. Only signed ones need their blocks."""
+
+    def __init__(self, table_id: str, block: Callable[[int], rows.StoredBlock]) -> None:
+        self._table_id = table_id
+        self._block = block
+        self._last: tuple[int, rows.StoredBlock] | None = None
+
+    def leaf(self, key: str, seq: int, revision: rows.RevisionRow) -> bytes:
+        if not revision.is_signed:
+            commitment = sha256(revision.salt + revision.payload).hexdigest()
+            return leaf_bytes(self._table_id, key, revision.version, "put", revision.prev_seq, commitment)
+        if self._last is None or self._last[0] != seq:
+            self._last = seq, self._block(seq)
+        return self._last[1].leaf(revision.leaf_index)
+
+    def tag(self, key: str, seq: int, revision: rows.RevisionRow, created_seq: int) -> bytes:
+        """The tag of a revision in the index that block `created_seq` created."""
+        return tag_of(revision.salt, leaf_hash(self.leaf(key, seq, revision)), created_seq)
