@@ -23,6 +23,7 @@ from stele.client.times import is_future
 from stele.client.trust import name_of
 from stele.errors import InputError, UsageError
 from stele.format.errors import InvalidTime
+from stele.format.system_tables import is_roots_name
 from stele.format.times import parse_time
 from stele.journal.verifying import VerifiedExport
 from stele.load.sources import opened
@@ -128,8 +129,12 @@ def import_export(
                 bar.update(seq, completed=source.position_bytes())
             if not last_line:
                 raise InputError(f"{file} has no block from before that end")
-            # The last block once more: the cluster finishes the ledger only if it ends with this block.
-            size = ledger.import_blocks(last_line, finish=True)
+        if any(each.provable for found in _indexes_of(ledger).values() for each in found):
+            # The cluster finishes an import only after it has recomputed the roots.
+            ledger.import_blocks(b"", index=True)
+            wait_for_indexes(ledger, observer, only_unique=False)
+        # The last block once more: the cluster finishes the ledger only if it ends with this block.
+        size = ledger.import_blocks(last_line, finish=True)
         last = msgspec.json.decode(last_line)["header"]
         if ledger.verifies:
             _prove_result(ledger, last)
@@ -190,7 +195,8 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         # A seal with a later time would make signatures expire, and prolong retentions.
         is_ahead = is_future(header["at"]) and at_us > last_us + 1
         # Other information could pose as a block of QLDB, or use up an idempotency key.
-        is_plain_seal = header["kind"] == "seal" and block["info"].keys() == {"by"}
+        is_of_seal = header["kind"] == "seal" or _has_only_roots(ledger, block)
+        is_plain_seal = is_of_seal and block["info"].keys() == {"by"}
         if header["seq"] > last_seq and (not is_plain_seal or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
@@ -200,9 +206,21 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         last_us = at_us
 
 
+def _has_only_roots(ledger: BlockingLedger, block: dict[str, Any]) -> bool:
+    """Whether a block has the roots of provable indexes, which precede a seal."""
+    tables = {each["leaf"]["table"].partition("@")[0] for each in block["revisions"]}
+    if not tables or not all(map(is_roots_name, tables)):
+        return False
+    return tables.isdisjoint(each.name for each in ledger.tables())  # System tables are not listed.
+
+
+def _indexes_of(ledger: BlockingLedger) -> dict[str, list[IndexInfo]]:
+    return {each.name: ledger.indexes(each.name) for each in ledger.tables() if each.state == "active"}
+
+
 def wait_for_indexes(ledger: BlockingLedger, observer: Observer, *, only_unique: bool = True) -> None:
     """Tables take writes once their unique indexes are rebuilt. Raises Unavailable if that stalls."""
-    indexes = {each.name: ledger.indexes(each.name) for each in ledger.tables() if each.state == "active"}
+    indexes = _indexes_of(ledger)
     with observer.progress(f"Indexing {ledger.name}", "documents") as bar:
         done, progress_s = 0, time.monotonic()
         while waiting := [
