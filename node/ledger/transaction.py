@@ -6,8 +6,9 @@ set as conditions, which makes transactions serializable.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from operator import attrgetter
+from bisect import bisect_right
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import attrgetter, itemgetter
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
@@ -20,8 +21,11 @@ from stele.format.block import statements_information
 from stele.format.index_keys import end_of
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
+from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document as Members
 from stele.rules.index_layout import Layout, key_in
+from stele.rules.provable import Provable, provable_of
+from stele.rules.table import IndexDefinition
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
 from storage.index.definition import surveyed
@@ -240,6 +244,35 @@ class Transaction:
             self.remember_index(table, index, low, high, last, descending=descending)
         return IndexedPage(documents, end)
 
+    def index_totals(
+        self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]
+    ) -> Iterator[tuple[int, int] | None]:
+        """The addends of the count and sum of disjoint, ascending ranges, which enter the read set.
+
+        These are View.index_total of each range, and the difference that each write makes. After a None, the
+        documents must be read instead.
+        """
+        provable = self._provable(table, index) if table in self._writes else None
+        for low, high in ranges:
+            self._reads.add_range(table, low, high, index)
+            yield self._view.index_total(table, index, low, high)
+        if provable is None:
+            return
+        for key, payload in [*self._writes[table].items()]:
+            old = self._view.get(table, key)
+            if old is not None and old.op == "put" and old.erased_by is None:
+                yield _addend(provable, ranges, key, old.payload, -1)
+            if payload is not None:
+                yield _addend(provable, ranges, key, payload, 1)
+
+    def _provable(self, table: str, index: str) -> Provable | None:
+        """None if the index was dropped, and so has no totals either."""
+        for each in self._view.indexes(table):
+            if each.name == index and each.provable:
+                definition = IndexDefinition(index, each.created_seq, each.fields, each.unique, sum=each.sum)
+                return provable_of(definition, self._declarations[table])
+        return None
+
     def writes_to(self, table: str) -> bool:
         return table in self._writes
 
@@ -373,6 +406,19 @@ class Transaction:
         if found.write_once_seq is not None:
             self._write_once.add(table)
         return found.id
+
+
+def _addend(
+    provable: Provable, ranges: Sequence[tuple[bytes, bytes]], key: str, payload: bytes, sign: int
+) -> tuple[int, int] | None:
+    """What a document adds to the total of ranges; None for one that the commit will refuse."""
+    try:
+        entry, units = provable.entry(key, Members(payload))
+    except RuleBroken:
+        return None
+    place = bisect_right(ranges, entry, key=itemgetter(0)) - 1
+    is_within = place >= 0 and (not ranges[place][1] or entry < ranges[place][1])
+    return (sign, sign * units) if is_within else (0, 0)
 
 
 def _fitting(documents: Sequence[Document], limit: int, size_bytes_max: int) -> int:

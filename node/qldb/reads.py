@@ -10,7 +10,7 @@ import msgspec
 from node.qldb.strand import Strand, Strands
 from node.query import qldb_blocks
 from node.query.reading import Page, Wanted
-from node.service.statement_reads import StatementReads, former_tables_of, tables_of
+from node.service.statement_reads import StatementReads, former_tables_of, provable_members, tables_of
 from stele.qldb.document import to_json
 from stele.qldb.ids import id_text
 from stele.qldb.ion import IonValue
@@ -94,6 +94,7 @@ class DriverReads(StatementReads):
             "indexId": self.strands.id_of(self.view, index.created_seq),
             "expr": "".join(f"[{each}]" for each in index.fields),
             "status": _INDEX_STATES.get(index.state, "ONLINE"),
+            **provable_members(index),
         }
         return {**shown, "message": index.detail} if index.state == "failed" else shown
 

@@ -23,7 +23,7 @@ from node.service.sender import Sender
 from node.service.statements import Statements, changed_table, check_name, command_of
 from node.service.views import Views
 from node.service.writer import Definition as SchemaCommand
-from node.service.writer import Writer
+from node.service.writer import Writer, same_index
 from stele.format.names import check_table_name
 from stele.qldb.ids import id_text
 from stele.query.syntax.schema import (
@@ -83,6 +83,16 @@ def _check_restorable(view: View, open_: Open, table_id: str) -> None:
         raise QldbError("BadRequestException", detail)
     if is_active:
         raise QldbError("BadRequestException", f"Table with name: {name} is not dropped")
+
+
+def _is_made(view: View, open_: Open, change: CreateIndex) -> bool:
+    """Whether the index exists after the transaction's earlier statements."""
+    for _, each in reversed(open_.definitions):
+        if each in (change, replace(change, is_optional=False)):
+            return True
+        if each == DropIndex(change.table, change.name):
+            return False
+    return same_index(view, change.table, change) is not None
 
 
 def _check_new(open_: Open, change: SchemaChange) -> None:
@@ -219,6 +229,15 @@ class DriverStatements:
         _, exists = _newest_table(view, open_, change.table)
         found = view.table(change.table)
         was_active = found is not None and found.state == "active"
+        if (
+            exists
+            and isinstance(change, CreateIndex)
+            and change.is_optional
+            and _is_made(view, open_, change)
+        ):
+            return row_of(
+                {"tableId": open_.created.get(change.table) or self.strands.table_id(view, change.table)}
+            )
         _check_new(open_, change)
         if isinstance(change, CreateTable):
             check_name(check_table_name, change.table)
@@ -234,7 +253,8 @@ class DriverStatements:
         elif not (exists and was_active):
             raise QldbError("BadRequestException", f"No such table: {change.table}")
         elif isinstance(change, CreateIndex) and any(
-            each.fields == change.fields for each in view.indexes(change.table)
+            (each.fields, each.provable, each.sum) == (change.fields, change.provable, change.sum)
+            for each in view.indexes(change.table)
         ):
             raise QldbError(
                 "BadRequestException", f"{change.table} has an index on {change.fields[0]} already"

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import islice
 
 import msgspec
 from msgspec.json import encode
@@ -27,12 +28,15 @@ from stele.query.plan.past import USER_TABLES, History, Moment, Past
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
 from storage.errors import TableUnknown
-from storage.index.reading import IndexRange
+from storage.index.reading import IndexInfo, IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id
 from storage.view import Revision, RevisionPlace, TableInfo, View
 
 FORMER_INDEX_COST_AT_ONCE = 1_000
 """Work of one turn on an index for the past, in documents of a scan: a few milliseconds."""
+
+TOTALS_AT_ONCE = 16
+"""Ranges, or writes of a transaction, that one turn adds to a total."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -93,6 +97,8 @@ class StatementReads:
                 is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), statement, keys)
+            elif page.total is not None and page.total[0]:  # It covers documents whose keys are not known.
+                notes.examined(self.view.ledger, self._table(wanted.table), statement, None)
             return page
 
         return noted
@@ -175,6 +181,8 @@ class StatementReads:
     async def _by_index(self, wanted: Wanted, index: str) -> Page:
         if wanted.is_survey:
             return await self._survey(wanted, index)
+        if wanted.totalled:
+            return await self._total(wanted.table, index, wanted.totalled)
         if wanted.watched and self.transaction is not None:
             for low, high in wanted.watched:
                 self.transaction.remember_index(wanted.table, index, low, high, None, descending=False)
@@ -187,6 +195,25 @@ class StatementReads:
         if len(page.documents) == 1:
             self.transaction.remember_found(wanted.table, page.documents[0].key)
         return Page([(each.key, each.payload) for each in page.documents], place=page.after)
+
+    async def _total(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> Page:
+        """The count and sum of disjoint ranges in ascending order, unless the documents must be read."""
+        if self.transaction is None:
+            parts: Iterator[tuple[int, int] | None] = (
+                self.view.index_total(table, index, *each) for each in ranges
+            )
+        else:
+            parts = self.transaction.index_totals(table, index, ranges)
+        count = units = 0
+        while True:
+            async with self.views.reads.turn():
+                taken = [*islice(parts, TOTALS_AT_ONCE)]
+            for part in taken:
+                if part is None:
+                    return Page([])
+                count, units = count + part[0], units + part[1]
+            if len(taken) < TOTALS_AT_ONCE:
+                return Page([], total=(count, str(units)))
 
     async def _current(self, view: View, wanted: Wanted) -> tuple[list[Revision], str | None]:
         if wanted.key is not None:
@@ -403,6 +430,13 @@ def former_tables_of(view: View) -> Iterator[TableInfo]:
             return
 
 
+def provable_members(index: IndexInfo) -> dict[str, bool | str]:
+    """What information_schema adds for a provable index."""
+    if not index.provable:
+        return {}
+    return {"provable": True} if index.sum is None else {"provable": True, "sum": index.sum}
+
+
 def _described(view: View, table: TableInfo) -> bytes:
     """A table in the format of Amazon QLDB's information_schema."""
     is_active = table.state == "active"
@@ -411,6 +445,7 @@ def _described(view: View, table: TableInfo) -> bytes:
             "indexId": each.name,
             "expr": f"[{', '.join(each.fields)}]",
             "status": {"building": "BUILDING", "failed": "FAILED"}.get(each.state, "ONLINE"),
+            **provable_members(each),
         }
         for each in (view.indexes(table.name) if is_active else ())
     ]

@@ -91,7 +91,7 @@ def _with_contents(view: View, table: str, index: IndexInfo) -> Index:
     """An index, with its contents if they are known without reading anything."""
     survey = view.index_survey(table, index.name)
     contents = None if survey is None or survey.after is not None else survey.contents
-    return Index(index.name, index.fields, index.unique, contents)
+    return Index(index.name, index.fields, index.unique, contents, provable=index.provable, sum=index.sum)
 
 
 def tables_of(view: View, start: str = "", *, with_system: bool = False) -> Iterator[TableInfo]:

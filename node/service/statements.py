@@ -34,7 +34,9 @@ from node.service.writer import (
     committed,
     creation,
     explained,
+    index_creation,
     refusal,
+    same_index,
 )
 from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
@@ -133,8 +135,8 @@ class Statements:
         with reads.tables() as tables:
             read_page = reads.pages_for(ask.statement)
             named = NamedReads(tables, read_page) if names_reads else None
-            if names_reads:  # A count must read the documents, too.
-                tables = [replace(each, is_counted=False) for each in tables]
+            if names_reads:  # A count or sum must read the documents, too.
+                tables = [_without_totals(each) for each in tables]
             ask = replace(_in_one_page(ask), tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
                 found = await self.workers.whole(ask, read_page if named is None else named.page)
@@ -311,16 +313,15 @@ class Statements:
                 self.views.store.view(ledger).check_table(table_id)
             case CreateIndex(_, name, fields):
                 check_name(check_index, name, fields)
+                return await self._create_index(sender, read, change, origin)
         command = command_of(ledger, change, origin)
-        if isinstance(command, commands.CreateIndex):
-            await self._drop_failed(sender, command)
         outcome = await self.writer.define(command, sender.principal, sender.import_id())
         is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
         if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
             return Done(b"", self.views.store.view(ledger).seq)
-        block = committed(self.writer.accepted(command, outcome))
-        if isinstance(command, commands.CreateIndex) and command.unique:
-            await self._build(sender, command, block.seq)
+        return self._defined(sender, read, table, committed(self.writer.accepted(command, outcome)))
+
+    def _defined(self, sender: Sender, read: View, table: str, block: Committed) -> Done:
         view = self._shown(sender, read, block)
         info = None if view is None else view.table(table)
         return Done(b"" if info is None else _row("tableId", info.id), block.seq)
@@ -332,12 +333,35 @@ class Statements:
         info = self.views.store.view(ledger, seq).table(change.table)
         return Done(b"" if info is None else _row("tableId", info.id), seq)
 
-    async def _build(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
-        """Wait until a new unique index is ready.
+    async def _create_index(self, sender: Sender, read: View, change: CreateIndex, origin: Origin) -> Done:
+        ledger, store = read.ledger, self.views.store
+        command = index_creation(ledger, change.table, change, origin)
+        known = same_index(store.view(ledger), change.table, change)
+        if (
+            known is not None and known.state == "failed"
+        ):  # It stays if the leader was lost during an attempt.
+            await self._drop(sender, command, known.created_seq)
+        outcome = await self.writer.define(command, sender.principal, sender.import_id())
+        if change.is_optional and isinstance(outcome, Refused) and outcome.reason == "index-exists":
+            known = same_index(store.view(ledger), change.table, change)
+            if known is None:
+                detail = f"index {change.name!r} exists with another definition: drop it, or use another name"
+                raise Problem("index-exists", detail)
+            await self._build(sender, command, known.created_seq)
+            return Done(b"", store.view(ledger).seq)
+        block = committed(self.writer.accepted(command, outcome))
+        await self._build(sender, command, block.seq)
+        return self._defined(sender, read, change.table, block)
 
-        Raises Problem if documents have equal values, after it has dropped the index, and if building takes
-        long.
+    async def _build(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
+        """Wait until an index is ready, if it is unique or provable.
+
+        Raises Problem if documents do not fit, after it has dropped the index, and if building takes long.
         """
+        is_provable = isinstance(command, commands.CreateProvableIndex)
+        if not (command.unique or is_provable):
+            return
+        cause = "a document does not fit it" if is_provable else "documents have equal values"
         state, detail = "building", ""
         try:
             async with asyncio.timeout(limits.QUERY_TIMEOUT_S):
@@ -349,24 +373,19 @@ class Statements:
         except TimeoutError:
             raise Problem(
                 "index-building",
-                f"index {command.index!r} is still being built, which fails if documents have equal values: "
+                f"index {command.index!r} is still being built, which fails if {cause}: "
                 "`stele index list` shows its state",
             ) from None
         if state != "failed":
             return
         await self._drop(sender, command, created_seq)
+        # The stored reason names one document that does not fit, or two with equal values.
+        slug = (
+            "constraint-violation" if is_provable and detail.startswith("document ") else "unique-violation"
+        )
         if not sender.principal.may("read", command.ledger, command.table):
-            detail = "documents have equal values"
-        raise Problem("unique-violation", f"index {command.index!r} was not created: {detail}")
-
-    async def _drop_failed(self, sender: Sender, command: commands.CreateIndex) -> None:
-        """Drop the failed index of an earlier attempt, which stays if the leader was lost meanwhile."""
-        view = self.views.store.view(command.ledger)
-        table = view.table(command.table)
-        for each in view.indexes(command.table) if table is not None and table.state == "active" else ():
-            is_same = (each.name, each.fields, each.unique) == (command.index, command.fields, command.unique)
-            if is_same and each.state == "failed":
-                await self._drop(sender, command, each.created_seq)
+            detail = cause
+        raise Problem(slug, f"index {command.index!r} was not created: {detail}")
 
     async def _drop(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
         """Drop the index that block `created_seq` has defined."""
@@ -390,6 +409,11 @@ _DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped")
 """Refusals that IF [NOT] EXISTS ignores: another request was faster."""
 
 
+def _without_totals(table: Table) -> Table:
+    indexes = tuple([replace(each, provable=False, sum=None) for each in table.indexes])
+    return replace(table, indexes=indexes, is_counted=False)
+
+
 def _in_one_page(ask: Ask) -> Ask:
     return replace(ask, rows_max=limits.QUERY_ROWS_MAX, size_bytes_max=limits.PAGE_SIZE_BYTES_MAX)
 
@@ -407,8 +431,8 @@ def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
             return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
         case DropTable(table=table):
             return commands.DropTable(ledger, table, *origin)
-        case CreateIndex(table=table, fields=fields, unique=unique, name=name):
-            return commands.CreateIndex(ledger, table, name, fields, unique, *origin)
+        case CreateIndex(table=table):
+            return index_creation(ledger, table, change, origin)
         case DropIndex(table=table, index=index):
             return commands.DropIndex(ledger, table, index, *origin)
         case UndropTable(table_id):

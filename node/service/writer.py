@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
@@ -24,6 +24,7 @@ from storage.commands import (
     Command,
     CreateDeclaredTable,
     CreateIndex,
+    CreateProvableIndex,
     CreateSystemTable,
     CreateTable,
     DropIndex,
@@ -36,6 +37,7 @@ from storage.commands import (
     UndropWithIndexes,
 )
 from storage.errors import LedgerImporting, LedgerUnknown
+from storage.index.reading import IndexInfo
 from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Outcome, Refused, Violated
 from storage.store import Store
 from storage.view import View
@@ -72,6 +74,21 @@ _REFUSALS = {
     "transaction-id-used": "invalid-header",
 }
 """Refusals whose problem has a different name."""
+
+
+class IndexSettings(Protocol):
+    """What defines an index, in a request, a statement or the catalogue."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def fields(self) -> Sequence[str]: ...
+    @property
+    def unique(self) -> bool: ...
+    @property
+    def provable(self) -> bool: ...
+    @property
+    def sum(self) -> str | None: ...
 
 
 @dataclass
@@ -186,7 +203,7 @@ class Writer:
             if refused is not None:
                 return refused
             if isinstance(command, UndropTable):
-                command = self._with_unique_indexes(command)
+                command = self._with_indexes(command)
         return await self.committer.submit(command)
 
     async def make_system_table(self, ledger: str, table: str, ledger_id: bytes) -> None:
@@ -216,20 +233,15 @@ class Writer:
         found = None if self.store.ledger(ledger) is None else self.store.view(ledger).table(table)
         return found is not None and found.is_system
 
-    def _with_unique_indexes(self, command: UndropTable) -> UndropTable:
-        """A command that also restores the unique indexes which ended with the table, if it had any."""
+    def _with_indexes(self, command: UndropTable) -> UndropTable:
+        """A command that also restores the unique and provable indexes which ended with the table."""
         ledger, table, _, _, at_us, by, _, ledger_id = fields = astuple(command)
         indexes = [
-            CreateIndex(
-                ledger,
-                table,
-                each.name,
-                each.fields,
-                True,
-                *self.origin(self.stamps.transaction_id(at_us), at_us, by, ledger_id),
+            index_creation(
+                ledger, table, each, self.origin(self.stamps.transaction_id(at_us), at_us, by, ledger_id)
             )
             for each in self.store.indexes_at_drop(ledger, table)
-            if each.unique
+            if each.unique or each.provable
         ]
         return replace(UndropWithIndexes(*fields), indexes=tuple(indexes)) if indexes else command
 
@@ -352,6 +364,23 @@ def creation(
     if declaration is None and not write_once:
         return CreateTable(ledger, table, *origin)
     return CreateDeclaredTable(ledger, table, *origin, declaration, write_once)
+
+
+def index_creation(ledger: str, table: str, index: IndexSettings, origin: Origin) -> CreateIndex:
+    """The command that creates an index. Unless it is provable, nodes of every version know it."""
+    common = ledger, table, index.name, tuple(index.fields), index.unique, *origin
+    return CreateProvableIndex(*common, sum=index.sum) if index.provable else CreateIndex(*common)
+
+
+def same_index(view: View, table: str, wanted: IndexSettings) -> IndexInfo | None:
+    """The table's index with this name and definition, if there is one."""
+
+    def settings(index: IndexSettings) -> object:
+        return index.name, tuple(index.fields), index.unique, index.provable, index.sum
+
+    found = view.table(table)
+    indexes = view.indexes(table) if found is not None and found.state == "active" else ()
+    return next((each for each in indexes if settings(each) == settings(wanted)), None)
 
 
 def check_permissions(principal: Principal, transaction: Transaction) -> None:

@@ -16,11 +16,11 @@ from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
-from node.service.writer import Origin, Writer
+from node.service.writer import Origin, Writer, index_creation, same_index
 from stele.rules.index_layout import IndexInvalid
 from stele.wire import ledgers as wire
 from stele.wire.ledgers import IndexList
-from storage.commands import CreateIndex, DropIndex
+from storage.commands import DropIndex
 from storage.errors import IndexUnknown
 from storage.index.definition import check
 from storage.index.reading import IndexInfo
@@ -50,7 +50,7 @@ class DropIndexQuery(LedgerQuery, kw_only=True, frozen=True):
     permission="define",
     body=schemas.IndexSettings,
     headers=(IMPORT,),
-    problems=("index-exists", "index-limit"),
+    problems=("index-exists", "index-limit", "rule-refused"),
 )
 async def post_index(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
@@ -103,6 +103,8 @@ async def delete_index(call: Call, query: DropIndexQuery, writer: Writer) -> web
 
 def check_settings(wanted: schemas.IndexSettings) -> None:
     """Raise Problem for an index definition that is invalid for any table."""
+    if wanted.sum is not None and not wanted.provable:
+        raise Problem("invalid-field", "only a provable index has sums: make it provable", field="sum")
     try:
         check(wanted.name, tuple(wanted.fields))
     except IndexInvalid as error:
@@ -115,12 +117,11 @@ async def create_index(call: Call, writer: Writer, wanted: schemas.IndexSettings
     Raises Problem if the name belongs to an index with other settings.
     """
     ledger, table = call.names[:2]
-    command = CreateIndex(ledger, table, wanted.name, tuple(wanted.fields), wanted.unique, *origin)
+    command = index_creation(ledger, table, wanted, origin)
     outcome = await writer.define(command, call.principal, import_named(call))
-    if isinstance(outcome, Refused) and outcome.reason == "index-exists":
-        known = _found(call, writer.store.view(ledger), wanted.name)
-        if (known.fields, known.unique) == (wanted.fields, wanted.unique):
-            return False
+    exists = isinstance(outcome, Refused) and outcome.reason == "index-exists"
+    if exists and same_index(writer.store.view(ledger), table, wanted) is not None:
+        return False
     writer.accepted(command, outcome)
     return True
 
@@ -150,5 +151,7 @@ def _described(info: IndexInfo, may_read: bool, read_seq: int = -1) -> schemas.I
         documents_done=info.documents_done,
         documents_total=info.documents_total,
         detail=(may_read and info.detail) or None,
+        provable=info.provable,
+        sum=info.sum,
         read_seq=read_seq,
     )

@@ -135,6 +135,20 @@ class IndexSettings(Strict, kw_only=True, frozen=True):
         bool,
         Meta(description="Refuse documents with equal values, unless one of the values is missing or null."),
     ] = False
+    provable: Annotated[
+        bool, Meta(description="Prove complete ranges and their totals. All fields must be declared.")
+    ] = False
+    sum: (
+        Annotated[
+            str,
+            Meta(
+                min_length=1,
+                max_length=INDEX_FIELD_LENGTH_MAX,
+                description="The INT or DECIMAL field whose sums a provable index keeps.",
+            ),
+        ]
+        | None
+    ) = None
 
 
 class Index(IndexInfo, frozen=True):

@@ -17,6 +17,7 @@ from stele.query.syntax.schema import Index, index_name
 from stele.wire.ledgers import QueryStatistics
 
 COLUMNS = ("name", "fields", "unique", "state", "documents_done", "documents_total", "detail")
+PROVABLE_COLUMNS = ("provable", "sum")
 
 ADVICE_COLUMNS = ("kind", "statement", "reason")
 
@@ -31,11 +32,13 @@ def create_index(
     *fields: str,
     name: str | None = None,
     unique: bool = False,
+    provable: bool = False,
+    sum: str | None = None,
     wait: bool = False,
     wait_s: float = WAIT_S_DEFAULT,
     session: Session = SESSION,
 ) -> int:
-    """Create an index of some fields. Idempotent for the same fields.
+    """Create an index of some fields. Idempotent for the same definition.
 
     Reads and writes continue while it is built.
 
@@ -51,6 +54,10 @@ def create_index(
         The index's name; by default made from the fields, such as by_address_city.
     unique
         Refuse documents whose fields have the same values as another one's, unless one is null or missing.
+    provable
+        Prove that answers are complete, and their counts. The fields must be declared.
+    sum
+        With --provable, the INT or DECIMAL field whose sums the index keeps and proves.
     wait
         Return once the index is ready. Exit code 4: the documents violate its constraint.
     wait_s
@@ -58,7 +65,8 @@ def create_index(
     """
     with session.open() as client:
         opened = client.ledger(ledger)
-        made = opened.create_index(table, name or index_name(fields), fields, unique=unique)
+        name = name or index_name(fields, provable=provable, sum=sum)
+        made = opened.create_index(table, name, fields, unique=unique, provable=provable, sum=sum)
 
         def look(bar: Bar) -> IndexInfo | str:
             index = opened.index(table, made.name)
@@ -81,7 +89,9 @@ def list_indexes(
 ) -> None:
     """List the indexes of a table, and the progress of building them."""
     with session.open_unproved("a list of indexes", unverified=unverified) as client:
-        session.printer().items(client.ledger(ledger).indexes(table), COLUMNS)
+        found = client.ledger(ledger).indexes(table)
+    has_provable = any(each.provable for each in found)
+    session.printer().items(found, (*COLUMNS, *PROVABLE_COLUMNS) if has_provable else COLUMNS)
 
 
 @index_app.command(name="drop")
@@ -103,7 +113,7 @@ def advise_on_indexes(ledger: str, /, *, unverified: Unverified = False, session
         tables = [each.name for each in opened.tables() if each.state == "active"]
         indexes = {
             table: [
-                Index(each.name, tuple(each.fields), each.unique)
+                Index(each.name, tuple(each.fields), each.unique, provable=each.provable, sum=each.sum)
                 for each in opened.indexes(table)
                 if each.state != "failed"
             ]

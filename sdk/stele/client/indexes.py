@@ -17,16 +17,27 @@ class Indexes(ProvedReads):
     """Creating, listing and dropping indexes."""
 
     async def create_index(
-        self, table: str, name: str, fields: Sequence[str], *, unique: bool = False
+        self,
+        table: str,
+        name: str,
+        fields: Sequence[str],
+        *,
+        unique: bool = False,
+        provable: bool = False,
+        sum: str | None = None,
     ) -> IndexInfo:
-        """Create an index. Idempotent for the same fields.
+        """Create an index. Idempotent for the same definition.
 
         A field is a path into documents, such as `address.city`. A `unique` index rejects documents whose
-        fields have the same values as another document's, unless one of them is null or missing. The index
-        is built in the background: `index` reports its progress. Raises Invalid, NotFound (no such table)
-        and Conflict.
+        fields have the same values as another document's, unless one of them is null or missing. A
+        `provable` index of declared fields proves that a range is complete, its count, and the total of the
+        field `sum`. The index is built in the background: `index` reports its progress. Raises Invalid,
+        NotFound (no such table) and Conflict.
         """
-        body = encode_json({"name": name, "fields": texts_of(fields), "unique": unique})
+        settings: dict[str, object] = {"name": name, "fields": texts_of(fields), "unique": unique}
+        if provable or sum is not None:  # Older nodes refuse these members.
+            settings |= {"provable": provable, "sum": sum}
+        body = encode_json(settings)
         return (await self._call(Request("POST", self._index_path(table), body=body))).decode(IndexInfo)
 
     async def index(self, table: str, name: str) -> IndexInfo:

@@ -8,6 +8,7 @@ from uuid import uuid4
 from stele.client import Conflict, Invalid
 from stele.client.blocking import BlockingLedger
 from stele.qldb.export.definitions import Definitions
+from stele.query.syntax.schema import create_index
 
 NAMED_MAX = 10
 """Names that a message lists."""
@@ -81,6 +82,9 @@ class LedgerTables:
             # An earlier run, which was interrupted, may have created some.
             known = {tuple(each.fields): each.name for each in self._ledger.indexes(table)} if indexes else {}
             for each in indexes:
+                if each.provable:
+                    again = create_index(table, each.fields, provable=True, sum=each.sum)
+                    yield f"index {each.name} is no longer provable: declare its fields, and run {again}"
                 if each.fields in known:
                     continue
                 # Names are made of the letters and digits of the fields, so two indexes may have the same.

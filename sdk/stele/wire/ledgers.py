@@ -97,7 +97,8 @@ class Usage(Response, frozen=True):
 class IndexInfo(Response, frozen=True):
     """An index of a table.
 
-    `documents_done` counts indexed documents; `detail` says why a build failed.
+    `documents_done` counts indexed documents; `detail` says why a build failed. `sum` is the field whose
+    sums a `provable` index keeps.
     """
 
     name: str
@@ -108,6 +109,8 @@ class IndexInfo(Response, frozen=True):
     documents_done: Count
     documents_total: Count
     detail: Omitted[str | None] = None
+    provable: Omitted[bool] = False
+    sum: Omitted[str | None] = None
 
 
 class IndexList(Response, frozen=True):

@@ -107,7 +107,8 @@ class Definitions:
             if self.dropped.pop(name, None) is not None and not entry.is_creation:
                 self._dropped_ids[name] = self._dropped_before.get(name)
             self.tables[name] = [
-                CreateIndex(name, each.name, each.fields, each.unique) for each in entry.indexes
+                CreateIndex(name, each.name, each.fields, each.unique, each.provable, each.sum)
+                for each in entry.indexes
             ]
         elif name in self.tables:
             self._drop(name)

@@ -36,6 +36,8 @@ ExactRanges = Callable[[Row], list[Range] | None]
 """Computes disjoint ranges in ascending order; None if there are no exact ones for these parameters."""
 
 _EQUALITIES = ("=", "IN", "IS NULL")
+_READING_ABSENT = ("IS NULL", "IS NOT NULL", "<>")
+"""With these, an access also reads the documents that lack the field, which fail in strict mode."""
 _MIRRORED = MIRRORED | {"<>": "<>"}
 
 
@@ -94,14 +96,12 @@ class IndexMatch:
         self.summed = None if index.sum is None else self._indexed(index.sum)
 
     def column(self, node: Node) -> Column | None:
-        """The declared field that an expression reads in every document, without an error."""
+        """The declared field that an expression means in every document."""
         named = self._terms.field(node, self._scope)
         found = None if named is None else _declared(self._declaration, named.steps)
         if named is None or found is None:
             return None
-        if found.is_required or found == self.summed:
-            return found
-        return found if named.is_exact and not self._compiler.dialect.refuses_missing else None
+        return found if named.is_exact or found.is_required or found == self.summed else None
 
     def ranges(self, conditions: Iterable[Node]) -> ExactRanges | None:
         """The ranges of the documents that meet all conditions; None if no parameters give exact ones."""
@@ -135,7 +135,11 @@ class IndexMatch:
                 return [tests for each in chain(node) for tests in self._alternatives(each)]
             case Operation(operator="BETWEEN", operands=(value, low, high)):
                 return [[self._comparison(">=", value, low), self._comparison("<=", value, high)]]
-        return [[self._test(node)]]
+        test = self._test(node)
+        may_fail = self._compiler.dialect.refuses_missing and not self._columns[test.place].is_required
+        if may_fail and test.operator in _READING_ABSENT:
+            raise _Inexact
+        return [[test]]
 
     def _test(self, node: Node) -> _Test:
         match node:

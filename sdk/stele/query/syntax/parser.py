@@ -328,9 +328,11 @@ class _StatementParser(QueryParser, DefinitionParser):
     def create(self) -> Node:
         at = self.need("CREATE").at
         unique = self.take("UNIQUE") is not None
-        if not unique and self.take("TABLE"):
+        provable = self.take("PROVABLE") is not None
+        if not (unique or provable) and self.take("TABLE"):
             return Define(self.create_table(), at=at)
         self.need("INDEX")
+        is_optional = self.take_all("IF", "NOT", "EXISTS")
         name = "" if self.next_is("ON") else self.name("ON, or a name for the index").text
         self.need("ON")
         table = self.name("the name of a table")
@@ -339,7 +341,26 @@ class _StatementParser(QueryParser, DefinitionParser):
         if self.next_is("ASC", "DESC"):
             raise QueryInvalid("an index has no direction: queries read it in both", self.text, self.token.at)
         self.need(")")
-        return Define(CreateIndex(table.text, name or index_name(fields), fields, unique), table, at=at)
+        summed = self.summed_field(provable=provable)
+        name = name or index_name(fields, provable=provable, sum=summed)
+        change = CreateIndex(table.text, name, fields, unique, provable, summed, is_optional)
+        return Define(change, table, at=at)
+
+    def summed_field(self, *, provable: bool) -> str | None:
+        """Parse `SUM (amount)`, if it follows."""
+        word = self.take("SUM")
+        if word is None:
+            return None
+        if not provable:
+            raise QueryInvalid(
+                "only a provable index has sums: write CREATE PROVABLE INDEX", self.text, word.at
+            )
+        self.need("(")
+        found = self.field_path()
+        if self.next_is(","):
+            raise QueryInvalid("an index sums one field: create one for each", self.text, self.token.at)
+        self.need(")")
+        return found
 
     def alter(self) -> Node:
         at = self.token.at
