@@ -70,6 +70,7 @@ from node.qldb.strand import Strands
 from node.service.declaring import Declaring
 from node.service.proofs import Proofs
 from node.service.query_workers import QueryWorkers
+from node.service.range_proofs import RangeProofs
 from node.service.statements import Statements
 from node.service.uploads import Uploads
 from node.service.views import Views
@@ -248,6 +249,7 @@ class Services:
         self.writer: Writer = Writer(store, self.committer, self.stamps, self.reads, self.sessions)
         self.views = Views(store, self.reads, self.past, self.sealing)
         self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
+        self.range_proofs = RangeProofs(self.proofs)
         self.workers = QueryWorkers()
         self.uploads = Uploads(self.writer)
         self.declaring = Declaring(self.writer)

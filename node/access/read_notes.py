@@ -82,6 +82,11 @@ class ReadNotes:
         elif new:
             self._of(ledger, table).keys |= dict.fromkeys(new)
 
+    def totals(self, ledger: str, table: str, index: str) -> None:
+        """Note a range proof, which shows totals of the whole table, and amounts and keys near its bounds."""
+        if self.log.covers(ledger, table):
+            self._of(ledger, table).members |= {"scan": True, "index": index}
+
     def everything(self) -> None:
         """Note a copy of the whole database."""
         self._of("*", "*").members["scan"] = True

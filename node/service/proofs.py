@@ -67,7 +67,7 @@ def _as(kind: type[Stored], stored: bytes) -> Stored:
     return cast(Stored, msgspec.Raw(stored))
 
 
-class _Asks(Protocol):
+class AsksCosignatures(Protocol):
     """A query that requests cosignatures."""
 
     @property
@@ -92,7 +92,7 @@ class Shared:
         return self._tables.get(name)
 
     def keep_table(self, name: str, entry: Entry) -> Entry:
-        """Cache the entry of a table.
+        """Cache the entry of a table, or of an index's root.
 
         The cache is cleared when it is full, so requests for many names only cost lookups.
         """
@@ -115,6 +115,11 @@ class PlacedLeaves:
         """The leaf of a revision, without the path from the block to the checkpoint."""
         self.place(journal, [revision])
         return self._placed[journal.ledger_id, revision.seq, revision.leaf_index]
+
+    def under(self, journal: Journal, revision: Revision, size: int) -> PlacedLeaf:
+        """As `get`, with the path to the checkpoint of `size` blocks."""
+        found, path = self.get(journal, revision), _joined(journal.inclusion(revision.seq, size))
+        return PlacedLeaf(found.leaf, msgspec.structs.replace(found.place, path=path))
 
     def place(self, journal: Journal, revisions: Sequence[Revision]) -> Sequence[Revision]:
         """Hash the blocks of these revisions, within the limit for one step.
@@ -169,7 +174,9 @@ class Proofs:
             shared = self._shared[ledger_id] = Shared(sealed.size)
         return Prover(self.store, shared, ledger, leaves or PlacedLeaves())
 
-    async def document(self, reading: Reading, query: _Asks, prove: _Proves[Proved]) -> tuple[Proved, bytes]:
+    async def document(
+        self, reading: Reading, query: AsksCosignatures, prove: _Proves[Proved]
+    ) -> tuple[Proved, bytes]:
         """Call `prove` on a view, and encode its proof under a signed checkpoint.
 
         The checkpoint covers the view and the erasures shown. If `prove` returns a Problem, it is raised with
@@ -195,7 +202,7 @@ class Proofs:
             raise shown.with_proof(encoded)
         return shown, encoded
 
-    async def state(self, reading: Reading, query: _Asks, table: str, key: str) -> DocumentProof:
+    async def state(self, reading: Reading, query: AsksCosignatures, table: str, key: str) -> DocumentProof:
         """Prove the newest revision under a key, or that there is none."""
         journal = await self.views.journal(reading)
         ledger, ledger_id, size = reading.ledger, journal.ledger_id, journal.size
@@ -210,7 +217,7 @@ class Proofs:
         return msgspec.structs.replace(proof, checkpoint=note)
 
     async def cosigned(
-        self, ledger: str, query: _Asks, make: Callable[[], Awaitable[tuple[Proved, Sealed]]]
+        self, ledger: str, query: AsksCosignatures, make: Callable[[], Awaitable[tuple[Proved, Sealed]]]
     ) -> tuple[Proved, str]:
         """Call `make`, and return its result with the cosigned checkpoint of its seal.
 
@@ -231,7 +238,7 @@ class Proofs:
             if loop.time() >= until_s or not self._may_be_met(ledger, demand, sealed):
                 raise self._not_cosigned(ledger, demand, sealed)
 
-    async def checkpoint(self, ledger: str, query: _Asks) -> str:
+    async def checkpoint(self, ledger: str, query: AsksCosignatures) -> str:
         """The newest checkpoint with the requested cosignatures.
 
         Raises Problem, NotSealed, LedgerUnknown, and LedgerReplaced.
@@ -308,7 +315,7 @@ def _slice_s(until_s: float) -> float:
     return max(min(PROOF_COSIGNATURES_TIMEOUT_S, until_s - asyncio.get_running_loop().time()), 0.0)
 
 
-def _demand_of(query: _Asks, witnessing: Witnessing) -> Demand:
+def _demand_of(query: AsksCosignatures, witnessing: Witnessing) -> Demand:
     """The cosignatures that a request asks for. Raises Problem."""
     cosigners = query.cosigners
     for name in set(query.witnesses.split(",")) - {""}:
@@ -413,6 +420,12 @@ class Prover:
         """Prove which table has the name, without its documents."""
         return self._proof(Entry(), self._table(table))
 
+    def index_root(self, roots_id: str, key: str) -> DocumentProof:
+        """Prove the root of a provable index, with its content."""
+        name, cached = roots_id.partition("@")[0], f"{roots_id}/{key}"
+        entry = self._shared.table(cached) or self._shared.keep_table(cached, self._opened(roots_id, key))
+        return self._proof(entry, self._table(name))
+
     def block(self, seq: int) -> BlockProof:
         """Prove that block `seq` is in the journal."""
         return BlockProof("", self._path(seq))
@@ -435,11 +448,11 @@ class Prover:
 
         It needs no inclusion path, because the state proof names it.
         """
-        return self._shared.table(table) or self._shared.keep_table(table, self._table_entry(table))
+        return self._shared.table(table) or self._shared.keep_table(table, self._opened(CATALOGUE_ID, table))
 
-    def _table_entry(self, table: str) -> Entry:
-        found = self.view.get(CATALOGUE_TABLE, table)
-        state = self._state(CATALOGUE_ID, table)
+    def _opened(self, table_id: str, key: str) -> Entry:
+        found = self.view.get(table_id.partition("@")[0], key)
+        state = self._state(table_id, key)
         if found is None:
             return Entry(state=state)
         return Entry(revision=self._revision(found, placed=False, with_data=True), state=state)
@@ -482,8 +495,8 @@ class Prover:
         """
         place: Place | msgspec.UnsetType = UNSET
         if placed and not named:
-            found = self._leaves.get(self._journal, revision)
-            leaf, place = found.leaf, msgspec.structs.replace(found.place, path=self._path(revision.seq))
+            found = self._leaves.under(self._journal, revision, self.size)
+            leaf, place = found.leaf, found.place
         else:
             block = self._journal.block(revision.seq)
             leaf = _as(Leaf, block.leaves[revision.leaf_index])

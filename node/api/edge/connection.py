@@ -380,7 +380,7 @@ def check_client(call: Call) -> None:
     Call this when the body is complete and before the write begins: a client that has given up may have sent
     the write to another node. Bulk streams may be half-closed.
     """
-    if call.method in ("GET", "HEAD") or call.route.streams:
+    if call.only_reads or call.route.streams:
         return
     if cast(Connection, call.request.protocol).client_has_closed():
         raise Problem(

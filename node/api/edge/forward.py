@@ -166,7 +166,7 @@ class Forwarder:
 
         def look(replaced_before: bool) -> None:
             nonlocal timer
-            if call.streaming and (call.method == "GET" or call.route.work_timeout_s):
+            if call.streaming and (call.only_reads or call.route.work_timeout_s):
                 return  # A read that is being answered does not depend on the leader any more.
             replaced = self._replica.leader_id not in (None, leader_id)
             # A leader that stepped down still answers, and knows the outcome: allow it one more interval.
@@ -186,7 +186,7 @@ class Forwarder:
         except TimeoutError:
             if not patience.expired() or call.streaming:
                 raise
-        slug = "no-leader" if call.method in ("GET", "HEAD") else "outcome-unknown"
+        slug = "no-leader" if call.only_reads else "outcome-unknown"
         detail = f"the leader, {leader_id}, stopped answering and was replaced"
         raise Problem(slug, detail, leader=self._replica.leader_id or UNSET)
 
@@ -281,7 +281,7 @@ class Forwarder:
                 raise
             if body.broke is not None:
                 raise broken_off(body.broke, streamed=call.route.streams) from error
-            if call.method in ("GET", "HEAD"):
+            if call.only_reads:
                 raise Problem(
                     "no-leader", f"the leader, {leader_id}, did not answer: {error}", leader=leader_id
                 ) from error

@@ -328,7 +328,8 @@ def _problems(route: Route) -> dict[str, Any]:
         slugs += ["invalid-field"] if is_struct else ()
     if route.method != "GET":
         slugs += _CHANGING
-        slugs += ["ledger-importing", "ledger-read-only"] if "{ledger}" in route.path else ()
+        if "{ledger}" in route.path and not route.only_reads:
+            slugs += ["ledger-importing", "ledger-read-only"]
     if route.leader == "always":
         slugs += _WRITING
     by_status: dict[int, list[str]] = {}

@@ -153,6 +153,10 @@ class Call:
     def method(self) -> str:
         return self.request.method
 
+    @property
+    def only_reads(self) -> bool:
+        return self.method in ("GET", "HEAD") or self.route.only_reads
+
     def named(self, parameter: str) -> str | None:
         """The value of a path parameter; None if the route does not have it."""
         place = self.route.parameters.get(parameter)
@@ -227,6 +231,9 @@ class Route:
     """Slugs of problems besides those that follow from the other fields (openapi.py)."""
 
     leader: Leader = "asked"
+    only_reads: bool = False
+    """It never writes, and is a POST only because it needs a body."""
+
     of_system_ledger: bool = False
     """Whether it may change the system ledger."""
 
@@ -286,7 +293,8 @@ class Route:
     def transacts(self) -> bool:
         """Whether a request is a single transaction of a ledger, with an id."""
         has_many = self.streams or self.path.endswith("/batches")
-        return self.method != "GET" and self.path.startswith("/v1/ledgers/") and not has_many
+        may_write = self.method != "GET" and not self.only_reads
+        return may_write and self.path.startswith("/v1/ledgers/") and not has_many
 
 
 class Routes(list[Route]):

@@ -275,7 +275,7 @@ def _lacks_leader(outcome: Response | NotLeader | Problem) -> bool:
 
 def _may_exist_elsewhere(call: Call, error: Exception) -> bool:
     """Whether a stale read may have missed a ledger, table, block or checkpoint."""
-    if call.method not in ("GET", "HEAD") or call.route.leader == "never":
+    if not call.only_reads or call.route.leader == "never":
         return False
     if getattr(call.query, "consistency", None) == "strong":
         return False
@@ -285,7 +285,7 @@ def _may_exist_elsewhere(call: Call, error: Exception) -> bool:
 
 def _check_own_ledger(call: Call) -> None:
     """Refuse writes to the cluster's own ledgers. Raises Problem (system-ledger)."""
-    if call.method in ("GET", "HEAD") or call.route.of_system_ledger:
+    if call.only_reads or call.route.of_system_ledger:
         return
     if not OWN_LEDGERS.isdisjoint(call.names[:1]):
         raise Problem("system-ledger", f"{call.names[0]} belongs to the cluster, and can only be read")

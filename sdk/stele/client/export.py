@@ -146,7 +146,7 @@ async def lines_together(
     Raises TimeoutError when nothing arrives for `silence_s`, ConnectionResetError when the body ends
     within a line, ServerFailed for a line that is too long.
     """
-    rest = b""
+    rest = bytearray()
     while True:
         async with asyncio.timeout(silence_s):
             piece = await response.content.readany()
@@ -154,8 +154,11 @@ async def lines_together(
             if rest:
                 raise ConnectionResetError("the stream ended inside a line")
             return
-        lines = (rest + piece).split(b"\n")
-        rest = lines.pop()
+        *lines, begun = piece.split(b"\n")
+        if lines:
+            lines[0] = bytes(rest) + lines[0]
+            rest.clear()
+        rest += begun
         if len(rest) > LINE_SIZE_BYTES_MAX:
             raise ServerFailed(f"a line is longer than {LINE_SIZE_BYTES_MAX} bytes")
         if lines:

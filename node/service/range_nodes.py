@@ -1,0 +1,107 @@
+"""Encodes the nodes of a range proof as lines of JSON, from stored bytes."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass, field
+from operator import attrgetter
+
+import msgspec
+from msgspec.json import encode
+
+from node.service.proofs import PlacedLeaves
+from stele.format.index_tree import Bucket, Inner, cuts, opened
+from stele.verify.range_shape import KeyRange, RangeRequest
+from storage.index.sealed import SealedIndex
+from storage.journal.blocks import Journal
+from storage.view import View
+
+
+class _Leaf(msgspec.Struct):
+    key: str
+
+
+_decode_leaf = msgspec.json.Decoder(_Leaf).decode
+
+
+@dataclass
+class RangeNodes:
+    """The nodes for one request. `view` is as of the index's seal.
+
+    Rows before block `signed_since_seq` come with their place in the journal, as they need no signatures.
+    """
+
+    index: SealedIndex
+    request: RangeRequest
+    journal: Journal
+    view: View
+    table: str
+    signed_since_seq: int
+    shown_keys: list[str] = field(default_factory=list)
+    """Receives the key of each document shown."""
+
+    def fragments(self) -> Generator[bytes, None, None]:
+        """The lines, in parts that each take little time, because a bucket may have 32 MiB of documents."""
+        request, rows = self.request, 0
+        for bounds in request.ranges:
+            low, high = bytes.fromhex(bounds.low), bytes.fromhex(bounds.high)
+            nodes = opened(self.index.read, low, high, rows=request.rows, descending=request.descending)
+            for path, node in nodes:
+                if isinstance(node, Inner):
+                    yield _inner(node)
+                    continue
+                within = node.within(low, high)
+                documents = range(within.start, within.stop) if request.rows else range(0)
+                yield from self._bucket(node, documents, _neighbours(path, bounds, within))
+                rows += len(documents)
+                if request.limit is not None and rows >= request.limit:
+                    return
+
+    def _bucket(self, node: Bucket, documents: range, neighbours: set[int]) -> Iterator[bytes]:
+        shown = {at for at in (*documents, *neighbours) if 0 <= at < len(node.keys)}
+        places = yield from self._places(node, documents)
+        hashes = b64encode(b"".join([each for at, each in enumerate(node.hashes) if at not in shown]))
+        yield b'{"amounts":%b,"hashes":"%b","shown":[' % (encode([*map(str, node.amounts)]), hashes)
+        comma = b""
+        for at in sorted(shown):
+            if at in documents:
+                leaf, salt, payload = self.index.document(node.keys[at])
+                self.shown_keys.append(_decode_leaf(leaf).key)
+                members = comma, at, leaf, salt.hex().encode(), payload, places.get(at, b"")
+                yield b'%b{"at":%d,"leaf":%b,"salt":"%b","data":%b%b}' % members
+            else:
+                yield comma + encode({"at": at, "key": node.keys[at].hex(), "tag": node.tags[at].hex()})
+            comma = b","
+        yield b"]}\n"
+
+    def _places(self, node: Bucket, documents: range) -> Generator[bytes, None, dict[int, bytes]]:
+        """Return the member `place` of the documents that need it. Yields nothing but pauses."""
+        if not self.signed_since_seq:
+            return {}
+        older = {}
+        for at in documents:
+            revision = self.view.get(self.table, _decode_leaf(self.index.document(node.keys[at])[0]).key)
+            if revision is not None and revision.seq < self.signed_since_seq:
+                older[at] = revision
+            yield b""
+        leaves, revisions = PlacedLeaves(), sorted(older.values(), key=attrgetter("seq"))
+        while leaves.place(self.journal, revisions):
+            yield b""
+        return {
+            at: b',"place":' + encode(leaves.under(self.journal, each, self.view.seq + 1).place)
+            for at, each in older.items()
+        }
+
+
+def _inner(node: Inner) -> bytes:
+    children = node.children
+    counts, sums, hashes = zip(*children.values(), strict=True)
+    members = {"prefix": node.prefix, "digits": "".join(children), "counts": counts}
+    return encode({**members, "sums": [*map(str, sums)], "hashes": b"".join(hashes)}) + b"\n"
+
+
+def _neighbours(path: str, bounds: KeyRange, within: slice) -> set[int]:
+    """The positions on both sides of each bound that cuts a bucket."""
+    ends = (bounds.low, within.start), (bounds.high, within.stop)
+    return {at for bound, end in ends if cuts(bound, path) for at in (end - 1, end)}
