@@ -1,7 +1,7 @@
 """The background scrub: reads and verifies all data that proofs are made of.
 
-Each round checks blocks with their revisions, current rows and tiles, then the buckets of the state map, then
-checkpoints.
+Each round checks blocks with their revisions, current rows and tiles, then the buckets of the state map, the
+trees of provable indexes, and checkpoints.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import structlog
 
 from node.trust.checkpoints import Checkpoints
 from storage.check.scrub import check_block, check_bucket_at, check_checkpoint
+from storage.check.scrub_trees import check_tree_row_at
 from storage.errors import StorageError
 from storage.store import Store
 
@@ -71,6 +72,7 @@ class Scrubbing:
         for name in [ledger.name for ledger in self._store.ledgers()]:
             yield from self._blocks(name)
             yield from self._buckets(name)
+            yield from self._trees(name)
             yield from self._notes(name)
 
     def _blocks(self, name: str) -> Iterator[int]:
@@ -87,6 +89,13 @@ class Scrubbing:
         following: int | None = 0
         while following is not None and (state := ledgers.get(name)) is not None:
             following = check_bucket_at(disk, state, following)
+            yield 1
+
+    def _trees(self, name: str) -> Iterator[int]:
+        ledgers, disk = self._store.machine.ledgers, self._store.engine
+        following: bytes | None = b""
+        while following is not None and (state := ledgers.get(name)) is not None:
+            following = check_tree_row_at(disk, state, following)
             yield 1
 
     def _notes(self, name: str) -> Iterator[int]:

@@ -2,8 +2,8 @@
 
 The journal is the source of truth. Its blocks must form a hash chain and their leaves must hash to the
 headers' roots, every seal's state root must be that of the revisions before it; every other row
-(revisions, current documents, indexes, tiles, the state map's buckets, transaction ids, first answers, the
-journal's end) must be what the journal says. fsck opens the database read-only and changes nothing.
+(revisions, current documents, indexes and their trees, tiles, the state map's buckets, transaction ids, first
+answers, the journal's end) must be what the journal says. fsck opens the database read-only.
 """
 
 from __future__ import annotations

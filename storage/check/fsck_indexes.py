@@ -6,9 +6,11 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from stele.rules.errors import RuleBroken
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.check.findings import FsckReport, Progress
+from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
 from storage.errors import InvariantBroken
 from storage.index import change_log
@@ -23,25 +25,27 @@ def check_indexes(
     engine: Engine, report: FsckReport, progress: Progress, name: str, ledger: rows.LedgerRow
 ) -> None:
     """Compares every index of a ledger with its table, which earlier passes have checked."""
-    known: set[tuple[int, int]] = set()
-    for table in _tables(engine, ledger):
+    known: dict[tuple[int, int], Index] = {}
+    tables = list(_tables(engine, ledger))
+    for table in tables:
         for index in table.indexes.values():
-            known.add((table.number, index.number))
+            known[table.number, index.number] = index
             _load_progress(engine, report, name, index)
         _Table(engine, report, progress, name, table).check()
+    check_trees(engine, report, progress, name, ledger, tables)
     _check_strays(engine, report, name, ledger.number, known)
 
 
 def _tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
-    """Tables with indexes."""
+    """Tables with indexes, and system tables, which may have their roots."""
     prefix = keys.current_of_table(ledger.number, CATALOGUE_NUMBER)
     for key, value in engine.scan(prefix, keys.end_of(prefix)):
         try:
             name = key[len(prefix) :].decode()
             table = catalogue_table(engine, ledger, name, rows.decode_current(value))
-        except (InvariantBroken, ValueError):
+        except (InvariantBroken, RuleBroken, ValueError):
             continue  # Reported by the pass over revisions.
-        if table.indexes:
+        if table.indexes or table.entry.system:
             yield table
 
 
@@ -148,17 +152,18 @@ def _is_dropped(progress_row: bytes) -> bool:
 
 
 def _check_strays(
-    engine: Engine, report: FsckReport, name: str, number: int, known: set[tuple[int, int]]
+    engine: Engine, report: FsckReport, name: str, number: int, known: dict[tuple[int, int], Index]
 ) -> None:
     """Rows of indexes that no table has, and a log that cannot be read."""
     where = f"ledger {name!r} indexes"
-    for kind in (b"P", b"O"):
+    for kind in (b"P", b"p", b"O"):
         prefix = keys.of_ledger(kind, number)
         cursor = engine.cursor(keys.end_of(prefix))
         row = cursor.seek(prefix)
         while row is not None:
             place = keys.index_of(row[0][: keys.INDEX_PREFIX_SIZE_BYTES])[1:]
-            if place not in known and not (kind == b"O" and _is_dropped(row[1])):
+            is_known = place in known and (kind != b"p" or known[place].definition.provable)
+            if not is_known and not (kind == b"O" and _is_dropped(row[1])):
                 report.add(where, f"there are rows of index {place[1]}, which table {place[0]} does not have")
             row = cursor.seek(keys.end_of(row[0][: keys.INDEX_PREFIX_SIZE_BYTES]))
     tables = {table for table, _ in known}

@@ -11,11 +11,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from stele.format.index_keys import scalars_size_bytes
+from stele.format.index_tree import Bucket, node_of
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, key_hash
 from storage import directory, keys
 from storage.engine import Batch
 from storage.errors import StorageError
+from storage.index.provable import NODES
 from storage.journal.blocks import Journal
 from storage.ledger_state import LedgerState, TableState
 from storage.rows import PACKED_TIME_AT, REVISION_HEAD_SIZE_BYTES, Current, decode_current
@@ -147,6 +150,19 @@ def _bucket(store: Store, state: LedgerState, table: TableState, key: str, _: Cu
     return _Place(f"bucket {number} of the state map: the version of document {key!r}", row, version_at)
 
 
+def _index(store: Store, _: LedgerState, table: TableState, key: str, __: Current) -> _Place:
+    """The last byte of the document's amount in a provable index."""
+    for name, index in table.indexes.items():
+        prefix, fields = index.tree_prefix + NODES, len(index.definition.fields)
+        for row, value in store.engine.scan(prefix, keys.end_of(prefix)):
+            node = node_of(value)
+            for place, item in zip(node.keys, node.items, strict=True) if isinstance(node, Bucket) else ():
+                if place[scalars_size_bytes(place, fields) : -1] == key.encode():
+                    at = value.index(item) + len(item) - HASH_SIZE_BYTES - 1
+                    return _Place(f"provable index {name!r}: the amount of document {key!r}", row, at)
+    raise NothingToAlter(f"document {key!r} is not sealed in a provable index")
+
+
 def _tile(store: Store, state: LedgerState, _: TableState, __: str, ___: Current) -> _Place:
     row = keys.tile(state.number, 0, 0)
     if store.engine.get(row) is None:
@@ -172,6 +188,7 @@ _PLACES: dict[str, _Finds] = {
     "block": _block,
     "current": _current,
     "bucket": _bucket,
+    "index": _index,
     "tile": _tile,
     "checkpoint": _checkpoint,
 }

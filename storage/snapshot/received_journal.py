@@ -19,6 +19,7 @@ from storage.apply.recovery import load_map
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_journal import CheckedJournal, JournalCheck
+from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
 from storage.errors import RulesViolated
 from storage.journal.blocks import decode_leaf
@@ -41,6 +42,11 @@ def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
     A new ledger with the number of another one would take its rows, and delete them when it is deleted.
     """
     check_store(received, _Refusal(), no_progress, unchecked=ledgers)
+
+
+def check_index_roots(received: Engine, found: LedgerState, progress: Progress) -> None:
+    """Rebuild the roots of provable indexes, as `check_continued` does too. Raises as that."""
+    check_trees(received, _Refusal(), progress, found.name, found.row, list(found.tables.values()))
 
 
 def check_continued(

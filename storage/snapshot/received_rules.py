@@ -38,7 +38,7 @@ from storage.ledger_state import (
 )
 from storage.legacy import legacy_at, legacy_of_missed
 from storage.retention import ledger_kept_until_us
-from storage.snapshot.received_journal import check_continued, check_shared_rows
+from storage.snapshot.received_journal import check_continued, check_index_roots, check_shared_rows
 from storage.snapshot.received_revisions import check_missed_revisions
 from storage.snapshot.received_signatures import check_signatures
 from storage.snapshot.received_tables import check_table_numbers, check_tables
@@ -149,6 +149,8 @@ def _check_ledger(
         if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
             raise _lacking("import", "the origin of the import", found)
         check_missed_revisions(received, own, found, legacy_of_missed(_required_version(received)), progress)
+    else:
+        check_index_roots(received, found, progress)  # Its cosignature vouches for them.
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and (own is None or own.phase == "live"):
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))

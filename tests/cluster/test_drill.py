@@ -129,6 +129,13 @@ def test_what_a_node_notices_before_it_serves(drill: Drill, cluster: Cluster, wh
 
 
 @pytest.mark.slow
+def test_the_scrub_finds_an_altered_provable_index(drill: Drill, cluster: Cluster) -> None:
+    _, looks = noticed(drill, cluster, "--what", "index", "--node", "n2")
+    assert looks["n2"][0]
+    assert "tree of the index" in looks["n2"][1]
+
+
+@pytest.mark.slow
 def test_whoever_hangs_up_has_the_node_healed(cluster: Cluster) -> None:
     with socket.socket(socket.AF_UNIX) as desk:
         here = os.open(cluster.data, os.O_RDONLY)

@@ -26,7 +26,7 @@ FOUND_WITHIN_S = 60.0
 WHOLE_WITHIN_S = 90.0
 WRITES_MAX = 40
 
-What = Literal["revision", "block", "current", "bucket", "tile", "checkpoint", "file"]
+What = Literal["revision", "block", "current", "bucket", "index", "tile", "checkpoint", "file"]
 COLUMNS = ("who", "noticed", "how")
 
 drill_app = App(name="drill", help="Damage a demo cluster deliberately, and see what detects it.")
@@ -54,8 +54,9 @@ def tamper(
         The demo's data directory; make run uses var/demo.
     what
         Which byte: of a document's content (revision), of a block's header (block), of the row with the
-        current version (current), of the state map (bucket), of the journal's Merkle tree (tile), of a signed
-        checkpoint (checkpoint), or of the database file with the document, bypassing the database (file).
+        current version (current), of the state map (bucket), of a provable index (index), of the journal's
+        Merkle tree (tile), of a signed checkpoint (checkpoint), or of the database file with the document,
+        bypassing the database (file).
     node
         The node to damage; by default a follower.
     byte
@@ -140,11 +141,13 @@ class _Drill:
     async def _prepare(self, what: What) -> None:
         """Create a ledger with a document. Wait until it is sealed, cosigned, and on the victim's disk."""
         await self._client.create_ledger(self._name, deletion_protection=False)
-        await self._ledger.create_table(TABLE)
+        await self._ledger.create_table(TABLE, ["payee STRING", "amount INT"] if what == "index" else ())
+        if what == "index":
+            await self._ledger.create_index(TABLE, "by_payee", ["payee"], provable=True, sum="amount")
         others = BLOCKS_OF_A_TILE if what == "tile" else 2
         for first in range(0, others, WRITES_AT_ONCE):
             numbers = range(first, min(first + WRITES_AT_ONCE, others))
-            await asyncio.gather(*(self._ledger.put(TABLE, f"other-{n}", {"n": n}) for n in numbers))
+            await asyncio.gather(*(self._ledger.put(TABLE, f"other-{n}", {"amount": n}) for n in numbers))
         await self._ledger.put(TABLE, self._key, self._written)
         await self._ledger.get(TABLE, self._key)
         await self._until(self._victim_proves, WHOLE_WITHIN_S, f"{self.victim.id} has the document")

@@ -1,0 +1,220 @@
+"""fsck: rebuild the trees of provable indexes from the documents, and compare rows and roots.
+
+The stored buckets supply the order of the documents, and a count shows that none is left out. So only changes
+since the newest seal are kept in memory. Findings name no node, because its path is content.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+
+import msgspec
+
+from stele.format.errors import FormatError
+from stele.format.index_keys import scalars_size_bytes
+from stele.format.index_tree import Bucket, built, node_of, root_of
+from stele.format.system_tables import is_roots_name
+from stele.rules.errors import RuleBroken
+from stele.rules.index_layout import Document
+from stele.rules.provable import Provable, RootDocument, root_key
+from storage import keys, rows
+from storage.check.findings import FsckReport, Progress
+from storage.disk import Disk
+from storage.errors import InvariantBroken
+from storage.index.definition import Index
+from storage.index.provable import HEAD, NODES, STAGED, Head, Leaves, decode_head, decode_staged, node_key
+from storage.ledger_state import TableState, stored_block
+
+_PROGRESS_EVERY_NODES = 256
+_PUT = rows.OP_NUMBERS["put"]
+_DAMAGE = (
+    InvariantBroken,
+    RuleBroken,
+    FormatError,
+    msgspec.MsgspecError,
+    struct.error,
+    ValueError,
+    LookupError,
+)
+
+_Entry = tuple[bytes, int, bytes]
+"""Key, amount and tag."""
+
+
+def check_trees(
+    disk: Disk,
+    report: FsckReport,
+    progress: Progress,
+    name: str,
+    ledger: rows.LedgerRow,
+    tables: Sequence[TableState],
+) -> None:
+    """Check the provable indexes of a ledger. `tables` must include the roots table."""
+    try:
+        end = rows.decode_journal_end(disk.get(keys.journal_end(ledger.number)) or b"")
+    except msgspec.MsgspecError:
+        return  # Reported by the pass over the journal.
+    roots = _root_documents(disk, tables)
+    for table in tables:
+        for index in table.indexes.values():
+            if index.provable is None:
+                continue
+            what = f"tree of index {index.definition.name!r} of {table.id!r}"
+            check = _TreeCheck(disk, table, index, index.provable, end, partial(progress, f"{name}: {what}"))
+            try:
+                fault = next(check.faults(roots), None)
+            except _DAMAGE as error:
+                fault = f"a row of it or of its table is damaged ({type(error).__name__})"
+            if fault is not None:
+                report.add(f"ledger {name!r} {what}", fault)
+    # The next seal replaces the roots of an import, and deletes those of dropped indexes.
+    if not ledger.importing and end.sealed is not None and end.sealed.size == end.size:
+        for table_id, key in roots:
+            report.add(f"ledger {name!r} root {key!r} in {table_id!r}", "no index has a sealed tree for it")
+
+
+def root_document(disk: Disk, roots: TableState, key: bytes) -> bytes:
+    """A document of the roots table; empty if there is none."""
+    stem = roots.revisions_prefix + key + b"\0"
+    return next((row[rows.REVISION_HEAD_SIZE_BYTES :] for _, row in disk.scan(stem, keys.end_of(stem))), b"")
+
+
+def _root_documents(disk: Disk, tables: Iterable[TableState]) -> dict[tuple[str | None, str], bytes]:
+    """By table id and key."""
+    return {
+        (table.id, key.decode(errors="replace")): document
+        for table in tables
+        if table.entry.system and is_roots_name(table.name)
+        for key, _ in _rows_under(disk, table.current_prefix)
+        if (document := root_document(disk, table, key))
+    }
+
+
+def _rows_under(disk: Disk, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    return ((key[len(prefix) :], row) for key, row in disk.scan(prefix, keys.end_of(prefix)))
+
+
+class _TreeCheck:
+    """One tree. Its nodes are as of the newest seal if that has its root, and otherwise as of now."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        table: TableState,
+        index: Index,
+        provable: Provable,
+        end: rows.JournalEnd,
+        progress: Callable[[int, int], None],
+    ) -> None:
+        self._disk = disk
+        self._table = table
+        self._index = index
+        self._provable = provable
+        self._end = end
+        self._progress = progress
+        self._leaves = Leaves(table.id, partial(stored_block, disk, index.ledger))
+        self._nodes_seq = end.size
+        self._changed: dict[str, _Entry | None] = {}
+        """The documents that are newer than the nodes, each with its entry in these."""
+        self._documents = self._found = self._erased_now = self._erased_in_nodes = 0
+        self._known_rows = 0
+
+    def faults(self, roots: dict[tuple[str | None, str], bytes]) -> Iterator[str]:
+        """What is wrong. Removes the document of a published root from `roots`. Raises `_DAMAGE`."""
+        index, prefix = self._index, self._index.tree_prefix
+        row = self._disk.get(prefix + HEAD) if index.is_kept else None
+        head, self._known_rows = (Head(), 0) if row is None else (decode_head(row), 1)
+        document = None
+        if head.is_published:
+            document = roots.pop((index.definition.roots, root_key(index.definition)), b"")
+            if index.progress.state != "ready" or self._end.sealed is None:
+                yield "it is marked as sealed before it was built"
+                return
+            self._nodes_seq = self._end.sealed.seal_seq
+        if index.is_kept:
+            self._read_table()
+            yield from self._faults_of_nodes()
+            yield from self._faults_of_staged()
+        if head.erased != self._erased_in_nodes:
+            yield f"it counts {head.erased} erased documents, not {self._erased_in_nodes}"
+        if (stored := sum(1 for _ in _rows_under(self._disk, prefix))) != self._known_rows:
+            yield f"{stored} rows are stored, but the documents make {self._known_rows}"
+        root = root_of(self._disk.get(node_key(prefix, ""))).hex()
+        if document not in (None, RootDocument(head.erased, root).encode()):
+            yield f"the journal lacks its root, {root} with {head.erased} erased documents"
+
+    def _read_table(self) -> None:
+        """Count the documents that the build has passed, and find those that are newer than the nodes."""
+        for encoded, row in _rows_under(self._disk, self._table.current_prefix):
+            key, current = encoded.decode(), rows.decode_current(row)
+            if not self._index.has_passed(key):
+                return
+            op: int | None = current.op
+            self._erased_now += op == rows.CURRENT_ERASED
+            if current.seq > self._nodes_seq:
+                stem = self._table.revisions_prefix + encoded + b"\0"
+                older = self._disk.scan(stem + keys.revision_suffix(self._nodes_seq, 0), keys.end_of(stem))
+                self._changed[key] = op = None
+                if (found := next(older, None)) is not None:
+                    revision = rows.decode_revision(found[1])
+                    self._changed[key] = self._entry(key, keys.place_of(found[0][len(stem) :])[0], revision)
+                    op = revision.current_op
+            self._documents += op == _PUT
+            self._erased_in_nodes += op == rows.CURRENT_ERASED
+
+    def _faults_of_nodes(self) -> Iterator[str]:
+        for path, row in built(self._recomputed()):
+            self._known_rows += 1
+            if self._disk.get(node_key(self._index.tree_prefix, path)) != row:
+                yield "a node is missing, or does not match the documents"
+            if self._known_rows % _PROGRESS_EVERY_NODES == 0:
+                self._progress(self._found, self._documents)
+        self._progress(self._documents, self._documents)
+        if self._found != self._documents:
+            yield f"it has {self._found} of {self._documents} documents"
+
+    def _recomputed(self) -> Iterator[_Entry]:
+        """The entries of the documents that the buckets name, without those in a wrong place."""
+        last, fields = b"", len(self._provable.fields)
+        for _, row in _rows_under(self._disk, self._index.tree_prefix + NODES):
+            for place in node.keys if isinstance(node := node_of(row), Bucket) else ():
+                key = place[scalars_size_bytes(place, fields) : -1].decode()
+                entry = self._changed[key] if key in self._changed else self._current_entry(key)
+                if entry is not None and entry[0] == place > last:
+                    last = place
+                    self._found += self._index.has_passed(key)  # Writes add documents ahead of the build.
+                    yield entry
+
+    def _faults_of_staged(self) -> Iterator[str]:
+        """Together, the staged changes must lead from the nodes to the present documents."""
+        entries = {key: (amount, tag) for key, amount, tag in filter(None, self._changed.values())}
+        erased = self._erased_in_nodes
+        for place, row in _rows_under(self._disk, self._index.tree_prefix + STAGED):
+            staged, (seq,) = decode_staged(row), rows.U64.unpack(place)
+            self._known_rows += self._nodes_seq < seq < self._end.size
+            erased += staged.erased
+            for key, entry in staged.changes.items():
+                if entry is not None:
+                    entries[key] = entry
+                elif entries.pop(key, None) is None:
+                    yield f"the staged changes of block {seq} remove a wrong entry"
+        now = {
+            key: (amount, tag) for key, amount, tag in filter(None, map(self._current_entry, self._changed))
+        }
+        if (entries, erased) != (now, self._erased_now):
+            yield "its staged changes are not those of the documents since the newest seal"
+
+    def _current_entry(self, key: str) -> _Entry | None:
+        encoded = key.encode()
+        current = rows.decode_current(self._disk.get(self._table.current_prefix + encoded) or b"")
+        place = keys.revision_suffix(current.seq, current.leaf_index)
+        row = self._disk.get(self._table.revisions_prefix + encoded + b"\0" + place)
+        return self._entry(key, current.seq, rows.decode_revision(row or b""))
+
+    def _entry(self, key: str, seq: int, revision: rows.RevisionRow) -> _Entry | None:
+        if revision.current_op != _PUT:
+            return None
+        place, amount = self._provable.entry(key, Document(revision.payload))
+        return place, amount, self._leaves.tag(key, seq, revision, self._index.number)
