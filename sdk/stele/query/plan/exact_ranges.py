@@ -37,7 +37,6 @@ ExactRanges = Callable[[Row], list[Range] | None]
 
 _EQUALITIES = ("=", "IN", "IS NULL")
 _READING_ABSENT = ("IS NULL", "IS NOT NULL", "<>")
-"""With these, an access also reads the documents that lack the field, which fail in strict mode."""
 _MIRRORED = MIRRORED | {"<>": "<>"}
 
 
@@ -109,7 +108,14 @@ class IndexMatch:
             alternatives = self._all_of(conditions)
         except _Inexact:
             return None
+        if self._compiler.dialect.refuses_missing and self._reads_absent(alternatives):
+            return None
         return partial(self._ranges, alternatives) if all(map(_is_prefix, alternatives)) else None
+
+    def _reads_absent(self, alternatives: _Alternatives) -> bool:
+        """Whether an access may read documents without a tested field, which fail in strict mode."""
+        tests = [test for each in alternatives for test in each if not self._columns[test.place].is_required]
+        return any(len(alternatives) > 1 or each.operator in _READING_ABSENT for each in tests)
 
     def _indexed(self, field: str) -> Column:
         found = _declared(self._declaration, tuple([(name, False) for name in path_of(field)]))
@@ -135,11 +141,7 @@ class IndexMatch:
                 return [tests for each in chain(node) for tests in self._alternatives(each)]
             case Operation(operator="BETWEEN", operands=(value, low, high)):
                 return [[self._comparison(">=", value, low), self._comparison("<=", value, high)]]
-        test = self._test(node)
-        may_fail = self._compiler.dialect.refuses_missing and not self._columns[test.place].is_required
-        if may_fail and test.operator in _READING_ABSENT:
-            raise _Inexact
-        return [[test]]
+        return [[self._test(node)]]
 
     def _test(self, node: Node) -> _Test:
         match node:
