@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import random
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from urllib.parse import quote
@@ -13,7 +13,7 @@ from urllib.parse import quote
 from chaos.model.declared import FIELDS
 from chaos.model.exchange import Answer
 from chaos.model.files import CONTENTS, announcement
-from chaos.model.queries import READS, WRITES
+from chaos.model.queries import READS, TOTALS, WRITES
 from chaos.model.script import Step
 from chaos.model.updates import CHANGES
 
@@ -109,6 +109,8 @@ class Generator:
             self._delete_table: 3,
             self._get_table: 2,
             self._index: 4,
+            self._provable_index: 2,
+            self._totals: 4,
             self._rule: 5,
             self._statement: 8,
             self._write: 30,
@@ -135,6 +137,8 @@ class Generator:
             step = Step(0, "PUT", "/v1/ledgers/a")
         elif number == 2:
             step = Step(0, "PUT", "/v1/ledgers/a/tables/t", body=self._declaration())
+        elif number == 3 and self._one_in(2):  # Later, most tables have a document without an amount.
+            step = self._provable_index()
         elif self._planned:
             step = self._planned.pop(0)()
         else:
@@ -285,6 +289,30 @@ class Generator:
         one = f"{path}/{self._pick(('i', 'j'), ODD_NAMES[:1])}"
         created = self._query(f"created_seq={self._member('created_seq', '1')}") if method == "DELETE" else ""
         return Step(0, method, one + created)
+
+    def _provable_index(self) -> Step:
+        """Creates a provable index, and plans writes with amounts, their totals, and mostly its drop."""
+        ledger, table, name = self._ledger(), self._rng.choice(TABLES), self._rng.choice("ij")
+        path = f"{ledger}/tables/{table}"
+        odd = ({"fields": ["n"]}, {"sum": "n"}, {"provable": False, "sum": "amount"})
+        usual = ({"unique": False}, {"sum": "amount"}, {"sum": "amount"}, {"sum": "amount", "unique": True})
+        settings: Mapping[str, object] = self._rng.choice(odd if self._one_in(6) else usual)
+
+        def post() -> Step:
+            body = f'{{"amount":{self._rng.choice(AMOUNTS[:5])}}}'
+            return Step(0, "PUT", f"{path}/documents/{_escaped(self._rng.choice(KEYS))}", body=body)
+
+        totals = partial(self._totals, ledger, table)
+        self._planned = [post, post, post, totals, self._erase, self._update, post, totals]
+        if not self._one_in(3):  # A sum refuses most other documents.
+            self._planned.append(partial(Step, 0, "DELETE", f"{path}/indexes/{name}"))
+        body = json.dumps({"name": name, "fields": ["amount"], "provable": True, **settings})
+        return Step(0, "POST", f"{path}/indexes", body=body)
+
+    def _totals(self, ledger: str = "", table: str = "") -> Step:
+        statement = TOTALS.format(table or self._rng.choice(TABLES))
+        body = json.dumps({"statement": statement, "parameters": [self._rng.choice((0, 9.5, 9.505, 25))]})
+        return Step(0, "POST", f"{ledger or self._ledger()}/query{self._query(*self._view())}", body=body)
 
     def _rule(self) -> Step:
         """A retention, or a hold, which is usually released soon because it blocks other requests."""

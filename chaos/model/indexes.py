@@ -11,6 +11,7 @@ from chaos.model.texts import is_name
 
 _path = re.compile(r'[^".\[\]]{1,64}(\.[^".\[\]]{1,64})*')
 _VALUE_LENGTH_MAX = 1_000
+_PROVABLE_KEY_LENGTH_MAX = 200
 """Approximate: the texts that are generated are far shorter or far longer."""
 
 Same = Callable[[object, object], bool]
@@ -25,6 +26,8 @@ class Index:
     unique: bool
     created: int
     failed: bool = False
+    provable: bool = False
+    sum: str | None = None
 
     def described(self) -> dict[str, object]:
         return {
@@ -33,23 +36,37 @@ class Index:
             "unique": self.unique,
             "state": "failed" if self.failed else "ready",
             "created_seq": self.created,
+            "provable": self.provable or None,
+            "sum": self.sum,
         }
 
-    def forbids(self, documents: Mapping[str, Any], same: Same) -> str:
-        """The problem with these documents together; empty if they are allowed."""
+    @property
+    def settings(self) -> tuple[object, ...]:
+        return self.fields, self.unique, self.provable, self.sum
+
+    def forbids(self, documents: Mapping[str, Any], same: Same) -> set[str]:
+        """The problems with these documents together."""
         values = [[_value_at(data, field) for field in self.fields] for data in documents.values()]
-        if any(isinstance(each, str) and len(each) > _VALUE_LENGTH_MAX for found in values for each in found):
-            return "index-value-too-large"
+        texts = [each for found in values for each in found if isinstance(each, str)]
         known = [each for each in values if self.unique and None not in each]
-        repeated = any(same(one, other) for at, one in enumerate(known) for other in known[:at])
-        return "unique-violation" if repeated else ""
+        problems = set()
+        if any(len(each) > _VALUE_LENGTH_MAX for each in texts):
+            problems.add("index-value-too-large")
+        if self.provable and any(len(key) > _PROVABLE_KEY_LENGTH_MAX for key in documents):
+            problems.add("index-value-too-large")
+        if self.sum and any(data.get(self.sum) is None for data in documents.values()):
+            problems.add("constraint-violation")
+        if any(same(one, other) for at, one in enumerate(known) for other in known[:at]):
+            problems.add("unique-violation")
+        return problems
 
 
 def is_index(body: dict[str, Any]) -> bool:
     """Whether the settings of an index are well-formed."""
     fields = body.get("fields")
     return (
-        body.keys() <= {"name", "fields", "unique"}
+        body.keys() <= {"name", "fields", "unique", "provable", "sum"}
+        and ("sum" not in body or body.get("provable") is True)
         and isinstance(body.get("name"), str)
         and is_name(body["name"])
         and isinstance(body.get("unique", False), bool)

@@ -89,8 +89,8 @@ class Table:
         """The problems that indexes, declaration and rules have with these changes; None deletes."""
         newest = {key: revisions[-1] for key, revisions in self.documents.items()}
         documents = {key: each.data for key, each in newest.items() if each.erased is None} | changes
-        left = {key: data for key, data in documents.items() if data is not None}
-        found = {each.forbids(left, same) for each in self.indexes.values() if not each.failed} - {""}
+        left = {key: self.declared.stored(data) for key, data in documents.items() if data is not None}
+        found = {*chain(*(each.forbids(left, same) for each in self.indexes.values() if not each.failed))}
         for key, data in changes.items():
             found |= self.declared.forbids(data, is_first=key not in self.documents)
         return found | self.rules.forbid(*("delete" if data is None else "put" for data in changes.values()))
@@ -584,8 +584,13 @@ class Model:
             case.refused()
             return
         wanted = Index(body["name"], body["fields"], body.get("unique", False), 0)
+        wanted.provable, wanted.sum = body.get("provable", False), body.get("sum")
+        if wanted.provable and not (
+            table.declared.has_fields and {*wanted.fields, wanted.sum} <= {"amount", None}
+        ):
+            case.refuse("rule-refused")
         known = table.indexes.get(wanted.name)
-        if known and (known.fields, known.unique) != (wanted.fields, wanted.unique):
+        if known and known.settings != wanted.settings:
             case.refuse("index-exists")
         if case.refused():
             return
@@ -604,7 +609,7 @@ class Model:
         table = self._table(case, ledger, table_name)
         if not case.refused() and table:
             found = [
-                {key: each[key] for key in Index("", [], False, 0).described()}
+                {key: each.get(key) for key in Index("", [], False, 0).described()}
                 for each in case.answer.json["indexes"]
             ]
             if not same(found, [each.described() for each in table.indexes.values()]):
@@ -1279,7 +1284,7 @@ class Model:
         shown = {
             "{table} {key} {version}".format(**each["leaf"]): each.get("data")
             for each in block["revisions"]
-            if not each["leaf"]["table"].startswith(("$", "_stele_"))
+            if not each["leaf"]["table"].startswith(("$", "_stele_", "_index_roots@"))
         }
         if not same(written, shown):
             raise Wrong(f"the block holds {written!r:.600}")

@@ -40,7 +40,7 @@ class ModelWithMoves(ModelWithFiles):
             if not is_refused or (request.method == "GET" and "as_of" not in dict(request.query)):
                 super().check(request, answer)
             if ledger.name in self.ledgers and any(
-                each["header"]["kind"] != "seal" for each in self._blocks(ledger.name, last)[1:]
+                not _is_of_seal(each) for each in self._blocks(ledger.name, last)[1:]
             ):
                 raise Wrong(f"expected {refusal}, and no new block")
 
@@ -65,3 +65,9 @@ class ModelWithMoves(ModelWithFiles):
             case.expect(move={"state": step["state"], "target": target})
             self._moves[ledger.id] = step["state"], target
             self._catch_up(ledger)
+
+
+def _is_of_seal(block: Any) -> bool:
+    """Whether a block is a seal, or has the roots of indexes for one."""
+    tables = {each["leaf"]["table"].partition("@")[0] for each in block["revisions"]}
+    return bool(block["header"]["kind"] == "seal") or tables == {"_index_roots"}

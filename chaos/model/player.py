@@ -141,6 +141,10 @@ class Player:
     def _remove(self, model: Model) -> None:
         """Deletes the ledgers, whose number is limited. Ledgers with a retention cannot be deleted."""
         for name, ledger in model.ledgers.items():
+            # A script may end while its ledger is paused.
+            self._ask(
+                Request("PUT", f"/v1/ledgers/{name}/move", {}, b'{"state":"live","target":"x","size":0}'), 0
+            )
             for table in ledger.tables:
                 for hold in table.rules.holds:
                     path = f"/v1/ledgers/{name}/tables/{table.name}/holds/{hold}/release"

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
+from fractions import Fraction
 from typing import Any
 
 from chaos.model.exchange import Wrong
@@ -55,6 +57,9 @@ WRITES: Mapping[str, Callable[[Documents, Any], dict[str, Any]]] = {
 COMPARES = "DELETE FROM {} AS d WHERE d.n = ?"
 """This statement is refused if a document has another value than a number in `n`."""
 
+TOTALS = "SELECT COUNT(*) AS n, SUM(d.amount) AS total FROM {} AS d WHERE d.amount >= ?"
+"""A provable index answers it from its summaries. The model knows its result only for a declared amount."""
+
 _NO_TABLE = {"table-unknown", "table-dropped"}
 
 
@@ -78,11 +83,15 @@ class ModelWithQueries(ModelInSteps):
             raise ValueError(f"the model does not know {body['statement']}")
         statement = body["statement"][: found.start()] + "{}" + body["statement"][found.end() :]
         (value,) = body["parameters"]
-        if statement in READS:
+        if statement in (*READS, TOTALS):
             seq = self._view(case, ledger, "as_of_seq", "as_of")
             table = self._named(case, ledger, found[0], seq)
-            if not case.refused() and table:
+            if case.refused() or table is None:
+                return
+            if statement in READS:
                 _same_rows(READS[statement](_live(table, seq), value), case.answer.json["rows"])
+            elif table.declared.has_fields:
+                _check_totals(_live(table, seq), Fraction(str(value)), case.answer.body)
             return
         case.parameters()
         table = self._named(case, ledger, found[0])
@@ -113,6 +122,16 @@ class ModelWithQueries(ModelInSteps):
 def _live(table: Table, seq: int) -> dict[str, Any]:
     found = {key: table.live(key, seq) for key in table.documents}
     return {key: each.data for key, each in found.items() if each and each.erased is None}
+
+
+def _check_totals(documents: Documents, least: Fraction, body: bytes) -> None:
+    """Compares the response to TOTALS exactly. Raises Wrong."""
+    amounts = [Fraction(data["amount"]) for data in documents.values() if data.get("amount") is not None]
+    amounts = [each for each in amounts if each >= least]
+    (row,) = json.loads(body, parse_float=Fraction)["rows"]
+    total = None if row["total"] is None else Fraction(row["total"])
+    if (row["n"], total) != (len(amounts), sum(amounts) if amounts else None):
+        raise Wrong(f"expected {len(amounts)} amounts with the sum {sum(amounts)}")
 
 
 def _has_other_types(documents: Documents) -> bool:
