@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib import import_module
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from cyclopts import Parameter
@@ -18,7 +18,8 @@ from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import Format, Printer
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.client import QueryWarning
+from stele.client import QueryWarning, Rows
+from stele.client.result_table import ResultTable
 from stele.load.sources import read_whole
 from stele.query.syntax.tokens import first_word, may_change
 
@@ -35,6 +36,7 @@ def query(
     moment: Moment = NOW,
     strict: Flag = False,
     verify: Flag = False,
+    complete: Flag = False,
     unverified: Unverified = False,
     context: Context = (),
     author: Author = AUTHOR,
@@ -44,7 +46,8 @@ def query(
     """Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …
 
     With --verifier-key, --policy or --verify, the query is evaluated here, on proved documents. That no
-    document is missing is proved only if the query states their keys.
+    document is missing is proved only if a provable index serves the query, or if it states their keys.
+    Standard error says whether it is.
 
     Parameters
     ----------
@@ -56,20 +59,19 @@ def query(
         Treat a wrong type or a missing field as an error instead of MISSING.
     verify
         Verify the answer. Without a key, trust the server's key on first use.
+    complete
+        As --verify, but fail unless it is proved that no document is missing.
     output
         table (plain when piped), json, csv or parquet. csv puts ' before a text that a spreadsheet would take
         for a formula; raw-csv does not.
     """
     if output == "parquet":
         _check_parquet()
-    text = statement
-    if statement == "-" or statement.startswith("@"):
-        source = statement if statement == "-" else statement[1:]
-        try:
-            text = read_whole(source, STATEMENT_SIZE_BYTES_MAX).decode()
-        except UnicodeDecodeError as error:
-            raise UsageError(f"the query in {source} is not UTF-8: {error}") from error
-    view = {**moment.options(), "strict": strict}
+    if complete and unverified:
+        raise UsageError("give either --complete or --unverified")
+    verify = verify or complete
+    text = statement_text(statement)
+    view = {**moment.options(), "strict": strict, "complete": complete}
     values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
@@ -82,11 +84,57 @@ def query(
         if output == "parquet":
             from stele.client.arrow import write_parquet
 
-            write_parquet(found.tabulate(text, *values, verify=proves, **view), sys.stdout.buffer)
+            table = found.tabulate(text, *values, verify=proves, **view)
+            write_parquet(table, sys.stdout.buffer)
+            if proves:
+                report_completeness(table)
         elif proves:
-            Printer(output).rows(found.query(text, *values, verify=True, **view), columns_of(text))
+            rows = VerifiedRows(found.rows_together(text, *values, verify=True, **view))
+            Printer(output).rows(rows, columns_of(text))
+            report_completeness(rows.last)
         else:
             Printer(output).rows(found.rows(text, *values, **view), columns_of(text))
+
+
+def statement_text(argument: str) -> str:
+    """The statement itself, or the one in @FILE or on standard input. Raises UsageError."""
+    if argument != "-" and not argument.startswith("@"):
+        return argument
+    source = argument.removeprefix("@")
+    try:
+        return read_whole(source, STATEMENT_SIZE_BYTES_MAX).decode()
+    except UnicodeDecodeError as error:
+        raise UsageError(f"the query in {source} is not UTF-8: {error}") from error
+
+
+class VerifiedRows:
+    """The rows of a verified answer. It reads the first part at once: no output precedes a refusal."""
+
+    def __init__(self, parts: Iterator[Rows]) -> None:
+        self._parts = parts
+        self.last = next(parts)
+
+    def __iter__(self) -> Iterator[Any]:
+        yield from self.last
+        for part in self._parts:
+            self.last = part
+            yield from part
+
+
+def report_completeness(answer: Rows | ResultTable) -> None:
+    """Say on standard error what is proved of a verified answer."""
+    block = "" if answer.read_seq is None else f" as of block {answer.read_seq}"
+    sys.stdout.flush()
+    if not answer.complete:
+        complain(
+            f"verified{block}, but documents may be missing; --complete proves that none is, or says why not"
+        )
+    elif answer.erased is None:
+        complain(f"proved complete{block}")
+    else:
+        complain(
+            f"proved complete{block}; {answer.erased} erased document{'' if answer.erased == 1 else 's'}"
+        )
 
 
 def _check_parquet() -> None:

@@ -13,8 +13,10 @@ from cryptography.x509 import Certificate
 from cyclopts import App
 from msgspec import UNSET
 
-from stele.cli.connection import CONNECTION, Connection, File, Flag
+from stele.cli.connection import CONNECTION, Connection, File, Flag, InputArgument
 from stele.cli.exits import InputError, complain
+from stele.cli.queries import showing_warnings, statement_text, value_of
+from stele.client.query_receipts import QueryReceiptReport, verify_query_receipt
 from stele.files import destination, write_whole
 from stele.load.sources import read_whole
 from stele.verify import shape
@@ -37,6 +39,7 @@ from stele.verify.note import open_note
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof_shape import Seal
 from stele.verify.receipt import Receipt, ReceiptReport, parse_receipt, verify_receipt
+from stele.verify.statement_proof import parts_of
 
 receipt_app = App(name="receipt", help="Receipts: proofs in one file that anybody can check offline.")
 
@@ -98,6 +101,39 @@ def get_block_receipt(
         text = client.ledger(ledger).block_receipt(seq)
     with destination(file) as out:
         out.write(text)
+
+
+@receipt_app.command(name="query")
+def get_query_receipt(
+    ledger: str,
+    statement: InputArgument,
+    /,
+    *parameters: str,
+    file: File = None,
+    connection: Connection = CONNECTION,
+) -> None:
+    """Get and check a receipt of a query's complete answer, such as a closing balance.
+
+    The query needs a provable index. The receipt discloses more than the answer, so give it only to
+    somebody who may read the whole table.
+
+    Parameters
+    ----------
+    statement
+        The text itself, @FILE, or - for standard input.
+    parameters
+        Values for the question marks, in order. Valid JSON is taken as such, anything else as text.
+    """
+    query = statement_text(statement)
+    with connection.open(first_use=True) as client, showing_warnings():
+        connection.trusted_key(client, ledger)
+        text = client.ledger(ledger).query_receipt(query, *map(value_of, parameters))
+    with destination(file) as out:
+        out.write(text)
+    complain(
+        "warning: the receipt also discloses the table's total, subtotals, neighbouring keys and amounts, "
+        "and all fields of the documents read. Give it only to somebody who may read the whole table"
+    )
 
 
 @receipt_app.command(name="timestamp")
@@ -178,15 +214,24 @@ def verify_receipt_file(
         raise InputError(f"{path} is not a receipt: {error}") from error
     demanded = []
     if signers:
-        if not isinstance(receipt.table, str):
+        if receipt.kind == "statement":
+            tables = {each.table for each in parts_of(receipt.proof)}
+        elif isinstance(receipt.table, str):
+            tables = {receipt.table}
+        else:
             raise InputError(f"{path} is the receipt of a block: --signer is for those of documents")
         needed = len(signers) if required is None else required
         try:
-            demanded = [RequiredSigners(receipt.table, tuple(signers), needed)]
+            demanded = [RequiredSigners(each, tuple(signers), needed) for each in tables]
         except InvalidSignature as error:
             raise InputError(f"--signer: {error}") from error
-    report = verify_receipt(text, policy, authorities, demanded)
-    if signers and (report.proven is None or report.proven.revision is None):
+    if receipt.kind == "statement":
+        answer = verify_query_receipt(text, policy, authorities, demanded, typed=False)
+        report, claim = answer.proofs, _answer_members(answer)
+    else:
+        report, claim = verify_receipt(text, policy, authorities, demanded), {}
+    has_rows = any(each.rows for each in report.ranges)
+    if signers and not has_rows and (report.proven is None or report.proven.revision is None):
         raise Unsigned("--signer: the receipt shows no revision, so nothing in it is signed")
     if before is not None and (report.existed_at is None or report.existed_at >= before):
         found = "no timestamp" if report.existed_at is None else report.existed_at.isoformat()
@@ -196,7 +241,22 @@ def verify_receipt_file(
     if before is not None and report.signed_at is None:
         _refuse_text_timestamp(report, policy, is_accepted=accept_text)
     _point_out_later_time(report)
-    return _item(report, policy) | _file_members(report, attachment)
+    return _item(report, policy, claim) | _file_members(report, attachment)
+
+
+def _answer_members(answer: QueryReceiptReport) -> dict[str, Any]:
+    types = answer.proofs.receipt.types
+    return {
+        "statement": answer.statement,
+        "parameters": answer.parameters,
+        **({"types": types} if types else {}),
+        "rows": [*answer.rows],
+        **({"warnings": [*answer.rows.warnings]} if answer.rows.warnings else {}),
+        "complete": True,
+        "erased": answer.rows.erased,
+        "seq": answer.rows.read_seq,
+        "sealed_at": answer.sealed_at,
+    }
 
 
 def _file_members(report: ReceiptReport, path: Path | None) -> dict[str, Any]:
@@ -254,6 +314,8 @@ def _point_out_later_time(report: ReceiptReport) -> None:
     at = None if fact is None else fact.at
     if report.block is not None:
         at = report.block.header.at
+    if report.ranges:
+        at = report.ranges[0].index.at
     if at is None or report.existed_at is None:
         return
     if datetime.fromisoformat(at) - report.existed_at > CLOCKS_DIFFER_MAX:
@@ -263,7 +325,7 @@ def _point_out_later_time(report: ReceiptReport) -> None:
         )
 
 
-def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
+def _item(report: ReceiptReport, policy: TrustPolicy, claim: dict[str, Any]) -> dict[str, Any]:
     receipt, checkpoint = report.receipt, report.checkpoint
     signers = open_note(report.note, policy.for_origin(receipt.ledger).keys).verified_names
     item: dict[str, Any] = {
@@ -271,6 +333,7 @@ def _item(report: ReceiptReport, policy: TrustPolicy) -> dict[str, Any]:
         "kind": receipt.kind,
         "ledger": receipt.ledger,
         "ledger_id": receipt.ledger_id,
+        **claim,
     }
     if report.block is not None:
         header = report.block.header

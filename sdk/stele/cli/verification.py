@@ -15,6 +15,7 @@ from stele.cli.erasure_lists import is_list_file, read_list, show_report
 from stele.cli.exits import UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.receipts import read_authorities, verify_receipt_file
+from stele.cli.root_counts import root_counts_item
 from stele.client.times import is_future, time_text
 from stele.client.trust import parse_key
 from stele.format.deprecation import moved
@@ -230,6 +231,7 @@ def _report_item(report: ExportReport) -> dict[str, Any]:
         "keys": report.keys,
         "seals": report.seals,
         "state_root": None if report.state_root is None else report.state_root.hex(),
+        **root_counts_item(report.index_roots),
         "size": report.size,
         "root": None if report.root is None else report.root.hex(),
         "first_at": report.first_at,

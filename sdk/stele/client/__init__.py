@@ -29,6 +29,7 @@ from stele.client.errors import (
     LedgerReplaced,
     MemoryDamaged,
     NotFound,
+    NotProvable,
     NotTrusted,
     OutcomeUnknown,
     PositionLost,
@@ -65,6 +66,7 @@ from stele.client.models import (
     VersionIs,
     Write,
 )
+from stele.client.query_receipts import QueryReceiptReport, verify_query_receipt
 from stele.client.results import QueryWarning, Rows
 from stele.client.transaction import Transaction
 from stele.client.trust import SignedCheckpoint, TrustPolicy
@@ -112,6 +114,8 @@ __all__ = [
     "Acknowledgement",
     "Read",
     "Rows",
+    "QueryReceiptReport",
+    "verify_query_receipt",
     "QueryWarning",
     "Document",
     "Revision",
@@ -155,6 +159,7 @@ __all__ = [
     "Unauthenticated",
     "Forbidden",
     "NotFound",
+    "NotProvable",
     "Gone",
     "Conflict",
     "VersionMismatch",

@@ -138,11 +138,12 @@ class BlockingLedger(Bridged):
     delete = blocking(Ledger.delete)
     history = blocking_iterator(Ledger.history)
     scan = blocking_iterator(Ledger.scan)
-    query = blocking(Ledger.query)
+    query = blocking(Ledger.query, stepwise=True)
     frame = blocking(Ledger.frame, stepwise=True)
     arrow = blocking(Ledger.arrow, stepwise=True)
     tabulate = blocking(Ledger.tabulate, stepwise=True)
     rows = blocking_iterator_of_lists(Ledger.rows_together)
+    rows_together = blocking_iterator(Ledger.rows_together, live=True)
 
     write = blocking(Ledger.write)
     write_many = blocking(Ledger.write_many)
@@ -168,6 +169,7 @@ class BlockingLedger(Bridged):
     proved_table = blocking(Ledger.proved_table)
 
     receipt = blocking(Ledger.receipt)
+    query_receipt = blocking(Ledger.query_receipt, stepwise=True)
     block_receipt = blocking(Ledger.block_receipt)
     timestamped = blocking(Ledger.timestamped)
 

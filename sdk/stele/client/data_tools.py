@@ -70,6 +70,7 @@ class DataTools(Queries):
         min_seq: int | None = None,
         strict: bool = False,
         verify: bool = False,
+        complete: bool = False,
     ) -> ResultTable:
         """As `query`, but returns any number of rows, with columns and their types even if there is no row.
 
@@ -82,8 +83,7 @@ class DataTools(Queries):
         columns = result_columns(statement, {each.name: each.declaration for each in tables})
         options: dict[str, Any] = {"as_of_seq": as_of_seq, "as_of": as_of, "strict": strict}
         options |= {"consistency": consistency, "min_seq": min_seq}
-        if verify:
-            return ResultTable(columns, await self.query(statement, *parameters, verify=True, **options))
+        options |= {"verify": verify, "complete": complete}
         restarts = 0
         while True:
             table = ResultTable(columns)
@@ -91,6 +91,8 @@ class DataTools(Queries):
                 async with aclosing(self.rows_together(statement, *parameters, **options)) as parts:
                     async for rows in parts:
                         table.add(rows)
+                        table.complete, table.erased = rows.complete, rows.erased
+                        table.read_seq = rows.read_seq
                 return table
             except Unavailable:
                 # Before the first row, the request itself was retried. A write has its rows all at once.

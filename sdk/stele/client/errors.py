@@ -87,6 +87,19 @@ class ConstraintViolation(Invalid):
         self.rule = None if problem is None else problem.rule
 
 
+class NotProvable(Invalid):
+    """The answer to a query cannot be proved complete.
+
+    `code` is "index-missing", "index-building", "fields-undeclared", "past", "too-large" or "unsupported".
+    `missing_index` is the CREATE PROVABLE INDEX statement that the query needs, if any.
+    """
+
+    def __init__(self, message: str, *, code: str = "unsupported", missing_index: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        self.missing_index = missing_index
+
+
 class Unauthenticated(SteleError):
     """The cluster has access control, and the client sent no valid API token."""
 

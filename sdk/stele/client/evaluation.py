@@ -21,12 +21,18 @@ from stele.rules.value_types import with_types
 
 def parameter_values(parameters: Sequence[object]) -> list[Value]:
     """Raises Invalid and EvaluationFailed."""
+    body = exact_parameters(parameters)
+    return values_of(body["parameters"], body.get("types"))
+
+
+def exact_parameters(parameters: Sequence[object]) -> dict[str, Any]:
+    """The members `parameters` and `types`, as JSON that no float rounds. Raises Invalid."""
     text = encode_json(parameter_members(parameters))
     try:
-        body = msgspec.json.decode(exact_request(text))
+        body: dict[str, Any] = msgspec.json.decode(exact_request(text))
     except (CanonicalError, ValueError, RecursionError) as error:  # Also of ready JSON text, msgspec.Raw.
         raise Invalid(f"a parameter is not JSON, or nested too deeply: {error}") from error
-    return values_of(body["parameters"], body.get("types"))
+    return body
 
 
 def document_value(data: dict[str, Any], declaration: Declaration | None) -> Value:

@@ -18,6 +18,18 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
     QueryInvalid, also for a table's name in another case: that spelling could get a table of its own.
     """
     names = {each.at: each for each in names_in(parse(statement).tree)}
+    needed = resolving_tables(statement, tables)
+    # A node would read these, so the statement would silently mean something else here.
+    named = {each.text for each in names.values()}.intersection(tables)
+    inexact = [each for each in names.values() if each.text not in named]
+    named |= {table for table in tables if any(each.matches(table) for each in inexact)}
+    check_unambiguous(plan(statement, named).collection_tables, needed)
+    return needed
+
+
+def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
+    """As `needed_tables`, without a check that a node would read no others."""
+    names = {each.at: each for each in names_in(parse(statement).tree)}
     needed: list[str] = []
     while True:
         try:
@@ -32,13 +44,7 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
                 raise QueryInvalid(message, statement, name.at) from error
             needed.append(name.text)
         else:
-            break
-    # A node would read these, so the statement would silently mean something else here.
-    named = {each.text for each in names.values()}.intersection(tables)
-    inexact = [each for each in names.values() if each.text not in named]
-    named |= {table for table in tables if any(each.matches(table) for each in inexact)}
-    check_unambiguous(plan(statement, named).collection_tables, needed)
-    return needed
+            return needed
 
 
 def check_unambiguous(read: Iterable[str], needed: Collection[str]) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any
 
-from stele.client.errors import Invalid
+from stele.client.errors import Invalid, NotProvable
 from stele.client.evaluation import document_value, parameter_values, result_row
 from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.needed_tables import check_unambiguous, needed_tables
@@ -38,8 +38,9 @@ def provable_names(statement: str) -> set[Name]:
     if isinstance(tree, (Define, Delete, Explain, Insert, Update)):
         raise Invalid("only the answer to a query can be verified")
     if past_tables:
-        raise Invalid(
-            "a statement with history() or AS OF cannot be verified: for the past, pass as_of or as_of_seq"
+        raise NotProvable(
+            "a statement with history() or AS OF cannot be verified: for the past, pass as_of or as_of_seq",
+            code="past",
         )
     return set(names_in(tree))
 
@@ -53,23 +54,28 @@ async def proved_rows(
     strict: bool = False,
     declarations: Mapping[str, Declaration | None] = MappingProxyType({}),
     typed: bool = True,
+    complete: bool = False,
 ) -> Rows:
     """Evaluate a query over the documents named in `reads`, by table.
 
     Each is proved when it is read. Documents whose keys the query itself states are read even if `reads` does
     not name them. `declarations` are proved, and `typed` is as for Client. Raises Invalid, and the errors of
-    `prove`.
+    `prove`. If the answer must be `complete`, a scan raises NotProvable.
     """
     documents = _Documents(prove, declarations)
     context = RunContext()
+    scanned: set[str] = set()
+
+    def scan(table: str) -> Iterator[tuple[str, Any]]:
+        if complete:
+            raise NotProvable(f"the query does not state its keys of table {table!r}")
+        scanned.add(table)
+        return documents.read(table, sorted(set(reads[table])))
 
     def evaluate() -> list[Any]:
         needed = needed_tables(statement, reads)
         check_unambiguous([name for name, keys in reads.items() if keys], needed)
-        tables = {
-            name: Table(partial(documents.read, name, sorted(set(reads[name]))), partial(documents.one, name))
-            for name in needed
-        }
+        tables = {name: Table(partial(scan, name), partial(documents.one, name)) for name in needed}
         prepared = plan(statement, tables, strict=strict, declarations=declarations)
         prepared.check_parameters(len(parameters))
         found = prepared.rows(tables, parameter_values(parameters), context)
@@ -77,11 +83,13 @@ async def proved_rows(
 
     try:
         # In a thread: evaluation is slow, and blocks while documents are proved.
-        return rows_with(await asyncio.to_thread(evaluate), context.warnings)
+        rows = rows_with(await asyncio.to_thread(evaluate), context.warnings)
     except QueryError as error:
         raise Invalid(str(error)) from error
     finally:
         documents.is_wanted = False
+    rows.complete = not scanned
+    return rows
 
 
 class _Documents:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
 from functools import partial
@@ -25,6 +26,7 @@ from stele.client.errors import (
     error_of,
 )
 from stele.client.export import lines_together, open_stream
+from stele.client.index_proofs import IndexProofs
 from stele.client.ledger_base import idempotency_key_of
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.models import QueryRows
@@ -54,11 +56,13 @@ class _Line(msgspec.Struct):
     problem: Problem | UnsetType = UNSET
 
 
+_Emit = Callable[[Rows], Awaitable[None]]
+
 _decode_line = msgspec.json.Decoder(_Line).decode
 _decode_long_line = msgspec.json.Decoder(_Line, float_hook=exact_number).decode
 
 
-class Queries(Transactions):
+class Queries(Transactions, IndexProofs):
     """Running PartiQL statements."""
 
     async def query(
@@ -71,9 +75,10 @@ class Queries(Transactions):
         min_seq: int | None = None,
         strict: bool = False,
         verify: bool = False,
+        complete: bool = False,
         idempotency_key: str | None = None,
     ) -> Rows:
-        """Run a PartiQL statement and return its rows, at most 10,000.
+        """Run a PartiQL statement and return its rows, at most 10,000 unless they are verified.
 
         They are all as of one block. `parameters` replace the question marks. A statement that writes is one
         transaction, and returns `{"documentId": key}` for each document. Raises Invalid for a wrong statement
@@ -88,18 +93,19 @@ class Queries(Transactions):
         `idempotency_key`: a repeated call with it writes only once, as after OutcomeUnknown, whose member of
         this name has the key. Only for unsigned INSERT, UPDATE and DELETE.
 
-        `verify`: the server only names the documents that the query reads, at most 1,000. The client proves
-        each one as `get` does, and evaluates the query itself. Every row is then correct, but the server can
-        omit documents, except where the query states their keys (`id = …` or `id IN (…)`, with BY id).
-        Raises VerificationFailed.
+        `verify`: the client evaluates the query itself, on proved data. The result is `complete` if provable
+        indexes serve the query, or if it states its keys (`id = …` or `id IN (…)`, with BY id). Otherwise the
+        server names the documents, at most 1,000, and can omit some. Raises VerificationFailed.
+
+        `complete`: as `verify`, but raises NotProvable unless the result is complete.
         """
         moment = moment_of(as_of_seq, as_of)
         writes = may_change(statement) and first_word(statement) not in DEFINING
         if idempotency_key is not None and (not writes or self._signer is not None):
             raise Invalid("idempotency_key is only for unsigned statements that write documents")
-        if verify:
-            return await self._proved_query(
-                statement, parameters, moment, consistency, min_seq, strict=strict
+        if verify or complete:
+            return await self._verified_query(
+                statement, parameters, moment, consistency, min_seq, strict=strict, complete=complete
             )
         if self._signer is not None and writes:
             if moment is not None or strict:
@@ -159,6 +165,43 @@ class Queries(Transactions):
             raise VerificationFailed(f"the server answers as of {moment}, then denies it") from found
         return Looked(found.problem.slug not in ("table-unknown", "table-dropped"), None, declaration)
 
+    async def query_receipt(self, statement: str, *parameters: object) -> bytes:
+        """A receipt of a query's complete answer, as JSON text, for `verify_query_receipt`.
+
+        The query must read only provable indexes. The receipt discloses more than its rows: the table's
+        total, subtotals, neighbouring keys and amounts, and all fields of the documents that the query reads.
+        Raises NotProvable, Invalid and VerificationFailed.
+        """
+        from stele.client.complete.answering import Answering, Asked
+        from stele.client.complete.receipt import make_receipt
+
+        asked = Asked(statement, parameters)
+        return await make_receipt(Answering(self, asked, for_receipt=True), asked, await self.guard())
+
+    async def _verified_query(
+        self,
+        statement: str,
+        parameters: tuple[object, ...],
+        moment: Moment | None,
+        consistency: ReadConsistency,
+        min_seq: int | None,
+        emit: _Emit | None = None,
+        *,
+        strict: bool,
+        complete: bool,
+    ) -> Rows:
+        """The verified rows, without those that it has passed to `emit`."""
+        # Importing the evaluator takes a tenth of a second, so only verified queries do it.
+        from stele.client.complete.answering import Answering, Asked
+        from stele.client.complete.choice import current_rows, past_rows
+
+        query = statement, parameters, moment, consistency, min_seq
+        by_documents = partial(self._proved_query, *query, strict=strict, complete=complete)
+        if moment is not None:
+            return await past_rows(by_documents, complete=complete)
+        answering = Answering(self, Asked(statement, parameters, consistency, min_seq, strict), emit)
+        return await current_rows(statement, answering, by_documents, complete=complete)
+
     async def _proved_query(
         self,
         statement: str,
@@ -168,8 +211,9 @@ class Queries(Transactions):
         min_seq: int | None,
         *,
         strict: bool,
+        complete: bool,
     ) -> Rows:
-        # Importing the evaluator takes a tenth of a second, so only verified queries do it.
+        """Prove each document that the server names."""
         from stele.client.proved_rows import provable_names, proved_rows
 
         names = provable_names(statement)
@@ -211,9 +255,18 @@ class Queries(Transactions):
             if text.lower() in map(str.lower, reads) and (await look(text, ANY_KEY)).exists:
                 raise VerificationFailed(f"the server reads another table than {text!r}")
 
-        return await proved_rows(
-            statement, parameters, reads, prove, strict=strict, declarations=declarations, typed=self._typed
+        rows = await proved_rows(
+            statement,
+            parameters,
+            reads,
+            prove,
+            strict=strict,
+            declarations=declarations,
+            typed=self._typed,
+            complete=complete,
         )
+        rows.read_seq = moment.seq
+        return rows
 
     async def _check_recent(self, read_seq: int, floor: Floor) -> None:
         """Raise Rollback for an answer older than a block acknowledged or shown before."""
@@ -233,6 +286,8 @@ class Queries(Transactions):
         consistency: ReadConsistency = "strong",
         min_seq: int | None = None,
         strict: bool = False,
+        verify: bool = False,
+        complete: bool = False,
     ) -> AsyncGenerator[Any, None]:
         """As `query`, but yields each row as soon as the node finds it.
 
@@ -248,6 +303,8 @@ class Queries(Transactions):
             consistency=consistency,
             min_seq=min_seq,
             strict=strict,
+            verify=verify,
+            complete=complete,
         )
         async with aclosing(together) as found:
             async for rows in found:
@@ -263,8 +320,21 @@ class Queries(Transactions):
         consistency: ReadConsistency = "strong",
         min_seq: int | None = None,
         strict: bool = False,
-    ) -> AsyncGenerator[list[Any], None]:
-        """As `rows`, but yields lists of rows as they arrive."""
+        verify: bool = False,
+        complete: bool = False,
+    ) -> AsyncGenerator[Rows, None]:
+        """As `rows`, but yields lists of rows as they arrive.
+
+        A verified answer has at least one list. Each says whether the answer is `complete`, unless it breaks
+        off with an error.
+        """
+        if verify or complete:
+            query = statement, parameters, moment_of(as_of_seq, as_of), consistency, min_seq
+            verified = partial(self._verified_query, *query, strict=strict, complete=complete)
+            async with aclosing(_emitted(verified)) as parts:
+                async for part in parts:
+                    yield part
+            return
         if may_change(statement):
             yield await self.query(statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, strict=strict)
             return
@@ -282,7 +352,7 @@ class Queries(Transactions):
                     found = _parsed(lines)
                     end = None if found[-1].row is not UNSET else found.pop()
                     count += len(found)
-                    rows = []
+                    rows = Rows()
                     for each in found:
                         if each.types is not UNSET and self._typed:
                             types = each.types
@@ -324,6 +394,26 @@ class Queries(Transactions):
             idempotency_key=idempotency_key_of(repeat_key) if changes and not defines else None,
             once=defines,
         )
+
+
+async def _emitted(produce: Callable[[_Emit], Awaitable[Rows]]) -> AsyncGenerator[Rows, None]:
+    """Yield the rows that `produce` emits, with back-pressure, and then those that it returns."""
+    parts: asyncio.Queue[Rows | None] = asyncio.Queue(2)
+
+    async def emit(rows: Rows) -> None:
+        parts.put_nowait(rows)
+        await parts.join()
+
+    producer = asyncio.ensure_future(produce(emit))
+    producer.add_done_callback(lambda _: parts.put_nowait(None))
+    try:
+        while (rows := await parts.get()) is not None:
+            yield rows
+            parts.task_done()
+        yield producer.result()
+    finally:
+        producer.cancel()
+        await asyncio.wait([producer])
 
 
 def _check_end(end: _Line, count: int) -> None:

@@ -31,7 +31,7 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
-from stele.verify.receipt import ReceiptReport, is_signed, parse_receipt, verify_receipt
+from stele.verify.receipt import ReceiptReport, is_signed, parse_receipt, verify_proofs, verify_receipt
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -130,15 +130,15 @@ class Receipts(ProvedReads):
             raise Invalid(f"the receipt is of ledger {of}, not of {self.name}")
         # Only the log's signature is checked: the receipt may have cosignatures of former replicas.
         try:
-            report = verify_receipt(receipt, guard.log)
+            report = verify_proofs(receipt, guard.log)
         except Unsigned:
             guard = await self.guard_of_the_past()
-            report = verify_receipt(receipt, guard.log)
+            report = verify_proofs(receipt, guard.log)
         if report.receipt.timestamp is not msgspec.UNSET:
             checked(
                 "the receipt does not hold",
                 report.note,
-                lambda: verify_receipt(receipt, guard.log, authorities),
+                lambda: verify_proofs(receipt, guard.log, authorities),
             )
             return receipt
         size = report.checkpoint.size
@@ -151,9 +151,7 @@ class Receipts(ProvedReads):
         if stamp.note is not None:
             members["timestamp"]["note"] = stamp.note
         text = msgspec.json.format(msgspec.json.encode(members), indent=1)
-        checked(
-            "the receipt does not hold", report.note, lambda: verify_receipt(text, guard.log, authorities)
-        )
+        checked("the receipt does not hold", report.note, lambda: verify_proofs(text, guard.log, authorities))
         return text + b"\n"
 
     async def _first_timestamp(self, size: int, policy: TrustPolicy | None, origin: str) -> Timestamp:

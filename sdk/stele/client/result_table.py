@@ -29,7 +29,14 @@ class Batch(NamedTuple):
 
 
 class ResultTable:
-    """The rows of a statement, by column. `declared` has the columns that are known without rows."""
+    """The rows of a statement, by column. `declared` has the columns that are known without rows.
+
+    `complete`, `erased` and `read_seq` are as in Rows.
+    """
+
+    complete: bool = False
+    erased: int | None = None
+    read_seq: int | None = None
 
     def __init__(self, declared: Mapping[str, Field | None], rows: Iterable[Any] = ()) -> None:
         self.declared = declared

@@ -26,9 +26,17 @@ class QueryWarning(UserWarning):
 
 
 class Rows(list[Any]):
-    """The rows of a statement. Its `warnings` are also issued as QueryWarning."""
+    """The rows of a statement. Its `warnings` are also issued as QueryWarning.
+
+    `complete`: the client has proved that the answer lacks no document as of block `read_seq`. `erased` is
+    the number of erased documents, which no answer includes, in the tables read through provable indexes;
+    None without such an index. `read_seq` is None if it is unknown.
+    """
 
     warnings: tuple[str, ...] = ()
+    complete: bool = False
+    erased: int | None = None
+    read_seq: int | None = None
 
 
 class _Typed(msgspec.Struct):
@@ -66,7 +74,9 @@ def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
         for place, row in enumerate(rows):
             types = answer.types.get(str(place), types)
             rows[place] = with_types(row, types)
-    return rows_with(rows, answer.warnings)
+    found = rows_with(rows, answer.warnings)
+    found.read_seq = answer.read_seq
+    return found
 
 
 def may_have_long_numbers(text: bytes) -> bool:

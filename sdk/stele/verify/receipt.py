@@ -32,11 +32,12 @@ from stele.verify.policy import TrustPolicy
 from stele.verify.proof import ProofVerifier, Proven
 from stele.verify.proof_shape import BlockProof, Seal, ShownBlock
 from stele.verify.shape import Count
+from stele.verify.statement_proof import ProvenRanges, verify_parts
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
-Kind = Literal["revision", "current", "absence", "as-of", "history", "block"]
+Kind = Literal["revision", "current", "absence", "as-of", "history", "block", "statement"]
 
 
 class ReceiptTimestamp(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
@@ -58,7 +59,7 @@ class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
 
     `table` and `key` name a document (all kinds but block), `version` belongs to a revision, `as_of_seq` or
     `as_of` (a time as in headers) to as-of, `block` (the block as served) to block. The proof contains the
-    revision's data.
+    revision's data. The members from `statement` to `erased` belong to a statement, which names no document.
     """
 
     receipt: Literal[1]
@@ -71,6 +72,11 @@ class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     as_of_seq: Count | UnsetType = UNSET
     as_of: str | UnsetType = UNSET
     block: ShownBlock | UnsetType = UNSET
+    statement: str | UnsetType = UNSET
+    parameters: list[msgspec.Raw] | UnsetType = UNSET
+    types: dict[str, object] | UnsetType = UNSET
+    rows: list[msgspec.Raw] | UnsetType = UNSET
+    erased: Count | UnsetType = UNSET
     proof: dict[str, object]
     timestamp: ReceiptTimestamp | UnsetType = UNSET
 
@@ -87,6 +93,8 @@ class ReceiptReport:
 
     `proved_until` is set if the receipt is as of a time after the checkpoint's last block: it is that block's
     time. Later blocks may have changed the document before the time claimed.
+
+    A statement has `ranges` instead of `proven`.
     """
 
     receipt: Receipt
@@ -97,6 +105,7 @@ class ReceiptReport:
     existed_at: datetime | None = None
     proved_until: str | None = None
     signed_at: datetime | None = None
+    ranges: tuple[ProvenRanges, ...] = ()
 
 
 _decoder = msgspec.json.Decoder(Receipt)
@@ -111,9 +120,25 @@ def verify_receipt(
     """Verify a receipt offline. Its timestamp, if any, must cover it.
 
     The signature on the timestamp is verified only if there are trusted authorities. `signers`: signatures
-    that the reader demands. Raises VerificationError.
+    that the reader demands. Raises VerificationError, also for the receipt of a statement, which is for
+    stele.client.verify_query_receipt.
     """
-    report = ReceiptVerifier(policy, signers).verify(text)
+    return _with_timestamp(ReceiptVerifier(policy, signers).verify(text), policy, authorities)
+
+
+def verify_proofs(
+    text: bytes,
+    policy: Trust,
+    authorities: Sequence[Certificate] = (),
+    signers: Sequence[RequiredSigners] = (),
+) -> ReceiptReport:
+    """As `verify_receipt`, but accepts a statement's receipt without a check of its statement and rows."""
+    return _with_timestamp(ReceiptVerifier(policy, signers).verify_proofs(text), policy, authorities)
+
+
+def _with_timestamp(
+    report: ReceiptReport, policy: Trust, authorities: Sequence[Certificate]
+) -> ReceiptReport:
     timestamp = report.receipt.timestamp
     if isinstance(timestamp, UnsetType):
         return report
@@ -170,6 +195,16 @@ class ReceiptVerifier:
 
     def verify(self, text: bytes) -> ReceiptReport:
         """Verify a receipt. Raises VerificationError."""
+        report = self.verify_proofs(text)
+        if report.ranges:
+            raise Malformed(
+                "the receipt is of a statement: check it with `stele verify` or "
+                "stele.client.verify_query_receipt"
+            )
+        return report
+
+    def verify_proofs(self, text: bytes) -> ReceiptReport:
+        """As the function `verify_proofs`, without the timestamp."""
         try:
             receipt = parse_receipt(text)
         except UnknownForm:
@@ -179,9 +214,11 @@ class ReceiptVerifier:
                 refuse_newer_block(opaque.block, opaque.proof.path, checkpoint)
             raise
         verifier = self._verifier(receipt)
+        _expect_members(receipt)
         if receipt.kind == "block":
             return _verify_block(receipt, verifier)
-        _expect_members(receipt, block=False)
+        if receipt.kind == "statement":
+            return _verify_ranges(receipt, verifier)
         proven = _verify_claim(receipt, verifier)
         until = _proved_until(receipt)
         return ReceiptReport(receipt, proven.checkpoint, _note_of(receipt), proven, None, proved_until=until)
@@ -263,8 +300,15 @@ def _check_complete(proven: Proven) -> None:
         raise Incomplete("the history ends at version", expected=0, found=last.version)
 
 
+def _verify_ranges(receipt: Receipt, verifier: ProofVerifier) -> ReceiptReport:
+    if UNSET in (receipt.statement, receipt.parameters, receipt.rows, receipt.erased):
+        raise Malformed("a receipt of a statement has the members statement, parameters, rows and erased")
+    ranges = verify_parts(receipt.proof, verifier)
+    _expect("erased", sum({each.index.table: each.index.erased for each in ranges}.values()), receipt.erased)
+    return ReceiptReport(receipt, ranges[0].index.checkpoint, ranges[0].note, None, None, ranges=ranges)
+
+
 def _verify_block(receipt: Receipt, verifier: ProofVerifier) -> ReceiptReport:
-    _expect_members(receipt, block=True)
     if isinstance(receipt.block, UnsetType):
         raise Malformed("a receipt of a block shows the block")
     block = receipt.block
@@ -310,10 +354,14 @@ def _names(receipt: Receipt) -> tuple[str, str]:
         raise Malformed(f"receipt: {error}") from None
 
 
-def _expect_members(receipt: Receipt, *, block: bool) -> None:
-    document = (receipt.table, receipt.key, receipt.version, receipt.as_of_seq, receipt.as_of)
-    named = document if block else (receipt.block,)
-    if any(member is not UNSET for member in named):
+def _expect_members(receipt: Receipt) -> None:
+    others: dict[str, tuple[object, ...]] = {
+        "document": (receipt.table, receipt.key, receipt.version, receipt.as_of_seq, receipt.as_of),
+        "block": (receipt.block,),
+        "statement": (receipt.statement, receipt.parameters, receipt.types, receipt.rows, receipt.erased),
+    }
+    del others[receipt.kind if receipt.kind in others else "document"]
+    if any(member is not UNSET for members in others.values() for member in members):
         raise Malformed(f"a receipt of kind {receipt.kind} with members of another kind")
 
 

@@ -15,7 +15,14 @@ from stele.cli.documents import print_history
 from stele.cli.exits import UsageError, complain
 from stele.cli.ledgers import TABLE_COLUMNS
 from stele.cli.output import Format, Printer, item_of
-from stele.cli.queries import can_be_proved, columns_of, showing_warnings, warn_of_unproved_rows
+from stele.cli.queries import (
+    VerifiedRows,
+    can_be_proved,
+    columns_of,
+    report_completeness,
+    showing_warnings,
+    warn_of_unproved_rows,
+)
 from stele.cli.shell.pager import paged
 from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
@@ -158,13 +165,15 @@ class Shell:
     def _query(self, statement: str) -> None:
         began_s = perf_counter()
         count = 0
+        verified: VerifiedRows | None = None
 
         def counted() -> Iterator[Any]:
-            nonlocal count
+            nonlocal count, verified
             if self.transaction is not None:
                 rows: Iterable[Any] = self.transaction.query(statement)
             elif self._verifies and can_be_proved(statement):
-                rows = self._ledger.query(statement, verify=True, **self._moment())
+                parts = self._ledger.rows_together(statement, verify=True, **self._moment())
+                rows = verified = VerifiedRows(parts)
             else:
                 if self._verifies and not self._signs:
                     warn_of_unproved_rows(statement)
@@ -177,6 +186,8 @@ class Shell:
             self._printer().rows(counted(), columns_of(statement))
             if self._is_interactive and self._format == "table":
                 sys.stdout.write(f"({count} row{'' if count == 1 else 's'})\n")
+        if verified is not None:
+            report_completeness(verified.last)
         if self._shows_time:
             complain(f"{1000 * (perf_counter() - began_s):.1f} ms")
 

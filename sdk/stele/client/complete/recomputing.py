@@ -1,0 +1,110 @@
+"""Recompute the rows of a statement's receipt from its proved ranges.
+
+As a program, it reads a `Case` and writes an `Outcome` in JSON. A statement from a stranger may take
+any time and memory, and only a process can be stopped.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import msgspec
+
+from stele.client.complete.parts import Part
+from stele.client.complete.statement import outline_of, statement_of
+from stele.client.complete.trial import Proved, Trial
+from stele.client.errors import Invalid, NotProvable
+from stele.format.errors import CanonicalError
+from stele.query.errors import QueryError
+from stele.query.syntax.parser import parse
+from stele.query.syntax.tree import Call, outermost
+from stele.query.values.answers import json_of, types_of
+from stele.query.values.functions import FUNCTIONS
+from stele.query.values.parameters import exact_request, values_of
+from stele.rules.table import TableEntry
+from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
+
+MEMORY_SIZE_BYTES_MAX = 2 << 30
+
+
+class Case(msgspec.Struct):
+    """`parameters` is a JSON object with `parameters` and `types`. Entries and parts are verified."""
+
+    statement: str
+    parameters: bytes
+    entries: dict[str, TableEntry]
+    parts: list[Part]
+
+
+class Outcome(msgspec.Struct):
+    """The JSON and the types of each row, or why the proof gives none."""
+
+    rows: list[tuple[bytes, Any]] = []
+    warnings: list[str] = []
+    refusal: str | None = None
+
+
+def check_repeatable(statement: str) -> None:
+    """Raise NotProvable if the answer depends on more than the proof shows, and QueryError."""
+    if outline_of(statement).may_be_ambiguous:
+        raise NotProvable(
+            "a name in the statement could be a field or a table, and a receipt does not list the tables: "
+            "give fields a prefix, as in p.tags, and read tables in FROM clauses"
+        )
+    calls = [*outermost(parse(statement).tree, Call)]
+    while calls:
+        call = calls.pop()
+        calls += outermost(call.arguments, Call)
+        function = FUNCTIONS.get(call.function)
+        if not call.arguments and (call.function == "TXID" or (function and function.defaults_to_now)):
+            raise NotProvable(
+                f"a receipt must give the same rows at any time, and {call.function}() changes: pass its "
+                "value as a parameter"
+            )
+
+
+def recompute(case: Case) -> Outcome:
+    """Evaluate the statement, without a bound on time or memory."""
+    try:
+        trial = _trial(case)
+        rows, size_bytes = [], 0
+        for each in trial.rows():
+            rows.append((text := json_of(each), types_of(each)))
+            size_bytes += len(text) + 1
+            if size_bytes > RECEIPT_SIZE_BYTES_MAX:
+                return Outcome(refusal="the statement gives more rows than a receipt holds")
+    except (QueryError, Invalid, CanonicalError) as error:
+        return Outcome(refusal=str(error))
+    if trial.has_gaps:
+        return Outcome(refusal="the statement reads ranges or documents that the proof does not cover")
+    return Outcome(rows, trial.context.warnings)
+
+
+def _trial(case: Case) -> Trial:
+    tables = outline_of(case.statement).tables
+    check_repeatable(case.statement)
+    if {*tables} != case.entries.keys():
+        raise Invalid("the statement reads other tables than the proof shows")
+    entries = tuple([case.entries[each] for each in tables])
+    unusable = {(entry.name, index.name) for entry in entries for index in entry.indexes}
+    unusable -= {(each.table, each.index) for each in case.parts}
+    statement = statement_of(case.statement, entries, frozenset(unusable), strict=False)
+    body = msgspec.json.decode(exact_request(case.parameters))
+    statement.plan.check_parameters(len(body["parameters"]))
+    return Trial(statement, values_of(body["parameters"], body.get("types")), Proved(case.parts))
+
+
+def _main() -> None:
+    if sys.platform == "linux":  # Other systems lack this limit, or refuse it.
+        import resource
+
+        given = [each for each in resource.getrlimit(resource.RLIMIT_AS) if each != resource.RLIM_INFINITY]
+        size_bytes = min([MEMORY_SIZE_BYTES_MAX, *given])
+        resource.setrlimit(resource.RLIMIT_AS, (size_bytes, size_bytes))
+    outcome = recompute(msgspec.json.decode(sys.stdin.buffer.read(), type=Case))
+    sys.stdout.buffer.write(msgspec.json.encode(outcome))
+
+
+if __name__ == "__main__":
+    _main()
