@@ -56,6 +56,7 @@ class ProvedRanges:
         self.head = head
         self.nodes: list[dict[str, Any]] = []
         """Those read so far, with `keep`."""
+        self.is_truncated = False
         self._lines = lines
         self._keep = keep
         self._what = f"the answer is not what index {index.definition.name!r} of {index.table} holds"
@@ -76,6 +77,7 @@ class ProvedRanges:
                 self.nodes.append(node)
             if rows:
                 return rows
+        self.is_truncated = not self._verifier.is_finished
         checked(self._what, self._note, self._verifier.finish)
         return None
 
@@ -129,7 +131,7 @@ class IndexProofs(SignedWrites):
         """
         floor = await self.floor(strong=consistency == "strong", min_seq=min_seq)
         view = view_query(None, consistency, floor.seq)
-        clock, failures = asyncio.get_running_loop().time, 0
+        clock, failures, has_broken = asyncio.get_running_loop().time, 0, False
         deadline_s = clock() + self._transport.timeout_s
         while True:
             proof = None
@@ -139,10 +141,13 @@ class IndexProofs(SignedWrites):
                     proof = await self.with_quorum(begin)
                     return await read(proof)
             except (SteleError, *retry.CONNECTION_ERRORS) as error:
-                if proof is not None and not failures:  # A long stream may outlast the deadline.
-                    deadline_s = clock() + self._transport.timeout_s
-                may_renew = proof is not None and self._transport.may_renew(error)
-                if not (retry.passes(error) or may_renew) or clock() >= deadline_s:
+                passes = retry.passes(error)
+                if proof is not None and not has_broken:
+                    # A long stream may outlast the deadline and the token. A proxy that speaks HTTP/1.0 to a
+                    # node ends it without an error when the node dies.
+                    has_broken, deadline_s = True, clock() + self._transport.timeout_s
+                    passes |= self._transport.may_renew(error) or proof.is_truncated
+                if not passes or clock() >= deadline_s:
                     if isinstance(error, SteleError):
                         raise
                     raise retry.final_error(error) from error

@@ -183,7 +183,7 @@ READS = [
     ("exportJournal", "GET", f"{BASE}/export?to={{after}}", None, BLOCK),
     ("makeBackup", "POST", "/v1/backup", {}, {"*": "scan"}),
 ]
-TESTED_BELOW = {"streamChanges", "sendCommand", "GetBlock", "GetRevision"}
+TESTED_BELOW = {"streamChanges", "sendCommand", "GetBlock", "GetRevision", "proveRanges"}
 
 
 @pytest.mark.parametrize(("operation", "method", "path", "body", "expected"), READS)
@@ -196,6 +196,16 @@ def test_a_read_is_logged_once(clinic, operation, method, path, body, expected):
     assert {(each["principal"], each["operation"], each["ledger"]) for each in lines} == {
         ("doctor", operation, ledger)
     }
+
+
+def test_range_proofs_are_logged_with_their_rows(clinic):
+    clinic.query("CREATE TABLE patches (n INT)")
+    clinic.query("CREATE PROVABLE INDEX by_n ON patches (n)")
+    clinic.send("PUT", f"{BASE}/tables/patches/documents/p1", {"n": 1, "illness": SECRET})
+    for keys in ([], ["p1"]):
+        body = {"ranges": [{}], "rows": bool(keys)}
+        (line,) = clinic.logged("POST", f"{BASE}/tables/patches/indexes/by_n/proof", body)
+        assert (line["table"], line["index"], line["keys"], line["scan"]) == ("patches", "by_n", keys, True)
 
 
 def test_every_route_that_needs_the_permission_to_read_is_tested():
