@@ -1,6 +1,5 @@
 """Range proofs from a real node to the client: answers, access, freshness, and streams that end early."""
 
-import asyncio
 import itertools
 import json
 import random
