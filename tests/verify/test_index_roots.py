@@ -186,6 +186,14 @@ def test_a_stale_root_is_refused(books, change, is_withheld):
         books.verify()
 
 
+def test_only_the_sealed_revision_must_fit_the_index(books):
+    unfit, fit = [{"account": "a"}, {"account": "x" * 300, "amount": 1}], {"account": "a", "amount": 2}
+    seq = books.journal.append([Write(books.table, "a", each) for each in (*unfit, fit)])
+    books.current["a"] = books.journal.blocks[seq]["revisions"][-1]
+    books.seal()
+    assert books.verify() == (2, 0)
+
+
 def test_a_document_between_two_seals_needs_no_root(books):
     books.put("brief")
     books.delete("brief")
@@ -202,7 +210,7 @@ def test_a_document_between_two_seals_needs_no_root(books):
         (lambda books: books.change(state="dropped"), "belongs to no index"),
         (lambda books: books.journal.append([Write(books.roots, "5", None)]), "was deleted"),
         (lambda books: books.journal.erase(books.roots, "5", 0), "_index_roots"),
-        (lambda books: books.put("a", amount=None), "amount"),
+        (lambda books: (books.put("a", account="x" * 300), books.seal()), "cannot hold"),
     ],
 )
 def test_a_forged_root_is_refused(books, forge, fault):

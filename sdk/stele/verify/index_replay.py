@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol, TypeAlias
 
 from stele.format.index_tree import IndexTree, tag_of
+from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import Provable
 
@@ -43,19 +44,28 @@ class IndexReplay:
         self._pending_keys: dict[str, bytes | None] = {}
         self._pending_entries: dict[bytes, tuple[int, bytes] | None] = {}
         self._hidden = 0
+        self.unfit: set[str] = set()
+        """Documents that the index cannot hold: their block replaces them, or the build has failed."""
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
-        """Add a document that is not in the index; None is erased or withheld content. Raises RuleBroken."""
+        """Add a document that is not in the index; None is erased or withheld content."""
         if content is None:
             self._hidden += 1
             self._stage(key, _HIDDEN)
             return
-        tree_key, amount = provable.entry(key, Document(content.payload))
+        try:
+            tree_key, amount = provable.entry(key, Document(content.payload))
+        except RuleBroken:
+            self.unfit.add(key)
+            return
         self._pending_entries[tree_key] = amount, tag_of(content.salt, content.leaf_hash, self._created_seq)
         self._stage(key, tree_key)
 
     def remove(self, key: str) -> None:
         """Remove a document that was added."""
+        if key in self.unfit:
+            self.unfit.remove(key)
+            return
         tree_key = self._pending_keys[key] if key in self._pending_keys else self._tree_keys.get(key)
         if tree_key:
             self._pending_entries[tree_key] = None

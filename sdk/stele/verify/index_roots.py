@@ -9,7 +9,6 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 
 from stele.format.system_tables import is_roots_name
-from stele.rules.errors import RuleBroken
 from stele.rules.provable import Provable, RootDocument, provable_of, root_key
 from stele.rules.table import IndexDefinition, Table
 from stele.verify import shape
@@ -127,7 +126,8 @@ class IndexRoots:
         if leaf.op == "put":
             for index in self._indexes.get(leaf.table, ()):
                 index.differences += 1
-                _add(index, leaf.key, content, seq)
+                if index.replay is not None:
+                    index.replay.add(index.provable, leaf.key, content)
 
     def erase(self, erasure: shape.Erasure, seq: int) -> None:
         """Process an erasure that the history has accepted."""
@@ -206,17 +206,7 @@ class IndexRoots:
             erased = self._erased.get(index.table_id, ())
             for key, content in contents(index.table_id):
                 if key not in erased:
-                    _add(index, key, content, seq)
+                    replay.add(index.provable, key, content)
+        if replay.unfit:
+            raise Mismatch(f"block {seq}: {index} has a root, but cannot hold {min(replay.unfit)!r}")
         return replay
-
-
-def _add(index: _Index, key: str, content: Content | None, seq: int) -> None:
-    try:
-        if index.replay is not None:
-            index.replay.add(index.provable, key, content)
-    except RuleBroken as error:
-        if index.has_root:
-            raise Mismatch(
-                f"block {seq}: {index} has a root, but cannot hold {key!r}: {error.fact}"
-            ) from None
-        index.replay = None  # Its build has failed, which the journal does not record.

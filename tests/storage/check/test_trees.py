@@ -74,6 +74,7 @@ def some_command(replica, chosen):
     previous = (sealed.size, sealed.root) if sealed else (0, bytes(32))
     weights = {
         replica.write((key, posting(chosen.randrange(99)))): 8,
+        replica.write((key, {}), (key, chosen.choice([None, posting(1)]))): 2,
         replica.write((key, None)): 3,
         Erase(LEDGER, TABLE, key, None, "asked", tx, replica.now, "tester"): 3,
         Seal(LEDGER, replica.state.row.id, tx, replica.now, "tester", *previous): 2,
