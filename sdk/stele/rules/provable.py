@@ -46,7 +46,7 @@ class _Column:
             path = parse_field(text)
         except IndexInvalid as error:
             raise RuleBroken("rule-refused", str(error)) from error
-        steps = [declaration and field_at(declaration, path[: end + 1]) for end in range(len(path))]
+        steps = [field_at(declaration or Declaration(), path[: end + 1]) for end in range(len(path))]
         if (field := steps[-1]) is None:
             fact = f"field {text} is not declared, which provable index {index!r} requires"
             raise RuleBroken("rule-refused", fact, "declare it with ALTER TABLE")
