@@ -107,6 +107,12 @@ def test_edits_are_refused(single, books, verify, statement):
         verify_receipt(text, parse_key(single.verifier_key))
 
 
+def test_a_statement_cannot_imitate_the_report(stele, single, books, verify, tmp_path):
+    file = tmp_path / "closing.json"
+    file.write_bytes(books.query_receipt(BALANCE + " /*\nrows  [1]\n*/", "ada"))
+    assert stele("verify", file, "--key", single.verifier_key).out.count("\nrows") == 1
+
+
 def test_statements_without_receipts(books):
     for statement in (
         "SELECT COUNT(*) FROM p WHERE day < COALESCE(UTCNOW())",
@@ -123,7 +129,7 @@ def test_statements_without_receipts(books):
 
 def test_an_endless_statement_is_stopped(single, books):
     sources = ", ".join(f"{[*range(100)]} AS a{number}" for number in range(8))
-    edit = {"statement": f"SELECT COUNT(*) FROM {sources}, p WHERE p.account = ?"}
+    edit = {"statement": f"SELECT COUNT(*) FROM {sources}, p WHERE p.account = ?"}  # noqa: S608
     text = json.dumps(json.loads(books.query_receipt(PAGE, "ada")) | edit).encode()
     with pytest.raises(VerificationError, match="seconds"):
         verify_query_receipt(text, parse_key(single.verifier_key), timeout_s=0.5)

@@ -1,14 +1,24 @@
 """Answers that are proved complete equal those of a table without indexes."""
 
+# ruff: noqa: S608
 import asyncio
 import random
 import threading
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pytest
 
-from stele.client import BlockingClient, Client, Invalid, TrustPolicy, Unavailable, VerificationFailed
+from stele.client import (
+    BlockingClient,
+    Client,
+    Invalid,
+    SteleError,
+    TrustPolicy,
+    Unavailable,
+    VerificationFailed,
+)
 from stele.client.complete import answering
 from stele.client.index_proofs import IndexProofs, ProvedRanges
 from stele.client.transport import Transport
@@ -117,7 +127,7 @@ def outcome(ledger, statement, parameters, **options):
     return rows if "ORDER BY" in statement else sorted(rows)
 
 
-@pytest.mark.parametrize("seeds", [range(80), pytest.param(range(80, 3000), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 3000), marks=pytest.mark.slow)])
 def test_generated_statements(books, seeds):
     for seed in seeds:
         statement, parameters = generated(random.Random(seed))
@@ -151,7 +161,7 @@ def test_several_reads(books, statement):
     "statement",
     [
         "SELECT a.units FROM indexed a JOIN plain b ON a.units = b.units WHERE a.n = 1",
-        "SELECT a.n FROM indexed a BY id WHERE id = 'k1' AND NOT EXISTS (SELECT 1 FROM plain b WHERE b.n = 7)",
+        "SELECT a.n FROM indexed a BY id WHERE id = 'k1' AND NOT EXISTS (SELECT 1 FROM plain b WHERE b.n=7)",
         "SELECT n FROM indexed WHERE n = 1 UNION SELECT n FROM plain WHERE n = 2",
         "SELECT n FROM plain BY id WHERE id > 'k98'",
     ],
@@ -250,6 +260,22 @@ def test_the_advised_index_works_until_it_is_dropped(books):
     assert refusal(books, "SELECT * FROM advised WHERE memo = 1").code == "fields-undeclared"
 
 
+def test_an_index_without_a_root(books):
+    books.query("CREATE TABLE unbuilt (a INT, b INT)")
+    books.put("unbuilt", "k", {"a": 1})
+    with suppress(SteleError):  # The build fails, because b is missing.
+        books.create_index("unbuilt", "i", ["a"], provable=True, sum="b")
+    assert refusal(books, "SELECT a FROM unbuilt").code == "index-building"
+    assert books.query("SELECT a FROM unbuilt", verify=True) == [{"a": 1}]
+
+
+def test_a_snapshot_read_makes_no_strong_request(books, monkeypatch):
+    requests, call = [], Transport.call
+    monkeypatch.setattr(Transport, "call", lambda *given: requests.append(given[1]) or call(*given))
+    books.query("SELECT n FROM plain LIMIT 1", verify=True, consistency="snapshot")
+    assert {each.query["consistency"] for each in requests if "/proofs/state" in each.path} == {"snapshot"}
+
+
 def test_an_ordinary_index_spares_a_scan_unless_completeness_is_demanded(books):
     load(books, "mixed", postings(9), BY_ACCOUNT)
     books.query("CREATE INDEX ON mixed (memo)")
@@ -279,7 +305,7 @@ async def test_all_parts_have_one_checkpoint(single, books, monkeypatch):
 
 def test_totals_need_the_signatures_that_the_reader_demands(single, books):
     load(books, "signed", [], BY_ACCOUNT)
-    trust = TrustPolicy(single.verifier_key, required_signers=[RequiredSigners("signed", (EVE.verifier_key(),))])
+    trust = TrustPolicy(single.verifier_key).requiring(RequiredSigners("signed", (EVE.verifier_key(),)))
     with BlockingClient(url_of(single), trust=trust) as client:
         ledger, statement = client.ledger("complete", signer=EVE), "SELECT SUM(amount) AS s FROM signed"
         ledger.put("signed", "a", {"amount": 1, "units": 1})

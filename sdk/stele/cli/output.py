@@ -95,8 +95,11 @@ class Printer:
             columns = _names_in(items)
         self.items(items, columns)
 
-    def item(self, item: Item | msgspec.Struct) -> None:
-        """Print one item with all its members."""
+    def item(self, item: Item | msgspec.Struct, *, has_paragraphs: bool = True) -> None:
+        """Print one item with all its members.
+
+        Without `has_paragraphs`, a text stays on one line, so that it cannot imitate other members.
+        """
         item = item_of(item) if isinstance(item, msgspec.Struct) else item
         if self._format == "json":
             sys.stdout.write(self._json(item) + "\n")
@@ -109,7 +112,7 @@ class Printer:
                 text = self._shown(value)
                 if isinstance(value, dict | list) and self._terminal:
                     text = "\n" + self._json(value)
-                elif isinstance(value, str) and value.count("\n") > 1:
+                elif has_paragraphs and isinstance(value, str) and value.count("\n") > 1:
                     text = "\n" + make_visible(value.rstrip("\n"), signed=self._signed)
                 sys.stdout.write(f"{name.ljust(width)}  {text}\n")
 

@@ -121,7 +121,7 @@ def verify(
             attachment=attachment,
         )
         _check_ledger(found["ledger"], ledger, policy)
-        session.printer().item(found)
+        session.printer().item(found, has_paragraphs=False)
         return
     if file is not None:
         policy = policy_of(session, key)

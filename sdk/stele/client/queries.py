@@ -176,7 +176,8 @@ class Queries(Transactions, IndexProofs):
         from stele.client.complete.receipt import make_receipt
 
         asked = Asked(statement, parameters)
-        return await make_receipt(Answering(self, asked, for_receipt=True), asked, await self.guard())
+        answering = Answering(self, self._look, partial(self._list_tables, {}), asked, for_receipt=True)
+        return await make_receipt(answering, asked, await self.guard())
 
     async def _verified_query(
         self,
@@ -199,7 +200,8 @@ class Queries(Transactions, IndexProofs):
         by_documents = partial(self._proved_query, *query, strict=strict, complete=complete)
         if moment is not None:
             return await past_rows(by_documents, complete=complete)
-        answering = Answering(self, Asked(statement, parameters, consistency, min_seq, strict), emit)
+        asked = Asked(statement, parameters, consistency, min_seq, strict)
+        answering = Answering(self, self._look, partial(self._list_tables, {}), asked, emit)
         return await current_rows(statement, answering, by_documents, complete=complete)
 
     async def _proved_query(

@@ -225,9 +225,13 @@ class SignedWrites(ProvedReads):
         """As `proved_state`, also of a dropped table."""
         return await self.with_quorum(lambda: self._proved_state(table, key))
 
-    async def _proved_state(self, table: str, key: str) -> Proven:
-        floor, guard = await self.floor(strong=True), await self.guard()
+    async def _proved_state(
+        self, table: str, key: str, *, strong: bool = True, min_seq: int | None = None
+    ) -> Proven:
+        floor, guard = await self.floor(strong=strong, min_seq=min_seq), await self.guard()
         query = {"table": table, "key": key} | guard.wait_query()
+        if not strong:
+            query |= {"consistency": "snapshot"} | floor.query()
         answer = await self._call(Request("GET", f"{self.path}/proofs/state", query))
         proof = answer.decode(dict[str, Any]).get("proof")
         withhold(proof)

@@ -209,6 +209,21 @@ def test_a_receipt_gets_a_timestamp_that_holds_offline(
     assert json.loads(file.read_text()) == members
 
 
+@pytest.mark.slow
+def test_the_receipt_of_a_statement_gets_a_timestamp(node, authority, tmp_path):
+    ledger, policy, file = node.ledger("sums"), str(tmp_path / "policy"), str(tmp_path / "receipt.json")
+    assert run(["policy", "make", ledger, "--endpoints", node.url, "-o", policy]) == 0
+    trusting = ["--endpoints", node.url, "--policy", policy]
+    for statement in ("CREATE TABLE t (n INT)", "CREATE PROVABLE INDEX ON t (n)", "INSERT INTO t {'n': 1}"):
+        assert run(["query", ledger, statement, *trusting]) == 0
+    assert run(["receipt", "query", ledger, "SELECT n FROM t", "-o", file, *trusting]) == 0
+    verify = ["verify", file, "--policy", policy, "--timestamp-ca-file", str(authority.ca_file)]
+    before = [*verify, "--before", "2999-01-01T00:00:00Z"]
+    assert run(before) == 6
+    eventually(lambda: run(["receipt", "timestamp", ledger, file, *trusting]) == 0, "a stamp")
+    assert run(before) == 0
+
+
 def test_before_demands_that_the_signatures_of_the_policy_were_stamped(
     node: ServedNode, authority: Authority, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

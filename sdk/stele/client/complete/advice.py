@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from stele.client.errors import NotProvable
 from stele.query.plan.explain import Reading
-from stele.query.syntax.schema import create_index, quoted
-from stele.rules.declaration import Field
+from stele.query.syntax.schema import create_index, path_of, quoted
+from stele.rules.declaration import Field, field_at
 from stele.rules.errors import RuleBroken
 from stele.rules.provable import provable_of
 from stele.rules.table import IndexDefinition, TableEntry
@@ -40,8 +40,12 @@ def lacking_index(entry: TableEntry, readings: Sequence[Reading]) -> NotProvable
         return _undeclared(table, wanted or ([summed] if summed else []), summed)
     summed = summed if _fits(entry, fields[0], summed) else None
     statement = create_index(table, fields, provable=True, sum=summed)
+    amount = field_at(entry.declaration, path_of(summed)) if summed and entry.declaration else None
+    proviso = f", whose SUM needs {summed} in every document" if amount and not amount.not_null else ""
     return NotProvable(
-        f"{CANNOT} without a provable index: {statement}", code="index-missing", missing_index=statement
+        f"{CANNOT} without a provable index{proviso}: {statement}",
+        code="index-missing",
+        missing_index=statement,
     )
 
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -23,21 +23,22 @@ from stele.client.complete.trial import Proved, Trial
 from stele.client.documents import ReadConsistency
 from stele.client.errors import Conflict, Invalid, NotFound, NotProvable, Unavailable
 from stele.client.evaluation import parameter_values, result_row
-from stele.client.index_proofs import ProvedRanges
+from stele.client.index_proofs import IndexProofs, ProvedRanges
 from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.needed_tables import needed_tables
 from stele.client.results import Rows, rows_with
+from stele.client.transaction import ANY_KEY, Looked
 from stele.query.errors import QueryError
 from stele.query.values.model import Value
 from stele.rules.table import TableEntry
 from stele.verify.entry import Moment
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
-
-if TYPE_CHECKING:
-    from stele.client.queries import Queries
+from stele.wire.ledgers import TableInfo
 
 T = TypeVar("T")
 Emit = Callable[[Rows], Awaitable[None]]
+Look = Callable[[str, str, Moment, ReadConsistency], Awaitable[Looked]]
+"""Proves the document of a table with a key."""
 
 PLANS_MAX = 20
 ROUNDS_MAX = 40
@@ -89,12 +90,21 @@ class Answering:
     """
 
     def __init__(
-        self, ledger: Queries, asked: Asked, emit: Emit | None = None, *, for_receipt: bool = False
+        self,
+        ledger: IndexProofs,
+        look: Look,
+        list_tables: Callable[[], Awaitable[list[TableInfo]]],
+        asked: Asked,
+        emit: Emit | None = None,
+        *,
+        for_receipt: bool = False,
     ) -> None:
         self.has_emitted = False
         self.parts: list[Part] = []
         self.proofs: list[ProvedRanges] = []
         self._ledger = ledger
+        self._look = look
+        self._list_tables = list_tables
         self._asked = asked
         self._emit = emit
         self._for_receipt = for_receipt
@@ -126,21 +136,29 @@ class Answering:
 
     async def _check_names(self) -> None:
         """Raise QueryError if the text means something else to a node, or names no table."""
-        needed_tables(self._asked.text, [each.name for each in await self._ledger._list_tables({})])
+        needed_tables(self._asked.text, [each.name for each in await self._list_tables()])
 
     async def _entry(self, table: str, *, fresh: bool) -> TableEntry:
         try:
-            entry = await self._ledger._table_guess(table, fresh=fresh)
+            entry = await self._guess(table, fresh=fresh)
         except (NotFound, Invalid) as error:
             if isinstance(error, NotFound) and error.slug not in _NO_TABLE:
                 raise
         else:
-            if entry.state == "active":
+            if entry is not None and entry.state == "active":
                 return entry
             if not fresh:
                 return await self._entry(table, fresh=True)
         await self._check_names()
         raise QueryError(f"there is no table {table!r}")
+
+    async def _guess(self, table: str, *, fresh: bool) -> TableEntry | None:
+        ledger, asked = self._ledger, self._asked
+        if asked.consistency == "strong" or (not fresh and table in ledger._table_entries):
+            return await ledger._table_guess(table, fresh=fresh)
+        # A read that may be stale must work without a leader.
+        read = partial(ledger._proved_state, table, ANY_KEY, strong=False, min_seq=asked.min_seq)
+        return (await ledger.with_quorum(read)).entry
 
     async def _planned(self, statement: Statement, parameters: Sequence[Value], *, may_scan: bool) -> Rows:
         signed = [each for each in statement.entries if await self._ledger._demands_signers(each)]
@@ -197,7 +215,7 @@ class Answering:
 
     async def _document(self, statement: Statement, table: str, key: str) -> bytes | None:
         moment = Moment(seq=self.proofs[0].index.checkpoint.size - 1)
-        exists, data, declaration = await self._ledger._look(table, key, moment, "snapshot")
+        exists, data, declaration = await self._look(table, key, moment, "snapshot")
         if not exists or declaration != statement.entries[table].declaration:
             raise _Outdated
         return None if data is None else msgspec.json.encode(data)
