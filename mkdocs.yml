@@ -36,6 +36,7 @@ nav:
       - develop/tables.md
       - develop/queries.md
       - develop/indexes.md
+      - develop/balances.md
       - develop/shell.md
       - develop/bulk.md
       - develop/data-tools.md

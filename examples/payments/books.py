@@ -41,10 +41,10 @@ class AlreadyUsed(Refused):
 
 
 async def create_tables(ledger: Ledger) -> None:
-    """Create the missing tables and the index for statements."""
+    """Create the missing tables and the index for statements and proved balances."""
     for table in TABLES:
         await ledger.query(table)
-    await ledger.create_index("postings", "by_account", ["account", "number"])
+    await ledger.create_index("postings", "by_account", ["account", "number"], provable=True, sum="amount")
 
 
 async def open_account(ledger: Ledger, name: str, *, external: bool = False) -> bool:
