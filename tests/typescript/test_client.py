@@ -15,6 +15,7 @@ from tests.commands import stele, steled
 from tests.deploy.test_nginx import NGINX, Site
 from tests.house.tree import ROOT
 from tests.node.served import ServedNode
+from tests.typescript import statements
 from tests.typescript.package import SOURCE, TOOLS, run
 from tests.waiting import eventually
 
@@ -58,7 +59,7 @@ def test_suites_pass_in_nodejs(application):
 
         eventually(has_keys)
         prepare(application, url, token)
-        suites = ["values.js", "operations.js", "failures.js", "proofs.js"]
+        suites = ["values.js", "operations.js", "failures.js", "proofs.js", "complete.js"]
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
 
 
@@ -93,6 +94,23 @@ def test_receipts_are_those_of_python(application):
         assert json.loads(text) == json.loads(expected)
         (application / "receipt.json").write_text(text)
         assert stele("verify", application / "receipt.json", "--policy", policy).code == 0
+
+
+@pytest.mark.parametrize("count", [40, pytest.param(1_000, marks=pytest.mark.slow)])
+def test_complete_results_and_their_receipts_are_those_of_python(application, count):
+    asked = [statements.provable(seed) for seed in range(count)]
+    with ServedNode(application) as node:
+        policy = prepare(application, node.url)
+        with BlockingClient(node.url, trust=TrustPolicy.parse(policy.read_text())) as client:
+            bank = client.ledger("bank")
+            statements.fill(bank, seed=count)
+            provable = [[text, given, bank.query_receipt(text, *given).decode()] for text, given in asked]
+            receipts = {
+                name: json.loads(bank.query_receipt(*each)) for name, each in statements.OF_RECEIPTS.items()
+            }
+        cases = {"provable": provable, "receipts": receipts, "others": statements.NOT_PROVABLE}
+        (application / "statements.json").write_text(json.dumps(cases))
+        run("node", "--test-reporter=spec", "statements.js", cwd=application)
 
 
 def test_a_repeat_that_the_node_cannot_compare_may_have_happened(application):

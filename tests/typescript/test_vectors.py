@@ -10,7 +10,7 @@ import pytest
 from stele.verify.note import ML_DSA_44, VerifierKey
 from tests.node.console.browser import started_browser
 from tests.typescript.package import run, served
-from tests.typescript.vectors import documents, mutations, signatures, texts, trust
+from tests.typescript.vectors import documents, mutations, ranges, signatures, texts, trust
 from tests.typescript.vectors.builders import receipt
 from tests.typescript.vectors.judge import VALID, Vector, judge
 
@@ -82,6 +82,12 @@ async def check_everywhere(folder, vectors):
 async def test_named_vectors_and_changes_of_every_member(folder, named):
     changes = [each for name in MUTATED for each in mutations.of_every_member(named[name])]
     await check_everywhere(folder, [*named.values(), *changes])
+
+
+def test_range_proofs(folder):
+    vectors = list(ranges.vectors())
+    for vector, verdict in zip(vectors, in_node(folder, vectors), strict=True):
+        assert (verdict[0], verdict) == (vector.expected, judge(vector)), vector.name
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ export {
   Gone,
   Invalid,
   NotFound,
+  NotProvable,
   OutcomeUnknown,
   type Problem,
   ServerFailed,

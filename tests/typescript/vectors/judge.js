@@ -36,6 +36,14 @@ const CHECKS = {
     return summary(await check(JSON.parse(text), verifier, question));
   },
 
+  async range({ policy, origin, ledger_id: ledgerId, proof }) {
+    const verifier = await verify.ProofVerifier.create({ policy: await policyOf(policy), origin, ledgerId });
+    const index = await verifier.index(proof.head, proof.table, proof.index);
+    const [range, rows] = [new verify.RangeVerifier(index, proof.request), []];
+    for await (const { key, data } of range.rows(proof.nodes)) rows.push([key, data]);
+    return { rows, totals: range.totals.map(({ count, units }) => [count, String(units)]), erased: index.erased };
+  },
+
   async succession({ policy, exported, notes }) {
     const given = await policyOf(policy);
     const found = await verify.followKeys(given, exported, notes);

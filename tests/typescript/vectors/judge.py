@@ -10,6 +10,8 @@ from stele.verify.approvals import RequiredSigners
 from stele.verify.attachment import files_in
 from stele.verify.entry import Moment
 from stele.verify.succession import KeyReplay, carry_over
+from tests.verify import range_cases
+from tests.verify.range_prover import Case
 
 VALID, REFUSED, NEWER = "valid", "refused", "newer"
 
@@ -76,6 +78,7 @@ CHECKS = {
     "policy": lambda text: verify.TrustPolicy.parse(text).cosigners(),
     "receipt": _receipt,
     "response": _response,
+    "range": lambda proof, **_: range_cases.verdict(Case(**proof)),
     "growth": _growth,
     "succession": _succession,
 }

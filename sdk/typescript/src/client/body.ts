@@ -27,11 +27,12 @@ export async function textOf(response: Response, deadline: Deadline): Promise<st
   return text;
 }
 
-/** The complete lines of a stream. Its last line tells the caller to stop, so its end is an error. */
+/** The complete lines of a stream. Unless it `mayEnd`, its last line tells the caller to stop. */
 export async function* linesOf(
   response: Response,
   deadline: Deadline,
   silenceMs: number,
+  mayEnd = false,
 ): AsyncGenerator<string> {
   let rest = "";
   for await (const piece of pieces(response, deadline, silenceMs)) {
@@ -43,7 +44,7 @@ export async function* linesOf(
       yield line;
     }
   }
-  throw connectionLost();
+  if (rest || !mayEnd) throw connectionLost();
 }
 
 function bounded(text: string): string {

@@ -1,3 +1,4 @@
+import { decimalText } from "../format/values.js";
 import { invalid } from "./errors.js";
 
 const DIGITS_MAX = 20_000;
@@ -20,13 +21,13 @@ export class Decimal {
       throw invalid(`${JSON.stringify(text.slice(0, 80))} is not a decimal of at most ${DIGITS_MAX} digits`);
     }
     const [, sign, whole, fraction = "", exponent = 0] = FORM.exec(text) ?? [];
-    this.text = format(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
+    this.text = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
   }
 
   plus(other: DecimalLike): Decimal {
     const that = new Decimal(other);
     const scale = Math.max(this.scale, that.scale);
-    return new Decimal(format(this.units(scale) + that.units(scale), scale));
+    return new Decimal(decimalText(this.units(scale) + that.units(scale), scale));
   }
 
   minus(other: DecimalLike): Decimal {
@@ -35,7 +36,7 @@ export class Decimal {
 
   times(other: DecimalLike): Decimal {
     const that = new Decimal(other);
-    return new Decimal(format(this.units() * that.units(), this.scale + that.scale));
+    return new Decimal(decimalText(this.units() * that.units(), this.scale + that.scale));
   }
 
   negated(): Decimal {
@@ -76,10 +77,4 @@ export class Decimal {
 export function isDecimal(text: string): boolean {
   const parts = FORM.exec(text);
   return parts !== null && text.length + Math.abs(Number(parts[4] ?? 0)) <= DIGITS_MAX;
-}
-
-function format(units: bigint, scale: number): string {
-  if (scale <= 0) return String(units * 10n ** BigInt(-scale));
-  const digits = String(units < 0n ? -units : units).padStart(scale + 1, "0");
-  return `${units < 0n ? "-" : ""}${digits.slice(0, -scale)}.${digits.slice(-scale)}`;
 }

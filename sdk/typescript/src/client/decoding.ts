@@ -1,18 +1,12 @@
 /** Values in responses. No number is rounded, and declared decimals become Decimal. */
 
+import type { Field } from "../verify/declaration.js";
 import { Decimal, isDecimal } from "./decimal.js";
 import { isPlainObject, randomId } from "./encoding.js";
 import { malformed } from "./errors.js";
 
 /** The name of a type, or such trees by member name or index. "*" is every element of an array. */
 export type Types = string | { readonly [member: string]: Types } | null | undefined;
-
-interface Field {
-  name: string;
-  type: string;
-  fields?: Field[];
-  items?: Field;
-}
 
 const LONG_NUMBER = /[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;

@@ -56,6 +56,13 @@ export class ConstraintViolation extends Invalid {
   override name = "ConstraintViolation";
 }
 
+/** A query cannot be proved complete. Nothing points to tampering. */
+export class NotProvable extends Invalid {
+  override name = "NotProvable";
+  /** The statement that creates the index, if one would help. */
+  missingIndex: string | undefined;
+}
+
 /** The request had no valid token. */
 export class Unauthenticated extends SteleError {
   override name = "Unauthenticated";

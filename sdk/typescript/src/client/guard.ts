@@ -1,5 +1,6 @@
 /** Admits only checkpoints that extend those seen before (RFC 6962, section 2.1.2). */
 
+import { demandsOn, signedSinceSeq } from "../verify/approvals.js";
 import {
   type Checkpoint,
   ProofVerifier,
@@ -7,6 +8,7 @@ import {
   VerificationError,
   verifyGrowth,
 } from "../verify/index.js";
+import { asPolicy } from "../verify/policy.js";
 import type { Channel } from "./channel.js";
 import { listOf } from "./decoding.js";
 import { Invalid, NotFound, VerificationFailed } from "./errors.js";
@@ -67,6 +69,12 @@ export class Guard {
         );
     const origin = this.keys.given.originOf(this.#ledger, String(key).split("+")[0]);
     return ProofVerifier.create({ policy, origin, ledgerId: id, signers: this.#options.signers ?? [] });
+  }
+
+  /** Undefined unless the client demands signatures on the table. */
+  async signedSinceSeq(table: string): Promise<number | undefined> {
+    const demands = demandsOn(this.#ledger, this.#options.signers ?? []);
+    return signedSinceSeq(await asPolicy("required signers", demands), table);
   }
 
   /** Check and remember a checkpoint whose signatures are verified. Responses may arrive out of order. */

@@ -1,5 +1,6 @@
 import { changes } from "./changes.js";
 import { Channel } from "./channel.js";
+import { completeQuery, completeRows } from "./complete.js";
 import { listOf, resultOf } from "./decoding.js";
 import {
   checkCount,
@@ -221,13 +222,14 @@ export class Ledger {
     return resultOf(await this.#channel.call({ path: `/transactions/${tx}` }, options));
   }
 
-  /** Run a PartiQL statement, with `parameters` for its question marks. At most 10,000 rows, not proved. */
+  /** Run a PartiQL statement, with `parameters` for its question marks. At most 10,000 rows. */
   async query<T = Data>(
     statement: string,
     parameters: readonly unknown[] = [],
     options: QueryOptions = {},
   ): Promise<QueryResult<T>> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey");
+    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete");
+    if (options.complete) return completeQuery(this.#channel, this.#prover(), statement, parameters, options);
     return query(this.#channel, statement, parameters, options);
   }
 
@@ -237,8 +239,11 @@ export class Ledger {
     parameters: readonly unknown[] = [],
     options: QueryOptions = {},
   ): AsyncGenerator<T> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey");
-    return rows(this.#channel, statement, parameters, options);
+    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete");
+    if (!options.complete) return rows(this.#channel, statement, parameters, options);
+    return completeRows(this.#channel, this.#prover(), statement, parameters, options, ({ erased }) => {
+      if (erased) this.#channel.binding.warn(`the table has ${erased} erased documents, which no result has`);
+    });
   }
 
   /** Every change once and in order, without an end. Contents are not proved. */

@@ -1,19 +1,20 @@
 /** Requests with proofs. A response counts only if it is signed, recent, and of the known journal. */
 
 import { FormatError } from "../format/errors.js";
-import { type Json, parseJson } from "../format/json.js";
+import { isObject, type Json, parseJson } from "../format/json.js";
 import {
   type Checkpoint,
   isRefusal,
   type ProofVerifier,
   type TrustPolicy,
+  NotProvable as Unprovable,
   VerificationError,
 } from "../verify/index.js";
 import type { Channel } from "./channel.js";
-import { hasCode, NotFound, SteleError, VerificationFailed } from "./errors.js";
+import { errorOf, hasCode, NotFound, NotProvable, SteleError, VerificationFailed } from "./errors.js";
 import { contradiction, type Guard, type Remembered } from "./guard.js";
 import type { ReadOptions } from "./options.js";
-import type { Request } from "./transport.js";
+import type { Request, Stream } from "./transport.js";
 import { sleep } from "./waiting.js";
 
 const FOLLOW_KEYS_PAUSE_MS = 1_000;
@@ -37,14 +38,52 @@ export class Prover {
     options: ReadOptions,
     verify: Verify<T>,
   ): Promise<T> {
+    const send = (full: Request) => this.#channel.call(full, options, parseJson);
+    const proved = { ...request, query: { ...request.query, proof: "true" } };
     try {
-      return await this.#withCurrentKeys(options, (policy) => this.#read(policy, request, options, verify));
+      return await this.#withCurrentKeys(options, (policy) =>
+        this.#read(policy, proved, options, send, verify),
+      );
     } catch (cause) {
-      if (cause instanceof FormatError) throw new VerificationFailed("malformed", cause.message, { cause });
-      if (!(cause instanceof VerificationError)) throw cause;
-      const kind = isRefusal(cause) ? VerificationFailed : SteleError;
-      throw new kind(cause.code, `the response is not proved: ${cause.message}`, { cause });
+      throw clientError(cause);
     }
+  }
+
+  /** Open a stream, and verify its first line. The caller verifies the rest, and must close it. */
+  async open<T extends { checkpoint: Checkpoint }>(
+    request: Request,
+    options: ReadOptions,
+    silenceMs: number,
+    verify: Verify<T>,
+  ) {
+    let stream: Stream | undefined;
+    let rest = parsedLines([]);
+    const close = () => stream?.close();
+    const send = async (full: Request) => {
+      close();
+      stream = await this.#channel
+        .open({ ...full, mayEnd: true }, options, silenceMs)
+        .catch((cause: unknown) => {
+          // The index or table may have been dropped just now, which this route does not prove.
+          const isDropped = cause instanceof NotFound && !hasCode(cause, "ledger-unknown", "block-unknown");
+          throw isDropped ? new NotProvable("not-provable", cause.message, { cause }) : cause;
+        });
+      rest = parsedLines(stream.lines);
+      return (await rest.next()).value ?? null;
+    };
+    try {
+      const head = await this.#withCurrentKeys(options, (policy) =>
+        this.#read(policy, request, options, send, verify),
+      );
+      return { head, rest, close };
+    } catch (cause) {
+      close();
+      throw clientError(cause);
+    }
+  }
+
+  signedSinceSeq(table: string): Promise<number | undefined> {
+    return this.#guard.signedSinceSeq(table);
   }
 
   /** Missing signatures may mean that keys were replaced. An invalid proof is never retried. */
@@ -81,6 +120,7 @@ export class Prover {
     policy: TrustPolicy,
     request: Request,
     options: ReadOptions,
+    send: (request: Request) => Promise<Json>,
     verify: Verify<T>,
   ): Promise<T> {
     const channel = this.#channel;
@@ -94,14 +134,13 @@ export class Prover {
     const verifier = await this.#guard.verifier(policy, known, channel, options).catch(refuse);
     const query = {
       ...request.query,
-      proof: "true",
       cosigners: policy.cosigners() || undefined,
       min_seq: minSeq < 0 ? undefined : minSeq,
     };
     const repeats = (error: SteleError) => !hasCode(error, "not-cosigned");
-    const response = await channel
-      .call({ ...request, query, repeats }, options, parseJson)
-      .catch((error: unknown) => (error instanceof NotFound && error.problem?.proof ? error : refuse(error)));
+    const response = await send({ ...request, query, repeats }).catch((error: unknown) =>
+      error instanceof NotFound && error.problem?.proof ? error : refuse(error),
+    );
     const result = await verify(response, verifier);
     const { origin, size, root, note } = result.checkpoint;
     const floorSeq = Math.max(minSeq, isStrong ? knownSeq : -1);
@@ -110,6 +149,28 @@ export class Prover {
     }
     await this.#guard.admit({ origin, size, root, note, ledgerId: verifier.ledgerId }, channel, options);
     return result;
+  }
+}
+
+/** The client's error for one of the verifier. Others are unchanged. */
+export function clientError(cause: unknown): unknown {
+  if (cause instanceof FormatError) return new VerificationFailed("malformed", cause.message, { cause });
+  if (cause instanceof Unprovable)
+    return Object.assign(new NotProvable("not-provable", cause.message), {
+      missingIndex: cause.missingIndex,
+    });
+  if (!(cause instanceof VerificationError)) return cause;
+  const kind = isRefusal(cause) ? VerificationFailed : SteleError;
+  return new kind(cause.code, `the response is not proved: ${cause.message}`, { cause });
+}
+
+async function* parsedLines(
+  lines: Iterable<string> | AsyncIterable<string>,
+): AsyncGenerator<Json, undefined> {
+  for await (const line of lines) {
+    const value = parseJson(line);
+    if (isObject(value) && value.problem) throw errorOf(value.problem);
+    yield value;
   }
 }
 

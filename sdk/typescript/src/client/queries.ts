@@ -10,7 +10,7 @@ import { viewQuery } from "./reads.js";
 import type { QueryResult } from "./results.js";
 import type { Request } from "./transport.js";
 
-const QUERY_TIMEOUT_MS = 40_000;
+export const QUERY_TIMEOUT_MS = 40_000;
 const TOKEN = /--[^\r\n]*|\/\*.*?(?:\*\/|$)|('[^']*'|"[^"]*"|`[^`]*`|[\p{L}\p{N}_$]+|\S)/gsu;
 
 interface ServedRows {
@@ -50,15 +50,19 @@ function verbOf(statement: string): string {
   return "";
 }
 
+export function checkStatement(statement: string, parameters: readonly unknown[]): void {
+  if (typeof statement !== "string" || !Array.isArray(parameters)) {
+    throw invalid("give a statement as a string, and its parameters as an array");
+  }
+  encode(parameters, "parameters"); // Refuses a cycle, which decimalsIn would follow.
+}
+
 export function statementRequest(
   statement: string,
   parameters: readonly unknown[],
   strict?: boolean,
 ): Request {
-  if (typeof statement !== "string" || !Array.isArray(parameters)) {
-    throw invalid("give a statement as a string, and its parameters as an array");
-  }
-  encode(parameters, "parameters"); // Refuses a cycle, which decimalsIn would follow.
+  checkStatement(statement, parameters);
   const body = encodeBody({ statement, parameters, types: decimalsIn(parameters), strict });
   return { method: "POST", path: "/query", body, attemptTimeoutMs: QUERY_TIMEOUT_MS };
 }
@@ -79,7 +83,7 @@ export function queryResult<T>(channel: Channel, served: ServedRows): QueryResul
     return withTypes(row, current) as T;
   });
   for (const warning of warnings) channel.binding.warn(warning);
-  return { rows, warnings, readSeq: served.read_seq };
+  return { rows, warnings, readSeq: served.read_seq, complete: false };
 }
 
 export async function query<T>(

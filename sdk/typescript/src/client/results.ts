@@ -93,6 +93,10 @@ export interface QueryResult<T = Data> {
   rows: T[];
   warnings: string[];
   readSeq: number;
+  /** Whether it is proved that these are all rows, as the option `complete` asks. */
+  complete: boolean;
+  /** If complete: the table's documents that no result has, because their newest revision is erased. */
+  erased?: number;
 }
 
 /** The changes of one block. */

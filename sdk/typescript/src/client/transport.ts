@@ -46,6 +46,8 @@ export interface Request {
   /** Whether to repeat after a temporary error; by default, always. */
   repeats?: (error: SteleError, mayHaveHappened: boolean) => boolean;
   attemptTimeoutMs?: number;
+  /** Whether its stream has no line that marks the end. */
+  mayEnd?: boolean;
   onHeaders?: (headers: Headers) => void;
 }
 
@@ -106,7 +108,7 @@ export class Transport {
   /** Open a stream, which the caller must close. It fails after `silenceMs` without data. */
   open(request: Request, options: CallOptions, silenceMs: number): Promise<Stream> {
     return this.#send(request, options, async (response, deadline, endpoint) => ({
-      lines: linesOf(response, deadline, silenceMs),
+      lines: linesOf(response, deadline, silenceMs, request.mayEnd),
       failOver: () => this.#demote(endpoint),
       close: () => deadline.close(),
     }));

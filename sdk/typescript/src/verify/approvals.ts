@@ -56,6 +56,12 @@ export async function demandsOn(
   return demands.filter((each) => (each.ledger ?? ledger) === ledger);
 }
 
+/** The block from which all demands on a table apply; undefined if there are none. */
+export function signedSinceSeq(demands: readonly RequiredSigners[], table: string): number | undefined {
+  const own = demands.filter((each) => each.table.toLowerCase() === table.toLowerCase());
+  return own.length ? Math.max(...own.map((each) => each.sinceSeq ?? 0)) : undefined;
+}
+
 export async function checkDemands(
   demands: readonly RequiredSigners[],
   table: string,

@@ -2,23 +2,12 @@
 
 import type { JsonObject } from "../format/json.js";
 import { Approvals } from "./approvals.js";
+import { Declaration } from "./declaration.js";
 import { EntryVerifier } from "./entry.js";
 import { ensure } from "./errors.js";
 import type { Journal, Moment } from "./journal.js";
 import type { Entry } from "./proof-shape.js";
-import {
-  count,
-  flag,
-  list,
-  object,
-  oneOf,
-  openStruct,
-  optional,
-  readProved,
-  type Shape,
-  struct,
-  text,
-} from "./shape.js";
+import { count, object, oneOf, openStruct, optional, readProved } from "./shape.js";
 
 const CATALOGUE = "$tables@0";
 
@@ -27,23 +16,9 @@ export interface Table {
   state: "active" | "dropped";
   approvals: Approvals | undefined;
   declaration: JsonObject | undefined;
+  /** Its whole entry in the catalogue. */
+  entry?: JsonObject;
 }
-
-const nestedField: Shape<unknown> = (value, where) => Field(value, where);
-const Field = struct({
-  type: oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"),
-  name: optional(text),
-  not_null: optional(flag),
-  precision: optional(count),
-  scale: optional(count),
-  fields: optional(list(nestedField)),
-  items: optional(nestedField),
-});
-const Declaration = struct({
-  fields: optional(list(Field)),
-  checks: optional(list(object)),
-  closed: optional(flag),
-});
 
 /** The members that decide what a read means. Indexes, holds and retention do not. */
 const TableEntry = openStruct({
@@ -79,5 +54,11 @@ export async function provedTable(
       "malformed",
       `no earlier revision has created table ${name}`,
     );
-  return { id: `${name}@${createdSeq}`, state, approvals, declaration };
+  return {
+    id: `${name}@${createdSeq}`,
+    state,
+    approvals,
+    declaration,
+    entry: found.data,
+  };
 }

@@ -50,6 +50,23 @@ export class Unsupported extends VerificationError {
   }
 }
 
+/** A statement that no index can prove complete, or that this package cannot evaluate. */
+export class NotProvable extends Unsupported {
+  override name = "NotProvable";
+
+  /** `missingIndex` is the statement that creates the index, if one would help. */
+  constructor(
+    reason: string,
+    readonly missingIndex?: string,
+  ) {
+    super(`the query cannot be proved complete here: ${reason}`);
+  }
+}
+
+export function provable(holds: unknown, reason: string): asserts holds {
+  if (!holds) throw new NotProvable(reason);
+}
+
 /** Whether the error refutes the input, rather than reporting that it could not be checked. */
 export function isRefusal(error: unknown): error is VerificationError {
   return (

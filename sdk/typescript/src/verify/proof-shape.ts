@@ -30,7 +30,7 @@ export type ShownHeader = ReturnType<typeof ShownHeader>;
 const ShownHeader = struct({ header: object, path });
 
 export type Place = ReturnType<typeof Place>;
-const Place = struct({ header: object, path, index: optional(count), leaf_path: optional(path) });
+export const Place = struct({ header: object, path, index: optional(count), leaf_path: optional(path) });
 
 export type ShownErasure = ReturnType<typeof ShownErasure>;
 const ShownErasure = struct({ header: object, info: object, path });
@@ -42,7 +42,7 @@ const ShownRevision = struct({ ...content, place: optional(Place), erasure: opti
 
 /** Revisions of one key. `state` proves that `revision` is the newest, `successor` that the next came later. */
 export type Entry = ReturnType<typeof Entry>;
-const Entry = struct({
+export const Entry = struct({
   revision: optional(ShownRevision),
   successor: optional(struct({ leaf: object, place: Place })),
   state: optional(StateProof),

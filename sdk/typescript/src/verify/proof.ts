@@ -10,6 +10,8 @@ import { Journal, type Moment } from "./journal.js";
 import { ledgerOf } from "./origin.js";
 import { asPolicy, checkPolicy, type TrustPolicy } from "./policy.js";
 import { BlockProof, DocumentProof, ShownBlock } from "./proof-shape.js";
+import { type ProvenIndex, provedIndex } from "./provable.js";
+import { Head } from "./range-shape.js";
 import { tableName } from "./records.js";
 import { count, id, object, openStruct, optional, type Shape, struct, text, time } from "./shape.js";
 
@@ -130,6 +132,17 @@ export class ProofVerifier {
     const { journal, table, entry } = await this.#open(proof, name);
     checkOnly(entry);
     return this.#proven(journal, table);
+  }
+
+  /** A provable index with its current root, from the first line of a range proof. */
+  async index(proof: unknown, table: string, index: string): Promise<ProvenIndex> {
+    const head = Head(proof, "head");
+    const journal = await Journal.open(
+      await this.checkpoint(head.root.checkpoint),
+      this.ledgerId,
+      head.root.seal,
+    );
+    return provedIndex(journal, head, text(table, "table"), text(index, "index"), this.demands);
   }
 
   /** A block of the journal, with all that its header commits to. */

@@ -1,6 +1,6 @@
 /** Receipts: JSON files that prove a fact about a ledger, years later and without a server. */
 
-import { type JsonObject, parseJson } from "../format/json.js";
+import { type Json, type JsonObject, parseJson } from "../format/json.js";
 import { isDocumentKey, isName } from "../format/names.js";
 import type { RequiredSigners } from "./approvals.js";
 import type { Block } from "./block.js";
@@ -24,15 +24,18 @@ import {
   text,
   time,
 } from "./shape.js";
+import { verifyStatement } from "./statement-receipt.js";
 import { checkStamped } from "./timestamp.js";
 
 const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+
+const values = list((value) => value as Json);
 
 /** A claim and its proof. `ledger` is the log's origin, "<cluster>/<ledger>". */
 export type Receipt = ReturnType<typeof Receipt>;
 const Receipt = struct({
   receipt: oneOf(1),
-  kind: oneOf("revision", "current", "absence", "as-of", "history", "block"),
+  kind: oneOf("revision", "current", "absence", "as-of", "history", "block", "statement"),
   ledger: text,
   ledger_id: id,
   table: optional(matching(isName, "the name of a table")),
@@ -41,11 +44,15 @@ const Receipt = struct({
   as_of_seq: optional(count),
   as_of: optional(time),
   block: optional(object),
+  statement: optional(text),
+  parameters: optional(values),
+  types: optional(object),
+  rows: optional(values),
+  erased: optional(count),
   proof: object,
   timestamp: optional(object),
 });
 
-const CLAIM_MEMBERS = ["table", "key", "version", "as_of_seq", "as_of", "block"];
 const CLAIMS: Record<Receipt["kind"], string[]> = {
   revision: ["table, key, version"],
   current: ["table, key"],
@@ -53,13 +60,15 @@ const CLAIMS: Record<Receipt["kind"], string[]> = {
   "as-of": ["table, key, as_of_seq", "table, key, as_of"],
   history: ["table, key"],
   block: ["block"],
+  statement: ["statement, parameters, rows, erased", "statement, parameters, types, rows, erased"],
 };
+const ENVELOPE = ["receipt", "kind", "ledger", "ledger_id", "proof", "timestamp"];
 
 export interface ReceiptReport {
-  /** Compare its kind, ledger, table and key with those that you expect. */
+  /** Compare its kind, ledger, table and key, or statement and parameters, with those that you expect. */
   receipt: Receipt;
   checkpoint: Checkpoint;
-  /** Null for a block. */
+  /** Null for a block or a statement. */
   proven: Proven | null;
   block: Block | null;
   /** The time of the last block, if the receipt claims a later one. The document may have changed since. */
@@ -108,7 +117,11 @@ function parseReceipt(file: string | Uint8Array): Receipt {
   const receipt = Receipt(members, "receipt");
   const claims = CLAIMS[receipt.kind];
   ensure(
-    claims.includes(CLAIM_MEMBERS.filter((name) => name in receipt).join(", ")),
+    claims.includes(
+      Object.keys(receipt)
+        .filter((name) => !ENVELOPE.includes(name))
+        .join(", "),
+    ),
     "malformed",
     `a receipt of kind ${receipt.kind} names exactly ${claims.join(" or ")}`,
   );
@@ -116,6 +129,8 @@ function parseReceipt(file: string | Uint8Array): Receipt {
 }
 
 async function verifyClaim(receipt: Receipt, verifier: ProofVerifier) {
+  if (receipt.kind === "statement")
+    return { checkpoint: await verifyStatement(receipt, verifier), proven: null, block: null };
   const { kind, proof, table = "", key = "", version, as_of_seq: seq, as_of: at } = receipt;
   const moment = seq !== undefined ? { seq } : at !== undefined ? { at } : undefined;
   const proven = await (kind === "history"
