@@ -101,11 +101,13 @@ class OwnApi:
         """GET a resource as bytes. Raises Refused, Problem."""
         return await self.ask(call, "GET", address(*path, **query))
 
-    async def stream(self, call: Call, *path: str) -> AsyncGenerator[bytes, None]:
-        """GET a resource of any size, in parts. Raises Refused, Problem."""
+    async def stream(
+        self, call: Call, *path: str, body: bytes | None = None, **query: object
+    ) -> AsyncGenerator[bytes, None]:
+        """GET a resource of any size, in parts; POST with a `body`. Raises Refused, Problem."""
         timeout = aiohttp.ClientTimeout(connect=CONSOLE_ANSWER_TIMEOUT_S, sock_read=CONSOLE_ANSWER_TIMEOUT_S)
-        url = self._config.own_http_url
-        async with self._opened(call, url, "GET", address(*path), timeout=timeout) as answer:
+        url, method = self._config.own_http_url, "GET" if body is None else "POST"
+        async with self._opened(call, url, method, address(*path, **query), body, timeout=timeout) as answer:
             if answer.status >= 400:
                 raise Refused(answer.status, await answer.read())
             async for part in answer.content.iter_any():

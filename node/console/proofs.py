@@ -5,17 +5,24 @@ These routes return the API's answers unchanged.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
 from node import limits
+from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import Cosigners, Query, Seq, Version
 from node.api.edge.problems import CONTENT_TYPE, problem_response
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
 from node.console.history import HISTORY_LIMIT
 from node.console.own_api import OwnApi, Refused
-from node.console.pages import HEADERS, ROOT
+from node.console.pages import HEADERS, ROOT, check_own_form
 from node.problems import Problem
+
+CONSOLE_PROOF_SIZE_BYTES_MAX = 8 << 20
+"""The largest range proof that the query page checks."""
 
 ROUTES = Routes("console", ROOT)
 
@@ -110,11 +117,52 @@ async def get_growth_proof(call: Call, query: GrowthQuery, api: OwnApi) -> web.R
     )
 
 
+@ROUTES(
+    "GET", "/ledgers/{ledger}/tables/{table}/description", "The table.", permission="public", content=_ANSWER
+)
+async def get_table_description(call: Call, api: OwnApi) -> web.Response:
+    """Get the declaration and indexes by which the browser chooses a range proof."""
+    ledger, table = call.names
+    return await _passed_on(call, api, "ledgers", ledger, "tables", table)
+
+
+@ROUTES(
+    "POST",
+    "/ledgers/{ledger}/tables/{table}/indexes/{index}/proof",
+    "The lines of the proof.",
+    permission="public",
+    content=Content(TEXT),
+    body=_ANSWER,
+    body_size_bytes_max=limits.SETTINGS_SIZE_BYTES_MAX,
+)
+async def get_query_proof(call: Call, query: CheckpointQuery, api: OwnApi, bodies: Bodies) -> web.Response:
+    """Get the proof of a range of a provable index."""
+    check_own_form(call)
+    ledger, table, index = call.names
+    path = ("ledgers", ledger, "tables", table, "indexes", index, "proof")
+
+    async def read() -> bytes:
+        request, proof = await bodies.read(call), bytearray()
+        async with aclosing(api.stream(call, *path, body=request, cosigners=query.cosigners)) as parts:
+            async for part in parts:
+                proof += part
+                if len(proof) > CONSOLE_PROOF_SIZE_BYTES_MAX:
+                    fact = f"the console checks at most {CONSOLE_PROOF_SIZE_BYTES_MAX >> 20} MiB of proof"
+                    raise Problem("query-too-large", f"{fact}: add LIMIT, or use stele query --complete")
+        return bytes(proof)
+
+    return await _response(call, api, read, TEXT)
+
+
 async def _passed_on(call: Call, api: OwnApi, *path: str, kind: str = JSON, **query: object) -> web.Response:
+    return await _response(call, api, lambda: api.get_body(call, *path, **query), kind)
+
+
+async def _response(call: Call, api: OwnApi, read: Callable[[], Awaitable[bytes]], kind: str) -> web.Response:
     status = 200
     try:
         async with api.admitted(call):
-            body = await api.get_body(call, *path, **query)
+            body = await read()
     except Refused as refused:
         # A proof of absence is a successful answer here, so that the browser does not log an error.
         status = 200 if "proof" in refused.members else refused.status

@@ -19,7 +19,7 @@ from node.console.csv_files import query_csv
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, show_of_ledger
 from node.console.sign_in import read_form
-from stele.query.syntax.tokens import may_change
+from stele.query.syntax.tokens import first_word, may_change
 
 CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
@@ -36,6 +36,7 @@ class _Answer(msgspec.Struct):
 
     rows: list[msgspec.Raw]
     warnings: list[str] = []
+    read_seq: int = -1
 
 
 class StatementQuery(Query, kw_only=True, frozen=True):
@@ -87,7 +88,8 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
     answer = await on_thread(partial(_table, answered))
-    return await _show(call, api, statement, parameters, answer=answer, took_ms=took_ms)
+    is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
+    return await _show(call, api, statement, parameters, answer=answer, took_ms=took_ms, is_read=is_read)
 
 
 async def _show(
@@ -99,6 +101,7 @@ async def _show(
     answer: Any = None,
     refused: Any = None,
     took_ms: float = 0.0,
+    is_read: bool = False,
 ) -> web.Response:
     (ledger,) = call.names
     tables = await api.get(call, "ledgers", ledger, "tables")
@@ -112,6 +115,7 @@ async def _show(
         answer=answer,
         refused=refused,
         took_ms=took_ms,
+        is_read=is_read,
     )
 
 
@@ -134,6 +138,10 @@ def _table(answered: bytes) -> dict[str, Any]:
         "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
         "rows": [[preview(row[name]) if name in row else None for name in names] for row in rows],
         "count": len(answer.rows),
+        "read_seq": answer.read_seq,
+        "rows_max": CONSOLE_QUERY_ROWS_MAX,
+        "columns_max": CONSOLE_QUERY_COLUMNS_MAX,
+        "characters_max": limits.CONSOLE_PREVIEW_CHARACTERS,
         "warnings": answer.warnings,
         "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
     }

@@ -2,6 +2,7 @@
 
 import { Checker } from "./checker.js";
 import { compareHistory, showsTime } from "./history.js";
+import { checkQuery } from "./query.js";
 import { offer } from "./receipts.js";
 import { Wrong, jsonOf, laidOut } from "./shown.js";
 import { forgetAll, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
@@ -12,10 +13,11 @@ const CHECKS_AT_ONCE = 4;
 // --- badges -------------------------------------------------------------------------------------
 
 const LABELS = { checking: "Checking", proved: "Proved", wrong: "Wrong", stale: "Changed", unknown: "Not checked" };
+const QUERY_LABELS = { ...LABELS, proved: "Proved complete", unknown: "Not proved complete" };
 
 function showBadge(badge, state, lines) {
   badge.dataset.state = state;
-  badge.querySelector("summary").textContent = LABELS[state];
+  badge.querySelector("summary").textContent = ("query" in badge.dataset ? QUERY_LABELS : LABELS)[state];
   const list = document.createElement("ul");
   for (const { text, holds } of lines) {
     const line = document.createElement("li");
@@ -43,11 +45,13 @@ async function check(badge, verify) {
 
 class Stale extends Error {}
 
-async function ask(address) {
-  const answer = await fetch(address);
+async function send(address, options) {
+  const answer = await fetch(address, options);
   if (!answer.ok) throw new Error(whyNone(await answer.json()));
-  return answer.json();
+  return answer;
 }
+
+const ask = async (address) => (await send(address)).json();
 
 function whyNone(problem) {
   const isOutdated = problem.type.endsWith(":cosigners-unknown");
@@ -125,8 +129,7 @@ async function checkBlock(badge, { checker, cosigners }, told) {
 }
 
 async function checkJournal(badge, { checker, cosigners }, told) {
-  const answer = await fetch(`${badge.dataset.proof}?${new URLSearchParams({ cosigners })}`);
-  if (!answer.ok) throw new Error(whyNone(await answer.json()));
+  const answer = await send(`${badge.dataset.proof}?${new URLSearchParams({ cosigners })}`);
   await checker.accept(await answer.text(), told);
 }
 
@@ -142,14 +145,14 @@ async function checkBadges() {
   let context;
   try {
     const policy = await trustedPolicy();
-    context = { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners() };
+    context = { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners(), name, send };
   } catch (error) {
     badges.forEach((badge) => showBadge(badge, "unknown", [{ text: error.message, holds: false }]));
     return;
   }
   const work = async () => {
     for (let badge = badges.shift(); badge; badge = badges.shift()) {
-      const checks = { journal: checkJournal, block: checkBlock, history: checkHistory };
+      const checks = { journal: checkJournal, block: checkBlock, history: checkHistory, query: checkQuery };
       const verify = checks[Object.keys(checks).find((kind) => kind in badge.dataset)] ?? checkDocument;
       await check(badge, (told) => verify(badge, context, told));
     }

@@ -49,6 +49,8 @@ export async function trustedPolicy() {
 
 // --- checkpoints --------------------------------------------------------------------------------
 
+export const seenSize = (name) => JSON.parse(localStorage.getItem(SEEN + name) ?? "null")?.size ?? 0;
+
 // Checks that a checkpoint is consistent with the newest accepted one, and stores the larger one.
 // `path` is the ledger's page, which serves consistency proofs. Returns what was checked, in words.
 export async function remember({ name, id, path }, checkpoint) {

@@ -157,6 +157,18 @@ var Unsupported = class extends VerificationError {
     super("unsupported", message, options);
   }
 };
+var NotProvable = class extends Unsupported {
+  /** `missingIndex` is the statement that creates the index, if one would help. */
+  constructor(reason, missingIndex2) {
+    super(`the query cannot be proved complete here: ${reason}`);
+    this.missingIndex = missingIndex2;
+  }
+  missingIndex;
+  name = "NotProvable";
+};
+function provable(holds, reason) {
+  if (!holds) throw new NotProvable(reason);
+}
 function isRefusal(error) {
   return error instanceof VerificationError && !(error instanceof NewerFormat || error instanceof Unsupported);
 }
@@ -1001,9 +1013,9 @@ var signaturePart = base64(SIGNATURE_PART_SIZE_BYTES_MAX);
 async function parseSigner(text2) {
   const key = await parseKey(text2);
   const material = concat([key.type], key.publicKey);
-  const fits = key.type === ED25519 ? key.publicKey.length === ED25519_KEY_SIZE_BYTES : startsWith(material, PASSKEY) && material.length === PASSKEY.length + PASSKEY_SIZE_BYTES;
+  const fits2 = key.type === ED25519 ? key.publicKey.length === ED25519_KEY_SIZE_BYTES : startsWith(material, PASSKEY) && material.length === PASSKEY.length + PASSKEY_SIZE_BYTES;
   ensure(
-    fits && [...text2].length <= KEY_LENGTH_MAX && !INVISIBLE.test(key.name),
+    fits2 && [...text2].length <= KEY_LENGTH_MAX && !INVISIBLE.test(key.name),
     "invalid-signature",
     `${brief(text2)} is not the verifier key of an Ed25519 key or a passkey`
   );
@@ -1090,6 +1102,10 @@ async function demandsOn(ledger, signers) {
   }
   return demands.filter((each) => (each.ledger ?? ledger) === ledger);
 }
+function signedSinceSeq(demands, table) {
+  const own = demands.filter((each) => each.table.toLowerCase() === table.toLowerCase());
+  return own.length ? Math.max(...own.map((each) => each.sinceSeq ?? 0)) : void 0;
+}
 async function checkDemands(demands, table, revision) {
   for (const { table: name, keys, required = 1, sinceSeq = 0 } of demands) {
     if (name.toLowerCase() === table.toLowerCase() && revision.seq >= sinceSeq)
@@ -1127,6 +1143,117 @@ async function provedContents(header, shown) {
     revisions.push({ ...revision, leaf, signers: await signersOfLeaf(header.ledger, leaf, header.at) });
   }
   return { header, info, revisions };
+}
+
+// src/format/values.ts
+var NUMBER_LENGTH_MAX = 400;
+var NUMBER = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d{1,9}))?$/;
+var TIME = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,6})0{0,26})?(Z|[+-]\d\d:\d\d)$/i;
+var EPOCH_MS = 719163 * 864e5;
+function digitsOf(value) {
+  const text2 = typeof value === "number" ? String(value) : value;
+  const parts = typeof text2 === "string" && text2.length <= NUMBER_LENGTH_MAX && NUMBER.exec(text2);
+  if (!parts) return void 0;
+  const [, sign, whole, fraction = "", power = 0] = parts;
+  const all = `${whole}${fraction}`.replace(/^0+/, "");
+  const exponent = all.length - 1 - fraction.length + Number(power);
+  return { isNegative: sign === "-", digits: all.replace(/0+$/, ""), exponent };
+}
+function unitsOf(value, precision, scale) {
+  const found = digitsOf(value);
+  if (!found?.digits) return found && 0n;
+  const length = found.exponent + 1 + scale;
+  if (length > precision || length < found.digits.length) return void 0;
+  return BigInt(found.digits.padEnd(length, "0")) * (found.isNegative ? -1n : 1n);
+}
+function decimalText(units2, scale) {
+  if (scale <= 0) return String(units2 * 10n ** BigInt(-scale));
+  const digits = String(units2 < 0n ? -units2 : units2).padStart(scale + 1, "0");
+  return `${units2 < 0n ? "-" : ""}${digits.slice(0, -scale)}.${digits.slice(-scale)}`;
+}
+function utcText(value) {
+  const [, day, clock, fraction = "", zone = ""] = typeof value === "string" && TIME.exec(value) || [];
+  const local = `${day}T${clock}`;
+  const utc = String(new Date(local + zone.toUpperCase()).toJSON());
+  if ((/* @__PURE__ */ new Date(`${local}Z`)).toJSON() !== `${local}.000Z`) return void 0;
+  if (![local, utc].every((each) => /^(?!0000)\d{4}/.test(each))) return void 0;
+  return `${utc.slice(0, -4)}${fraction.padEnd(6, "0")}Z`;
+}
+function instantOf(value) {
+  const utc = typeof value === "string" && (utcText(value) ?? utcText(`${value}T00:00:00Z`));
+  if (!utc) return void 0;
+  const wholeMs = Date.parse(`${utc.slice(0, 19)}Z`) + EPOCH_MS;
+  return BigInt(wholeMs) * 1000000n + BigInt(utc.slice(20, 26)) * 1000n;
+}
+
+// src/verify/declaration.ts
+var PRECISION_MAX = 38;
+var Type = oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY");
+var nestedField = (value, where) => Field(value, where);
+var Field = struct({
+  type: Type,
+  name: optional(text),
+  not_null: optional(flag),
+  precision: optional(count),
+  scale: optional(count),
+  fields: optional(list(nestedField)),
+  items: optional(nestedField)
+});
+var Declaration = struct({
+  fields: optional(list(Field)),
+  checks: optional(list(object)),
+  closed: optional(flag)
+});
+function folded(name) {
+  return name.replace(/[A-Z]+/g, (capitals) => capitals.toLowerCase());
+}
+function isNamed(step, name) {
+  return step.isExact ? step.name === name : folded(step.name) === folded(name);
+}
+function parsePath(path2) {
+  return Array.from(path2.matchAll(/"((?:[^"]|"")+)"|[^".]+/g), ([plain, quoted]) => ({
+    name: quoted?.replaceAll('""', '"') ?? plain,
+    isExact: false
+  }));
+}
+function fieldAt(document, path2) {
+  let found = document;
+  for (const step of path2) found = found?.fields?.find((each) => isNamed(step, each.name ?? ""));
+  return found;
+}
+function valueAt(document, path2) {
+  let found = document;
+  for (const step of path2) {
+    if (!isObject(found)) return void 0;
+    const names = Object.hasOwn(found, step.name) ? [step.name] : Object.keys(found).sort();
+    const name = names.find((each) => isNamed(step, each));
+    found = name === void 0 ? void 0 : found[name];
+  }
+  return found;
+}
+function amountOf({ type, precision = 0, scale = 0 }, value) {
+  if (type === "DECIMAL") return unitsOf(value, Math.min(precision, PRECISION_MAX), scale);
+  return type === "INT" && Number.isSafeInteger(value) ? BigInt(value) : void 0;
+}
+function keyValue({ type }, value) {
+  if (type === "DECIMAL") return digitsOf(value);
+  if (type === "DATE" || type === "TIMESTAMP") return instantOf(value);
+  if (type === "INT" || type === "FLOAT") return typeof value === "number" ? value : void 0;
+  if (type === "STRING") return typeof value === "string" ? value : void 0;
+  return type === "BOOL" && typeof value === "boolean" ? value : void 0;
+}
+function inDeclaredForm(field, value) {
+  if (!field) return value;
+  if (Array.isArray(value)) return value.map((each) => inDeclaredForm(field.items, each));
+  if (isObject(value)) {
+    const members = new Map(field.fields?.map((each) => [each.name, each]));
+    return Object.fromEntries(
+      Object.entries(value).map(([name, each]) => [name, inDeclaredForm(members.get(name), each)])
+    );
+  }
+  if (field.type === "TIMESTAMP") return utcText(value) ?? value;
+  const units2 = field.type === "DECIMAL" ? amountOf(field, value) : void 0;
+  return units2 === void 0 ? value : decimalText(units2, field.scale ?? 0);
 }
 
 // src/verify/entry.ts
@@ -1318,21 +1445,6 @@ function checkFollows(later, before) {
 
 // src/verify/catalogue.ts
 var CATALOGUE = "$tables@0";
-var nestedField = (value, where) => Field(value, where);
-var Field = struct({
-  type: oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"),
-  name: optional(text),
-  not_null: optional(flag),
-  precision: optional(count),
-  scale: optional(count),
-  fields: optional(list(nestedField)),
-  items: optional(nestedField)
-});
-var Declaration = struct({
-  fields: optional(list(Field)),
-  checks: optional(list(object)),
-  closed: optional(flag)
-});
 var TableEntry = openStruct({
   state: oneOf("active", "dropped"),
   created_seq: optional(count),
@@ -1359,7 +1471,13 @@ async function provedTable(journal, entry, name, moment) {
       "malformed",
       `no earlier revision has created table ${name}`
     );
-  return { id: `${name}@${createdSeq}`, state, approvals, declaration };
+  return {
+    id: `${name}@${createdSeq}`,
+    state,
+    approvals,
+    declaration,
+    entry: found.data
+  };
 }
 
 // src/verify/state-map.ts
@@ -1501,6 +1619,175 @@ var Journal = class _Journal {
   }
 };
 
+// src/format/index-keys.ts
+var EXPONENT_MAX = 127;
+var INSTANT_SIZE_BYTES = 9;
+function integerHex(value, sizeBytes) {
+  return BigInt.asUintN(8 * sizeBytes, BigInt(value)).toString(16).padStart(2 * sizeBytes, "0");
+}
+function encodeKey(value) {
+  if (value === null) return "70";
+  switch (typeof value) {
+    case "boolean":
+      return value ? "11" : "10";
+    case "number":
+      return `20${floatKey(value)}`;
+    case "bigint":
+      return `30${integerHex(value, INSTANT_SIZE_BYTES)}`;
+    case "string":
+      return `40${toHex(utf8(value.replaceAll("", "").replaceAll("\0", "")))}00`;
+    default:
+      return decimalKey(value);
+  }
+}
+function floatKey(value) {
+  const view = new DataView(new ArrayBuffer(8));
+  view.setFloat64(0, value === 0 ? 0 : value);
+  const bits = view.getBigUint64(0);
+  return integerHex(value < 0 ? ~bits : bits | 1n << 63n, 8);
+}
+function decimalKey({ isNegative, digits, exponent }) {
+  if (!digits) return "22";
+  const biased = Math.max(0, Math.min(exponent, EXPONENT_MAX) + EXPONENT_MAX);
+  const size = Uint8Array.of(biased, ...utf8(digits), 0);
+  return isNegative ? `21${toHex(size.map((byte) => ~byte))}` : `23${toHex(size)}`;
+}
+function endOf(start) {
+  let stem = start;
+  while (stem.endsWith("ff")) stem = stem.slice(0, -2);
+  return stem && stem.slice(0, -2) + integerHex(Number.parseInt(stem.slice(-2), 16) + 1, 1);
+}
+function compared(operator, value) {
+  const key = encodeKey(value);
+  const code = key.slice(0, 2);
+  const [first, last] = typeof value === "boolean" ? ["10", "11"] : typeof value === "object" ? ["21", "23"] : [code, code];
+  return {
+    low: operator.startsWith("<") ? first : operator === ">" ? endOf(key) : key,
+    high: operator.startsWith(">") ? endOf(last) : operator === "<" ? key : endOf(key)
+  };
+}
+
+// src/verify/provable.ts
+var RootDocument = struct({ erased: count, root: hash });
+var IndexDefinition = struct({
+  name: text,
+  created_seq: count,
+  fields: list(text),
+  unique: flag,
+  roots: optional(text),
+  sum: optional(text)
+});
+async function provedIndex(journal, head, name, index, demands) {
+  const table = await provedTable(journal, head.table, name);
+  ensure(table?.state === "active" && table.entry, "mismatch", `the proof shows no table ${brief(name)}`);
+  const listed = list(object)(table.entry.indexes ?? [], "indexes").find((each) => each.name === index);
+  const definition = readProved(optional(IndexDefinition), listed, "index");
+  ensure(definition?.roots, "mismatch", `the proof shows no provable index ${brief(index)}`);
+  const roots = await provedTable(journal, head.root.table, tableName(definition.roots));
+  ensure(
+    roots?.id === definition.roots && roots.state === "active" && roots.entry?.system === true,
+    "mismatch",
+    "the root is not in the system table that the index names"
+  );
+  const createdSeq = definition.created_seq;
+  const root = await new EntryVerifier(journal, head.root.document, roots.id, String(createdSeq)).newest();
+  ensure(root?.data, "incomplete", `the proof shows no root of index ${brief(index)}`);
+  return {
+    ...layoutOf(definition, documentField(table.declaration)),
+    ...readProved(RootDocument, root.data, "root"),
+    checkpoint: journal.checkpoint,
+    createdSeq,
+    rootSeq: root.seq,
+    signedSinceSeq: signedSinceSeq(demands, name),
+    admit: (leaf, place) => admitted(journal, table, demands, leaf, place)
+  };
+}
+async function admitted(journal, table, demands, shown, place) {
+  const leaf = readProved(Leaf, shown, "leaf");
+  expect("table of the leaf", table.id, leaf.table);
+  const entry = { revision: { leaf: shown, place } };
+  const placed = place && await new EntryVerifier(journal, entry, table.id, leaf.key).version(leaf.version);
+  const revision = placed ?? {
+    op: leaf.op,
+    seq: journal.checkpoint.size - 1,
+    signers: await signersOfLeaf(journal.ledgerId, leaf, null)
+  };
+  await checkApproved(table.approvals, revision);
+  await checkDemands(demands, tableName(table.id), revision);
+  return leaf;
+}
+function documentField(declaration) {
+  return { type: "OBJECT", fields: readProved(Declaration, declaration ?? {}, "declaration").fields };
+}
+function layoutOf({ name, fields, sum }, document) {
+  const indexed = (written) => {
+    const path2 = parsePath(written);
+    const field = fieldAt(document, path2);
+    ensure(field, "malformed", `field ${brief(written)} of index ${brief(name)} is not declared`);
+    return { path: path2, field };
+  };
+  return { name, document, fields: fields.map(indexed), sum: sum === void 0 ? void 0 : indexed(sum) };
+}
+function valuesKey(fields, data) {
+  const values2 = fields.map(({ path: path2, field }) => {
+    const stored = valueAt(data, path2) ?? null;
+    const value = stored === null ? null : keyValue(field, stored);
+    ensure(value !== void 0, "mismatch", `field ${field.name} of a row is no ${field.type}`);
+    return encodeKey(value);
+  });
+  return values2.join("");
+}
+function entryOf({ fields, sum }, key, data) {
+  const amount = sum ? amountOf(sum.field, valueAt(data, sum.path)) : 0n;
+  ensure(amount !== void 0, "mismatch", "a row has no amount of the declared type");
+  return { treeKey: `${valuesKey(fields, data)}${toHex(utf8(key))}00`, amount };
+}
+
+// src/verify/range-shape.ts
+var BUCKET_ENTRIES_MAX = 32;
+var KEY_DIGITS_MAX = 512;
+var BOUND_DIGITS_MAX = KEY_DIGITS_MAX + 2;
+var CHILDREN_MAX = 16;
+var RANGES_MAX = 1e3;
+function hex2(digitsMax, form = /^(?:[0-9a-f]{2})*$/) {
+  return matching(
+    (found) => found.length <= digitsMax && form.test(found),
+    `hex of at most ${digitsMax} digits`
+  );
+}
+var unitsText = matching((found) => /^(?:0|-?[1-9]\d{0,59})$/.test(found), "an integer as text");
+var units = (value, where) => BigInt(unitsText(value, where));
+var bounds = struct({ low: optional(hex2(BOUND_DIGITS_MAX)), high: optional(hex2(BOUND_DIGITS_MAX)) });
+var range = (value, where) => {
+  const { low = "", high = "" } = bounds(value, where);
+  return { low, high };
+};
+var RangeRequest = struct({
+  ranges: list(range, RANGES_MAX),
+  rows: optional(flag),
+  descending: optional(flag),
+  limit: optional(nullable(count)),
+  signed_since_seq: optional(count)
+});
+var Head = struct({ root: DocumentProof, table: Entry });
+var Inner = struct({
+  prefix: hex2(KEY_DIGITS_MAX - 1, /^[0-9a-f]*$/),
+  digits: hex2(CHILDREN_MAX, /^(?=..)0?1?2?3?4?5?6?7?8?9?a?b?c?d?e?f?$/),
+  counts: list(count, CHILDREN_MAX),
+  sums: list(units, CHILDREN_MAX),
+  hashes: path
+});
+var ShownDocument = struct({ at: count, leaf: object, salt: hash, data: object, place: optional(Place) });
+var ShownKey = struct({ at: count, key: hex2(KEY_DIGITS_MAX), tag: hash });
+var Bucket = struct({
+  amounts: list(units, BUCKET_ENTRIES_MAX),
+  hashes: path,
+  shown: list(
+    (value, where) => ("key" in object(value, where) ? ShownKey : ShownDocument)(value, where),
+    BUCKET_ENTRIES_MAX
+  )
+});
+
 // src/verify/proof.ts
 var CHECKPOINTS_CACHED_MAX = 16;
 var readMoment = (value, where) => ("seq" in object(value, where) ? struct({ seq: count }) : struct({ at: time }))(value, where);
@@ -1572,6 +1859,16 @@ var ProofVerifier = class _ProofVerifier {
     checkOnly(entry);
     return this.#proven(journal, table);
   }
+  /** A provable index with its current root, from the first line of a range proof. */
+  async index(proof, table, index) {
+    const head = Head(proof, "head");
+    const journal = await Journal.open(
+      await this.checkpoint(head.root.checkpoint),
+      this.ledgerId,
+      head.root.seal
+    );
+    return provedIndex(journal, head, text(table, "table"), text(index, "index"), this.demands);
+  }
   /** A block of the journal, with all that its header commits to. */
   async block(proof, served) {
     const [{ checkpoint, path: path2 }, shown] = [BlockProof(proof, "proof"), ShownBlock(served, "block")];
@@ -1614,11 +1911,488 @@ var ProofVerifier = class _ProofVerifier {
   }
 };
 
+// src/verify/index-range.ts
+var [TAG, ENTRY, BUCKET, INNER, ROOT] = ["05", "06", "07", "08", "09"];
+var RangeVerifier = class {
+  constructor(index, request) {
+    this.index = index;
+    this.#request = RangeRequest(request, "request");
+    ensure(request.limit !== 0, "malformed", "request.limit must be at least 1");
+    ensure(
+      request.rows || !request.ranges.length || index.signedSinceSeq === void 0,
+      "unapproved",
+      "totals show no signatures of authors: prove the rows"
+    );
+    const tops = this.#request.ranges.map((range2) => ({ path: "", range: range2, total: { count: 0, units: 0n } }));
+    this.#awaited = tops.reverse();
+  }
+  index;
+  /** One for each range that is proved to its end. */
+  totals = [];
+  #request;
+  /** The next one is last. */
+  #awaited;
+  /** Yields each row once it is proved that none is missing before it. */
+  async *rows(nodes) {
+    if (this.index.root === await hashOf(ROOT))
+      this.totals.push(...this.#awaited.splice(0).map((each) => each.total));
+    let left = this.#request.limit ?? Infinity;
+    for await (const node of nodes) {
+      const awaited = this.#awaited.pop();
+      ensure(awaited, "invalid-proof", "the proof has more nodes than its ranges need");
+      let rows = [];
+      if ("prefix" in object(node, "node")) await this.#inner(Inner(node, "node"), awaited);
+      else rows = await this.#bucket(Bucket(node, "node"), awaited);
+      if (this.#awaited.at(-1)?.total !== awaited.total) this.totals.push(awaited.total);
+      left -= rows.length;
+      if (left <= 0) this.#awaited = [];
+      yield* this.#request.descending ? rows.reverse() : rows;
+    }
+    ensure(!this.#awaited.length, "incomplete", "the proof ends before its range does");
+  }
+  async #inner({ prefix, digits, counts, sums, hashes }, awaited) {
+    ensure(
+      [counts, sums, hashes].every((each) => each.length === digits.length) && !counts.includes(0),
+      "malformed",
+      "an inner node needs a count, a sum and a hash for each digit"
+    );
+    const whole = { count: 0, units: 0n };
+    const children = hashes.map((hash2, at) => {
+      const part = { count: counts[at] ?? 0, units: sums[at] ?? 0n };
+      add(whole, part);
+      return { part, path: prefix + digits[at], summary: summaryOf(part, toHex(hash2)) };
+    });
+    const parts = children.map((each, at) => `0${digits[at]}${each.summary}`);
+    await this.#match(
+      awaited,
+      whole,
+      await hashOf(INNER, integerHex(prefix.length, 2), toHex(utf8(prefix)), ...parts)
+    );
+    ensure(
+      prefix.startsWith(awaited.path) && whole.count > BUCKET_ENTRIES_MAX && Number.isSafeInteger(whole.count),
+      "invalid-proof",
+      "an inner node does not fit its place in the tree"
+    );
+    const { range: range2, total } = awaited;
+    for (const { part, path: path2, summary } of this.#request.descending ? children : children.reverse()) {
+      const isOpened = cutting(range2, path2).length > 0 || this.#request.rows && contains(range2, path2);
+      if (isOpened) this.#awaited.push({ path: path2, summary, range: range2, total });
+      else if (contains(range2, path2)) add(total, part);
+    }
+  }
+  async #bucket({ amounts, hashes, shown }, awaited) {
+    const count2 = amounts.length;
+    ensure(
+      count2 > 0 && hashes.length + shown.length === count2 && shown.every(({ at }, place) => at < (shown[place + 1]?.at ?? count2)),
+      "malformed",
+      "a bucket must have each of its entries once, in order"
+    );
+    const entries = await Promise.all(shown.map((each) => this.#entry(each, amounts[each.at])));
+    const all = hashes.map(toHex);
+    for (const { at, hash: hash2 } of entries) all.splice(at, 0, hash2);
+    const items = amounts.map((amount, at) => integerHex(amount, 32) + all[at]);
+    await this.#match(awaited, { count: count2, units: sumOf(amounts) }, await hashOf(BUCKET, ...items));
+    const [first, end] = placesInRange(entries, count2, awaited, this.#request.rows === true);
+    add(awaited.total, { count: end - first, units: sumOf(amounts.slice(first, end)) });
+    return Promise.all(
+      entries.flatMap(
+        ({ at, treeKey, document }) => document ? this.#row(document, treeKey, amounts[at] ?? 0n) : []
+      )
+    );
+  }
+  async #entry(shown, stated) {
+    const { at } = shown;
+    if ("key" in shown) return { at, treeKey: shown.key, hash: await hashOf(ENTRY, shown.tag, shown.key) };
+    const { treeKey, amount } = entryOf(this.index, text(shown.leaf.key, "leaf.key"), shown.data);
+    ensure(amount === stated, "mismatch", "a row has another amount than its entry in the index");
+    const tag = await hashOf(
+      TAG,
+      shown.salt,
+      toHex(await leafHash(shown.leaf)),
+      integerHex(this.index.createdSeq, 8)
+    );
+    return { at, treeKey, hash: await hashOf(ENTRY, tag, treeKey), document: shown };
+  }
+  async #row({ leaf, place, salt, data }, treeKey, amount) {
+    const proved = await this.index.admit(leaf, place);
+    await checkContent(proved, salt, data);
+    return { key: proved.key, data, treeKey, amount };
+  }
+  async #match({ summary }, total, hash2) {
+    const found = summaryOf(total, hash2);
+    ensure(
+      summary ? found === summary : await hashOf(ROOT, found) === this.index.root,
+      "invalid-proof",
+      "a node does not match the hash, count and sum that the index's root commits to"
+    );
+  }
+};
+function placesInRange(entries, count2, { path: path2, range: range2 }, withRows) {
+  ensure(
+    entries.every(
+      ({ treeKey }, place) => treeKey.startsWith(path2) && (entries[place - 1]?.treeKey ?? "") < treeKey
+    ),
+    "invalid-proof",
+    "the keys of a bucket do not fit their place in the tree"
+  );
+  const neighbours = /* @__PURE__ */ new Set();
+  const placeOf = (bound) => {
+    if (!cutting(range2, path2).includes(bound)) return bound <= path2 ? 0 : count2;
+    const place = entries.find((each) => each.treeKey >= bound)?.at ?? count2;
+    neighbours.add(place - 1).add(place);
+    return place;
+  };
+  const first = placeOf(range2.low);
+  const end = Math.max(first, range2.high ? placeOf(range2.high) : count2);
+  for (let at = 0; at < count2; at++) {
+    const entry = entries.find((each) => each.at === at);
+    const needed = withRows && first <= at && at < end ? "document" : neighbours.has(at) ? "key" : "hash";
+    const given = entry?.document ? "document" : entry ? "key" : "hash";
+    ensure(
+      given === needed,
+      "incomplete",
+      `a bucket shows the ${given} of an entry instead of its ${needed}`
+    );
+  }
+  return [first, end];
+}
+function cutting({ low, high }, path2) {
+  return [low, high].filter((bound) => bound.length > path2.length && bound.startsWith(path2));
+}
+function contains({ low, high }, key) {
+  return low <= key && (!high || key < high);
+}
+function add(total, part) {
+  total.count += part.count;
+  total.units += part.units;
+}
+function sumOf(amounts) {
+  return amounts.reduce((sum, each) => sum + each, 0n);
+}
+function summaryOf({ count: count2, units: units2 }, hash2) {
+  return integerHex(count2, 8) + integerHex(units2, 32) + hash2;
+}
+async function hashOf(...parts) {
+  const hex3 = parts.join("");
+  return toHex(await sha256(fromHex(hex3, hex3.length / 2)));
+}
+
+// src/verify/statement.ts
+var STATEMENT_LENGTH_MAX = 16384;
+var SPACE = /[ \t\r\n]+|--[^\r\n]*|\/\*.*?\*\//s;
+var NUMBER2 = /(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?/;
+var OTHER = /[\p{L}_][\p{L}\p{N}_$]*|'(?:[^']|'')*'|"(?:[^"]|"")*"|[<>]=?/u;
+var TOKEN = new RegExp(`${SPACE.source}|(${NUMBER2.source}|${OTHER.source}|\\/\\*.*|.)`, "gsu");
+var NO_NAMES = new Set(
+  `ALL AND AS ASC AT BETWEEN BY CASE CAST CROSS CURRENT_DATE CURRENT_TIMESTAMP DESC DISTINCT ELSE END ESCAPE
+  EXCEPT EXCLUDE FALSE FROM FULL GROUP HAVING IN INNER INTERSECT IS JOIN LEFT LET LIKE LIMIT MISSING NOT NULL
+  NULLS OFFSET ON OR ORDER OUTER PIVOT RIGHT SELECT THEN TRUE UNION UNPIVOT VALUES WHEN WHERE`.split(/\s+/)
+);
+var OPERATORS = ["=", "<", "<=", ">", ">="];
+function parseStatement(text2, parameters = [], types = {}) {
+  provable(text2.length <= STATEMENT_LENGTH_MAX, `it has more than ${STATEMENT_LENGTH_MAX} characters`);
+  const tokens = [...text2.matchAll(TOKEN)].flatMap(([, token]) => token ?? []);
+  const marks = tokens.filter((each) => each === "?").length;
+  provable(marks === parameters.length, `it has ${marks} question marks for ${parameters.length} parameters`);
+  const constants = parameters.map(
+    (value, place) => typeof value === "number" || typeof value === "bigint" ? { value: String(value), type: "decimal" } : { value, type: types[place] ?? types["*"] }
+  );
+  return new Parser(tokens, constants).statement();
+}
+var Parser = class {
+  constructor(tokens, parameters) {
+    this.tokens = tokens;
+    this.parameters = parameters;
+  }
+  tokens;
+  parameters;
+  #at = 0;
+  #unnamed = 0;
+  statement() {
+    this.#expect("SELECT");
+    if (this.#next.toUpperCase() === "VALUE") this.#refuse();
+    const columns = this.#take("*") ? [] : this.#list(",", () => this.#column());
+    this.#expect("FROM");
+    const table = this.#name().name;
+    provable(isName(table) && !/^_ql_committed_/i.test(table), `${brief(table)} is not a table`);
+    const variable = this.#alias() ?? table;
+    for (const each of columns) each.path = within(each.path, table, variable);
+    const field = (path2) => within(path2, table, variable);
+    const conditions = this.#take("WHERE") ? this.#list("AND", () => this.#conditions(field(this.#path()))).flat() : [];
+    const order = this.#take("ORDER", "BY") ? this.#list(",", () => this.#sortKey(columns, field)) : [];
+    const limit = this.#take("LIMIT") ? this.#limit() : void 0;
+    this.#take(";");
+    if (this.#next) this.#refuse();
+    const isTotal = columns.some((each) => each.kind !== "field");
+    const hasFields = order.length > 0 || columns.some((each) => each.kind === "field");
+    provable(!(isTotal && hasFields), "it has totals together with fields or ORDER BY");
+    provable(new Set(columns.map((each) => each.name)).size === columns.length, "two columns have one name");
+    return { table, columns, isTotal, conditions, order, limit };
+  }
+  #column() {
+    const kind = this.#take("COUNT", "(", "*") ? "count" : this.#take("SUM", "(") ? "sum" : "field";
+    const path2 = kind === "count" ? [] : this.#path();
+    if (kind !== "field") this.#expect(")");
+    const own = kind === "field" ? path2.at(-1)?.name : void 0;
+    return { kind, path: path2, name: this.#alias() ?? own ?? `_${++this.#unnamed}` };
+  }
+  #conditions(path2) {
+    const compared2 = (operator) => ({ path: path2, operator, ...this.#constant() });
+    if (!this.#take("BETWEEN"))
+      return [compared2(OPERATORS.find((each) => this.#take(each)) ?? this.#refuse())];
+    const low = compared2(">=");
+    this.#expect("AND");
+    return [low, compared2("<=")];
+  }
+  #sortKey(columns, field) {
+    const path2 = this.#path();
+    const [{ name }] = path2;
+    const spelled = (steps) => folded(steps.map((each) => each.name).join("."));
+    const [column, other] = columns.filter((each) => folded(each.name) === folded(name));
+    const isColumn = column?.name === name && path2.length === 1;
+    provable(
+      !other && (!column || isColumn || spelled(column.path) === folded(name)),
+      `${brief(name)} in ORDER BY may be a column or a field`
+    );
+    return {
+      path: isColumn ? column.path : field(path2),
+      descending: !this.#take("ASC") && this.#take("DESC")
+    };
+  }
+  #limit() {
+    const { value, type } = this.#constant();
+    provable(
+      type === "decimal" && /^[1-9]\d{0,14}$/.test(String(value)),
+      "LIMIT is not a whole number from 1"
+    );
+    return Number(value);
+  }
+  #constant() {
+    if (this.#take("?")) return this.parameters.shift() ?? this.#refuse();
+    for (const value of [true, false]) if (this.#take(String(value).toUpperCase())) return { value };
+    if (this.#take("DATE")) return { value: unquoted(this.#matching(/^'.{10}'$/)), type: "date" };
+    if (this.#next.startsWith("'")) return { value: unquoted(this.#matching(/^'./s)) };
+    return { value: (this.#take("-") ? "-" : "") + this.#matching(/^\.?\d/), type: "decimal" };
+  }
+  #path() {
+    return [this.#name(), ...this.#take(".") ? this.#list(".", () => this.#step()) : []];
+  }
+  #alias() {
+    return this.#take("AS") || this.#isAtName ? this.#name().name : void 0;
+  }
+  #name() {
+    return this.#isAtName ? this.#step() : this.#refuse();
+  }
+  /** After a dot, a reserved word is a name too. */
+  #step() {
+    const token = this.#matching(/^(?:[\p{L}_]|"..)/su);
+    return token.startsWith('"') ? { name: unquoted(token), isExact: true } : { name: token, isExact: false };
+  }
+  get #isAtName() {
+    return /^[\p{L}_"]/u.test(this.#next) && !NO_NAMES.has(this.#next.toUpperCase());
+  }
+  get #next() {
+    return this.tokens[this.#at] ?? "";
+  }
+  #list(separator, read) {
+    const found = [read()];
+    while (this.#take(separator)) found.push(read());
+    return found;
+  }
+  #matching(form) {
+    const token = this.#next;
+    if (!form.test(token)) this.#refuse();
+    this.#at++;
+    return token;
+  }
+  #take(...words) {
+    const areNext = words.every((word, ahead) => this.tokens[this.#at + ahead]?.toUpperCase() === word);
+    if (areNext) this.#at += words.length;
+    return areNext;
+  }
+  #expect(word) {
+    if (!this.#take(word)) this.#refuse();
+  }
+  #refuse() {
+    const place = this.#next ? `"${brief(this.#next)}"` : "its end";
+    throw new NotProvable(
+      `at ${place}, it is no SELECT of fields, COUNT(*) or SUM over one range; \`stele\` proves more kinds`
+    );
+  }
+};
+function nameText(name) {
+  return /^[A-Za-z_]\w*$/.test(name) && !NO_NAMES.has(name.toUpperCase()) ? name : `"${name.replaceAll('"', '""')}"`;
+}
+function unquoted(token) {
+  const quote = token.charAt(0);
+  return token.slice(1, -1).replaceAll(quote + quote, quote);
+}
+function within(path2, table, variable) {
+  const [first, ...rest] = path2;
+  if (!first || ![table, variable].map(folded).includes(folded(first.name))) return path2;
+  provable(rest.length && isNamed(first, variable), `${brief(first.name)} may be the document or a field`);
+  return rest;
+}
+
+// src/verify/query-plan.ts
+var TableInfo = openStruct({
+  declaration: optional(object),
+  indexes: optional(
+    list(
+      openStruct({
+        name: text,
+        fields: list(text),
+        state: text,
+        provable: optional(flag),
+        sum: optional(text)
+      })
+    )
+  )
+});
+function planQuery(statement, table, signedSinceSeq2) {
+  const { declaration, indexes = [] } = TableInfo(table, "table");
+  const document = documentField(declaration);
+  const needs = needsOf(statement, document);
+  const fitting = indexes.filter((each) => each.provable && fits(needs, layoutOf(each, document)));
+  const index = fitting.find((each) => each.state === "ready") ?? fitting[0];
+  if (!index) throw missingIndex(statement.table, needs);
+  provable(index.state === "ready", `index ${brief(index.name)} has the state ${brief(index.state)}`);
+  const plan = planOn(statement, layoutOf(index, document));
+  return { index: index.name, request: requestOf(statement, plan, signedSinceSeq2) };
+}
+function requestOf({ isTotal, limit }, { range: range2, descending }, signedSinceSeq2) {
+  return {
+    ranges: [range2],
+    rows: !isTotal || signedSinceSeq2 !== void 0,
+    descending,
+    ...limit && !isTotal && { limit },
+    ...signedSinceSeq2 && { signed_since_seq: signedSinceSeq2 }
+  };
+}
+function planOn(statement, index) {
+  const needs = needsOf(statement, index.document);
+  provable(fits(needs, index), `it is not one range of index ${brief(index.name)}, which the proof shows`);
+  const { fixed, following, ranges, descending, isSorted } = needs;
+  const parts = index.fields.slice(0, ranges.size).flatMap(({ field }) => ranges.get(field) ?? []);
+  const low = parts.map((each) => each.low).join("");
+  const start = parts.slice(0, fixed.length).map((each) => each.low).join("");
+  const last = parts[fixed.length];
+  const high = parts.some((each) => each.low >= each.high) ? low : last ? start + last.high : endOf(start);
+  return {
+    range: { low: low.slice(0, BOUND_DIGITS_MAX), high: high.slice(0, BOUND_DIGITS_MAX) },
+    descending,
+    sorted: isSorted ? index.fields.filter(({ field }) => following.includes(field)) : []
+  };
+}
+function fits({ fixed, following, sum }, index) {
+  const places = index.fields.map((each) => each.field);
+  return (!sum || sum === index.sum?.field) && fixed.every((field) => places.slice(0, fixed.length).includes(field)) && following.every((field, at) => places[fixed.length + at] === field);
+}
+function needsOf({ conditions, order, columns }, document) {
+  const names = /* @__PURE__ */ new Map();
+  const declared = ({ path: path2 }) => {
+    const field = fieldAt(document, path2);
+    const name = path2.map((each) => nameText(each.name)).join(".");
+    provable(
+      field,
+      `field ${name} is not declared: declare it with ALTER TABLE, and create a provable index`
+    );
+    provable(!["OBJECT", "ARRAY"].includes(field.type), `field ${name} is an ${field.type}`);
+    names.set(field, name);
+    return field;
+  };
+  const ranges = /* @__PURE__ */ new Map();
+  for (const condition of conditions) {
+    const field = declared(condition);
+    const own = rangeOf(condition, field);
+    const both = ranges.get(field) ?? own;
+    if (own.low > both.low) both.low = own.low;
+    if (own.high < both.high) both.high = own.high;
+    ranges.set(field, both);
+  }
+  const fixed = [...new Set(conditions.filter((each) => each.operator === "=").map(declared))];
+  const bounded = [...ranges.keys()].filter((field) => !fixed.includes(field));
+  const sorted = order.filter((each) => !fixed.includes(declared(each)));
+  const following = sorted.length ? [...new Set(sorted.map(declared))] : bounded;
+  const descending = sorted[0]?.descending ?? false;
+  provable(
+    bounded.every((field) => field === following[0]) && sorted.every((each) => each.descending === descending),
+    "its conditions and order are not one range of an index"
+  );
+  const [sum, otherSum] = new Set(columns.filter((each) => each.kind === "sum").map(declared));
+  provable(!otherSum && (!sum || ["INT", "DECIMAL"].includes(sum.type)), "an index sums one INT or DECIMAL");
+  return { fixed, following, sum, ranges, names, descending, isSorted: sorted.length > 0 };
+}
+function rangeOf(condition, field) {
+  const value = keyValue(field, comparedAs(condition, field));
+  provable(value !== void 0, `field ${field.name} is compared with a value that is no ${field.type}`);
+  provable(condition.operator === "=" || typeof value !== "string" || !/^\d/.test(value), timesAsText(field));
+  return compared(condition.operator, value);
+}
+function timesAsText({ name }) {
+  return `texts in field ${name} that begin with a digit may be times, which sort otherwise than in an index`;
+}
+function comparedAs({ value, type }, field) {
+  if (typeof value === "object") return void 0;
+  const isTime = ["DATE", "TIMESTAMP"].includes(field.type);
+  if (isTime && /[tz]/.test(String(value))) return void 0;
+  if (field.type === "DECIMAL" && /e[+-]?\d{3}/i.test(String(value))) return void 0;
+  if (type === void 0) return value;
+  if (type === "date" || type === "timestamp") return isTime ? value : void 0;
+  if (type !== "decimal") return void 0;
+  if (field.type === "DECIMAL") return value;
+  const [exact, nearest] = [digitsOf(value), digitsOf(Number(value))];
+  return exact && nearest && encodeKey(exact) === encodeKey(nearest) ? Number(value) : void 0;
+}
+function missingIndex(table, { fixed, following, sum, names }) {
+  const summed = sum && names.get(sum);
+  const fields = [...fixed, ...following].map((each) => names.get(each)).join(", ") || summed;
+  if (!fields) return new NotProvable(`table ${table} has no provable index`);
+  const creation = `CREATE PROVABLE INDEX ON ${nameText(table)} (${fields})${summed ? ` SUM (${summed})` : ""}`;
+  return new NotProvable(`it needs an index: ${creation}`, creation);
+}
+
+// src/verify/query.ts
+async function* verifyQuery(statement, index, request, nodes) {
+  const plan = planOn(statement, index);
+  const derived = requestOf(statement, plan, index.signedSinceSeq);
+  provable(canonical(request) === canonical(derived), "the index has changed since the request: try again");
+  const verifier = new RangeVerifier(index, request);
+  let left = statement.isTotal ? 0 : statement.limit ?? Infinity;
+  for await (const row of verifier.rows(nodes)) {
+    if (left-- <= 0) continue;
+    checkOrder(plan, row, statement.limit !== void 0);
+    yield projected(statement, index.document, row.data);
+  }
+  if (statement.isTotal) yield totalRow(statement, index, verifier.totals[0]);
+}
+function checkOrder({ sorted }, { data }, isLimited) {
+  for (const { field, path: path2 } of sorted) {
+    const misplaced = isLimited ? /^\d/ : /^\d{4}(?:T|-\d\d(?:T|-\d\d[T\s]))/;
+    provable(field.type !== "STRING" || !misplaced.test(String(valueAt(data, path2))), timesAsText(field));
+  }
+}
+function projected({ columns }, document, data) {
+  const whole = inDeclaredForm(document, data);
+  if (!columns.length) return whole;
+  return Object.fromEntries(
+    columns.map(({ name, path: path2 }) => [name, valueAt(whole, path2)]).filter(([, value]) => value !== void 0)
+  );
+}
+function totalRow({ columns }, { sum }, { count: count2, units: units2 } = { count: 0, units: 0n }) {
+  const whole = Number.isSafeInteger(Number(units2)) ? Number(units2) : units2;
+  const amount = sum?.field.type === "DECIMAL" ? decimalText(units2, sum.field.scale ?? 0) : whole;
+  return Object.fromEntries(
+    columns.map(({ kind, name }) => [name, kind === "count" ? count2 : count2 ? amount : null])
+  );
+}
+
 // src/verify/receipt.ts
 var RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+var values = list((value) => value);
 var Receipt = struct({
   receipt: oneOf(1),
-  kind: oneOf("revision", "current", "absence", "as-of", "history", "block"),
+  kind: oneOf("revision", "current", "absence", "as-of", "history", "block", "statement"),
   ledger: text,
   ledger_id: id,
   table: optional(matching(isName, "the name of a table")),
@@ -1627,6 +2401,11 @@ var Receipt = struct({
   as_of_seq: optional(count),
   as_of: optional(time),
   block: optional(object),
+  statement: optional(text),
+  parameters: optional(values),
+  types: optional(object),
+  rows: optional(values),
+  erased: optional(count),
   proof: object,
   timestamp: optional(object)
 });
@@ -1680,6 +2459,9 @@ export {
   historyReceipt,
   isRefusal,
   makeKey,
+  parseJson,
+  parseStatement,
+  planQuery,
   sha256,
   startsWith,
   toBase64,
@@ -1689,5 +2471,6 @@ export {
   verifyBlock,
   verifyGrowth,
   verifyHistory,
+  verifyQuery,
   withContents
 };

@@ -493,3 +493,55 @@ async def test_a_statement_is_run_from_the_keyboard(watched: Watched) -> None:
     await watched.page.keyboard.press("Control+Enter")
     await watched.page.wait_for_selector("[role=alert]")
     assert watched.complaints == []
+
+
+async def test_a_query_is_complete_only_with_the_proved_rows(watched: Watched, node: ServedNode) -> None:
+    page, path = watched.page, "/console/ledgers/bank/query"
+
+    def execute(statement: str, *parameters: Any) -> None:
+        answer = node.ask(
+            "POST", "/v1/ledgers/bank/query", {"statement": statement, "parameters": parameters}
+        )
+        assert answer.status == 200, answer.body
+
+    async def run(statement: str) -> tuple[str, list[str]]:
+        await page.fill("#statement", statement)
+        async with page.expect_navigation():
+            await page.click("text=Run")
+        ((state, _),) = await watched.badges()
+        return state, await page.locator("#result td").all_text_contents()
+
+    node.ledger("bank")
+    execute("CREATE TABLE t (n INT, amount DECIMAL(9, 2))")
+    execute("CREATE PROVABLE INDEX by_n ON t (n) SUM (amount)")
+    odd = {"<b>": {"10": 1e21, "9": 1e-6}, "": "<i>", "7": None, "__proto__": 1}
+    execute("INSERT INTO t ?", [{"n": n, "amount": "1.25", **odd} for n in range(40)])
+    execute("INSERT INTO t VALUE {'n': 1, 'amount': 5} AT 'erased'")
+    erasure = {"table": "t", "key": "erased", "versions": "all", "reason": "asked for"}
+    assert node.ask("POST", "/v1/ledgers/bank/erasures", erasure).status == 202
+    balance = "SELECT SUM(amount) FROM t WHERE n < 10"
+
+    await watched.open(path)
+    assert await run(balance) == ("proved", ['"12.50"'])
+    assert "1 erased" in await page.inner_text("#result .facts")
+    state, cells = await run("SELECT * FROM t")
+    assert (state, cells.count('"<i>"')) == ("proved", 40)
+    assert await run("SELECT n FROM t WHERE n > 99") == ("proved", [])
+    assert await run("SELECT MAX(n) FROM t") == ("unknown", ["39"])
+    assert await run("SELECT COUNT(*) FROM t WHERE amount > 1") == ("unknown", ["40"])
+    assert "CREATE PROVABLE INDEX ON t (amount)" in (await watched.badges())[0][1]
+
+    async def write_first(route: Route) -> None:
+        execute("INSERT INTO t VALUE {'n': 1, 'amount': 1}")
+        await route.continue_()
+
+    await page.route("**/description", write_first, times=1)
+    assert await run(balance) == ("proved", ['"13.50"'])
+
+    async def alter_the_page(route: Route) -> None:
+        await page.eval_on_selector("#result code", "(cell) => cell.textContent = '99'")
+        await route.continue_()
+
+    await page.route("**/description", alter_the_page, times=1)
+    assert await run(balance) == ("wrong", ["99"])
+    assert watched.complaints == []
