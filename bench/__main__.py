@@ -16,7 +16,9 @@ from cyclopts import App, Parameter, validators
 from bench import (
     attachment,
     backup,
+    balance,
     bank,
+    bank_provable,
     catch_up,
     cost,
     declared,
@@ -44,6 +46,7 @@ app = App(name="python -m bench", help=__doc__, version_flags=())
 
 Seconds = Annotated[float, Parameter(validator=validators.Number(gt=0, lte=limits.SECONDS_A_MEASUREMENT_MAX))]
 Documents = Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.DOCUMENTS_MAX))]
+Repeats = Annotated[int, Parameter(validator=validators.Number(gte=1, lte=10_000))]
 
 
 @app.default
@@ -89,17 +92,55 @@ def compare(
 
 
 @app.command(name="bank")
-def bank_command(*, seconds: Seconds = limits.BANK_SECONDS, only: str = "", data: Path | None = None) -> None:
+def bank_command(
+    *,
+    seconds: Seconds | None = None,
+    only: str = "",
+    provable: bool = False,
+    against: str | None = None,
+    rounds: Repeats = limits.BANK_ROUNDS,
+    data: Path | None = None,
+) -> None:
     """Measure transfers between accounts through the SDK and pyqldb, and in PostgreSQL if installed.
 
     Parameters
     ----------
     seconds: duration of each measurement
     only: measure only cases whose name has this regular expression, such as "stele transact busy"
+    provable: compare Stele with and without a provable index on the postings, instead of with its peers
+    against: like --provable, and also compare with the nodes of this commit
+    rounds: with --provable, how often the variants take turns
     data: folder for the data of Stele's cluster; by default a temporary one under var/
     """
-    cases = bank.chosen(only)
-    _with_stele(lambda stele: bank.run(stele, cases, seconds, _show), data)
+    if provable or against:
+        cases = [each for each in bank.chosen(only or bank_provable.CASES) if each.system == "stele"]
+        if not cases:
+            raise BenchmarkError(f"{only!r} matches no case of Stele's SDK")
+        turn_s = seconds or limits.BANK_TURN_SECONDS
+        _with_stele(lambda stele: bank_provable.run(stele, cases, turn_s, rounds, against, _show), data)
+    else:
+        cases = bank.chosen(only)
+        _with_stele(lambda stele: bank.run(stele, cases, seconds or limits.BANK_SECONDS, _show), data)
+
+
+@app.command(name="balance")
+def balance_command(
+    *,
+    documents: Documents = limits.BALANCE_DOCUMENTS,
+    samples: Repeats = limits.BALANCE_SAMPLES,
+    data: Path | None = None,
+) -> None:
+    """Measure proved sums and pages beside a verified get, on a tenth of the postings and on all.
+
+    Parameters
+    ----------
+    documents: number of postings
+    samples: number of random ranges of each kind
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    if documents < limits.BALANCE_DOCUMENTS_MIN:
+        raise BenchmarkError(f"--documents must be at least {limits.BALANCE_DOCUMENTS_MIN}")
+    _with_stele(lambda stele: balance.run(stele, documents, samples, _show), data)
 
 
 @app.command(name="memory")

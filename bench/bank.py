@@ -11,11 +11,10 @@ from pathlib import Path
 from bench import bank_stele, limits, postgres, processes
 from bench.bank_load import Case, Result
 from bench.connection import BenchmarkError
-from bench.report import file_system
+from bench.report import AIMS_HEAD, aim_line, file_system, memory_aim
 from bench.stele import Stele
 
 HEAD = "| case | clients | per second | p50 ms | p99 ms | out of retries |\n|:--|--:|--:|--:|--:|--:|"
-AIMS_HEAD = "| case | measure | measured | aim | met |\n|:--|:--|--:|--:|:--|"
 
 CASES = (
     Case("stele", "update"),
@@ -116,23 +115,19 @@ def _has_postgres(report: Callable[[str], None]) -> bool:
 
 def aims(results: Mapping[str, Result], memory_bytes: int) -> Iterator[str]:
     """A line for each aim whose cases were measured."""
-
-    def line(case: str, measure: str, measured: str, aim: str, is_met: bool) -> str:
-        return f"| {case} | {measure} | {measured} | {aim} | {'yes' if is_met else 'NO'} |"
-
     for name, other, lowest in RATE_AIMS:
         if name in results and other in results and results[other].per_s:
             ratio = results[name].per_s / results[other].per_s
-            yield line(name, f"rate / {other}", f"{ratio:.2f}", f"at least {lowest:g}", ratio >= lowest)
+            yield aim_line(name, f"rate / {other}", f"{ratio:.2f}", f"at least {lowest:g}", ratio >= lowest)
     for name in ("stele update busy", *_INTERACTIVE):
         if name in results:
             ratio = results[name].measured.percentile_ms(99) / results[name].measured.percentile_ms(50)
-            yield line(name, "p99 / p50", f"{ratio:.2f}", f"under {TAIL_RATIO_MAX:g}", ratio < TAIL_RATIO_MAX)
+            yield aim_line(
+                name, "p99 / p50", f"{ratio:.2f}", f"under {TAIL_RATIO_MAX:g}", ratio < TAIL_RATIO_MAX
+            )
     for name in _INTERACTIVE:
         if name in results:
-            yield line(name, "out of retries", str(results[name].given_up), "0", not results[name].given_up)
-    bound = limits.BANK_NODE_MEMORY_BYTES_MAX
-    measured = f"{memory_bytes / 1e6:.0f}"
-    yield line(
-        "all", "highest memory of a node, MB", measured, f"under {bound / 1e6:.0f}", memory_bytes < bound
-    )
+            yield aim_line(
+                name, "out of retries", str(results[name].given_up), "0", not results[name].given_up
+            )
+    yield memory_aim("all", memory_bytes)

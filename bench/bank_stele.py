@@ -4,7 +4,8 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -14,13 +15,24 @@ from bench import limits
 from bench.bank_load import OPENING_BALANCE, Case, GaveUp, Result, Transfer, check_books, drive, transfers
 from bench.connection import BenchmarkError
 from bench.stele import Stele
-from stele.client import Client, ConditionFailed, Ledger, Put, SteleError, Transaction, Update, Write
+from stele.client import (
+    Client,
+    ConditionFailed,
+    Ledger,
+    Put,
+    SteleError,
+    Transaction,
+    TrustPolicy,
+    Update,
+    Write,
+)
 
 # The driver needs an older amazon.ion than Stele, and newer SDKs do not know QLDB.
 PYQLDB_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
 
 ACCOUNT_FIELDS = ("no INT NOT NULL", "balance DECIMAL(38, 2) NOT NULL CHECK (balance >= 0)")
 POSTING_FIELDS = ("payer INT NOT NULL", "payee INT NOT NULL", "amount DECIMAL(38, 2) NOT NULL")
+PROVABLE_INDEX = "CREATE PROVABLE INDEX by_payer ON postings (payer) SUM (amount)"
 
 
 def _posting(transfer: Transfer) -> dict[str, Any]:
@@ -96,23 +108,40 @@ FORMS: dict[str, Callable[[Ledger, Iterator[Transfer]], Awaitable[int]]] = {
 
 async def measure(stele: Stele, case: Case, seconds: float, pyqldb: Path | None = None) -> Result:
     """Run a case in a ledger of its own, and check the books. `pyqldb` is the Python that has the driver."""
-    leader = await stele.leader()
-    endpoint = f"http://{leader.host}:{leader.port}"
+    async with opened(stele, case, pyqldb) as turn:
+        return await turn(seconds)
+
+
+@asynccontextmanager
+async def opened(
+    stele: Stele, case: Case, pyqldb: Path | None = None, *, provable: bool = False
+) -> AsyncIterator[Callable[[float], Awaitable[Result]]]:
+    """A function that runs a case for some seconds, always in one ledger. Checks the books at the end."""
+    endpoint, work, all_turns = (await stele.leader()).url, transfers(busy=case.busy), Result()
+
+    async def turn(seconds: float) -> Result:
+        if pyqldb is not None:
+            result = await asyncio.to_thread(_run_pyqldb, pyqldb, endpoint, ledger.name, case, seconds)
+        else:
+            result = await drive(lambda _: FORMS[case.form](ledger, work), case.clients, seconds)
+        if case.form == "write_many":
+            result.transfers_a_call = limits.BANK_TRANSFERS_A_REQUEST
+        all_turns.postings += result.postings
+        return result
+
     async with Client(endpoint) as client:
         ledger = await _open_bank(client, case.name.replace(" ", "-").replace("_", "-"))
+        if provable:
+            await ledger.query(PROVABLE_INDEX)
         if pyqldb is not None:
             await ledger.query("CREATE INDEX ON accounts (no)")
             await _wait_for_indexes(ledger)
-            result = await asyncio.to_thread(_run_pyqldb, pyqldb, endpoint, ledger.name, case, seconds)
-        else:
-            form, work = FORMS[case.form], transfers(busy=case.busy)
-            result = await drive(lambda _: form(ledger, work), case.clients, seconds)
-        if case.form == "write_many":
-            result.transfers_a_call = limits.BANK_TRANSFERS_A_REQUEST
-        (total,) = await ledger.query("SELECT VALUE SUM(balance) FROM accounts")
-        (postings,) = await ledger.query("SELECT VALUE COUNT(*) FROM postings")
-    check_books(case, result, total, postings)
-    return result
+        yield turn
+    async with Client(endpoint, trust=TrustPolicy.on_first_use()) as auditor:
+        books = auditor.ledger(ledger.name)
+        (total,) = await books.query("SELECT VALUE SUM(balance) FROM accounts")
+        (postings,) = await books.query("SELECT VALUE COUNT(*) FROM postings", complete=provable)
+    check_books(case, all_turns, total, postings)
 
 
 async def _open_bank(client: Client, name: str) -> Ledger:

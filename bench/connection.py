@@ -29,6 +29,11 @@ class BenchmarkError(Exception):
 class Address:
     host: str
     port: int
+
+    @property
+    def url(self) -> str:
+        return f"http://{self.host}:{self.port}"
+
     tls: ssl.SSLContext | None = None
 
 

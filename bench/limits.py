@@ -76,6 +76,13 @@ BANK_SECONDS: Final = 4.0
 BANK_WARM_UP_SHARE: Final = 0.25
 BANK_NODE_MEMORY_BYTES_MAX: Final = 500 * 1000 * 1000
 BANK_INSTALL_TIMEOUT_S: Final = 60.0
+# With six rounds, three variants take their turns in every order.
+BANK_ROUNDS: Final = 6
+BANK_TURN_SECONDS: Final = 1.0
+
+BALANCE_DOCUMENTS: Final = 1_000_000
+BALANCE_DOCUMENTS_MIN: Final = 1_000
+BALANCE_SAMPLES: Final = 100
 
 MOVE_DOCUMENTS: Final = 100_000
 

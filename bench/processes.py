@@ -13,10 +13,13 @@ from bench import limits
 from bench.connection import BenchmarkError
 
 
-def start(command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
+def start(command: Sequence[str], log: Path, python_path: str | None = None) -> subprocess.Popen[bytes]:
     """Start a process; its output is appended to the file ``log``."""
+    environment = None if python_path is None else {**os.environ, "PYTHONPATH": python_path}
     with log.open("ab") as output:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment
+        )
 
 
 def stop(processes: Sequence[subprocess.Popen[bytes]]) -> None:

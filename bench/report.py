@@ -8,6 +8,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
+from bench import limits
 from bench.peer import Peer
 from bench.throughput import Row
 
@@ -15,6 +16,7 @@ HEAD = (
     "| case | connections | peer | per second | p50 ms | p99 ms | refused | generator cores | peer cores |\n"
     "|---|--:|---|--:|--:|--:|--:|--:|--:|"
 )
+AIMS_HEAD = "| case | measure | measured | aim | met |\n|:--|:--|--:|--:|:--|"
 
 
 def machine(folder: Path) -> list[str]:
@@ -55,6 +57,16 @@ def line(row: Row) -> str:
         f"| {row.case} | {row.connections} | {row.peer} | {row.per_s:,.0f} | {p50} | {p99} "
         f"| {row.refused} | {cores} |"
     )
+
+
+def aim_line(case: str, measure: str, measured: str, aim: str, is_met: bool) -> str:
+    return f"| {case} | {measure} | {measured} | {aim} | {'yes' if is_met else 'NO'} |"
+
+
+def memory_aim(case: str, memory_bytes: int) -> str:
+    bound = limits.BANK_NODE_MEMORY_BYTES_MAX
+    measured, aim = f"{memory_bytes / 1e6:.0f}", f"under {bound / 1e6:.0f}"
+    return aim_line(case, "highest memory of a node, MB", measured, aim, memory_bytes < bound)
 
 
 def save(rows: Sequence[Row], notes: Sequence[str], path: Path) -> None:

@@ -31,8 +31,16 @@ class Stele:
     )
 
     def __init__(
-        self, folder: Path, *, nodes: int = NODES, insecure: bool = False, seals: bool = True
+        self,
+        folder: Path,
+        *,
+        nodes: int = NODES,
+        insecure: bool = False,
+        seals: bool = True,
+        python_path: str | None = None,
     ) -> None:
+        """`python_path` has the packages of another build."""
+        self._python_path = python_path
         self.folder = folder
         self._nodes = nodes
         self._flags = ["--insecure"] if insecure else []
@@ -53,6 +61,7 @@ class Stele:
         self._demo = processes.start(
             [str(steled), "demo", *arguments, "--ready-file", str(self._ready_file)],
             self.folder / "demo.log",
+            self._python_path,
         )
         deadline_s = time.monotonic() + limits.START_TIMEOUT_S
         while not self._ready_file.exists():

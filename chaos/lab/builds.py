@@ -1,4 +1,4 @@
-"""Builds another version of the product for upgrades: a checkout, or a copy of the running code."""
+"""Builds another version of the product for upgrades: a commit, a checkout, or a copy of the running code."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import compileall
 import importlib.util
 import os
 import shutil
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -49,6 +50,17 @@ def checkout(folder: Path) -> Sequence[Path]:
     if not (folder / "node" / "__init__.py").exists() or not (folder / "sdk" / "stele").exists():
         raise FileNotFoundError(f"{folder} is not a checkout of Stele: node/ and sdk/stele/ are missing")
     return [folder.resolve(), folder.resolve() / "sdk"]
+
+
+def of_commit(commit: str, folder: Path) -> Sequence[Path]:
+    """Extracts a commit of this repository into `folder`. Raises FileNotFoundError if it is unknown."""
+    command = ["git", "-C", str(Path(__file__).parents[2]), "archive", "--end-of-options", commit]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        raise FileNotFoundError(f"cannot read commit {commit}: {archive.stderr.decode().strip()}")
+    folder.mkdir()
+    subprocess.run(["tar", "-xC", folder], input=archive.stdout, check=True)
+    return checkout(folder)
 
 
 def python_path(places: Sequence[Path]) -> str:

@@ -7,7 +7,7 @@ from itertools import islice
 
 import pytest
 
-from bench import bank, bank_load, limits
+from bench import bank, bank_load, bank_provable, limits
 from bench.bank_load import BUSY_ACCOUNT, Case, GaveUp, Result
 from bench.connection import BenchmarkError, Measurement
 
@@ -57,6 +57,17 @@ def test_an_aim_compares_transfers_and_not_requests():
     assert "| 4.00 |" in rate
     assert rate.endswith("| NO |")
     assert memory.endswith("| yes |")
+
+
+def test_an_index_is_compared_with_none_and_that_with_the_other_commit():
+    rates = {
+        bank_provable.PLAIN: [90, 110],
+        bank_provable.PROVABLE: [80, 80],
+        bank_provable.OTHER: [125, 125],
+    }
+    indexed, plain = bank_provable.aims(Case("stele", "update"), rates)
+    assert indexed.endswith("| 0.80 | at least 0.75 | yes |")
+    assert plain.endswith("| 0.80 | at least 0.97 | NO |")
 
 
 @pytest.mark.parametrize("pattern", ["(", "oracle"])
