@@ -4,11 +4,12 @@ import json
 import subprocess
 import sys
 from collections import defaultdict
+from decimal import Decimal
 
 import pytest
 
 from node.demo import sample
-from stele.client import BlockingClient
+from stele.client import BlockingClient, Conflict, Put, TrustPolicy
 from storage.check import fsck
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
@@ -17,6 +18,10 @@ from tests.releases.record import PROGRAMS
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
+
+POSTINGS = {f"p{n}": {"account": f"a{n % 3}", "amount": (n - 100) / 4} for n in range(300)}
+"""More than one step of a build takes."""
+PROVABLE = "CREATE PROVABLE INDEX by_account ON postings (account) SUM (amount)"
 
 
 @pytest.fixture(autouse=True)
@@ -66,7 +71,34 @@ def one_by_one(members):
         del members.trees[node_id]
         members.start(node_id)
         members.until_whole()
+        if members.trees:
+            refuse_provable_index(members, node_id)
         yield
+
+
+def refuse_provable_index(members, upgraded):
+    """An upgraded leader names the reason. An old one does not know the statement."""
+    with BlockingClient(members.url(upgraded)) as client:
+        if members.leader() != upgraded:
+            client.transfer_leadership(upgraded)
+        with pytest.raises(Conflict) as refused:
+            client.ledger(LEDGER).query(PROVABLE)
+        assert refused.value.problem.type.endswith("upgrade-incomplete")
+        assert client.ledger(LEDGER).indexes("postings") == []
+
+
+def prove_balance(urls, policy):
+    """Index the postings that the release has stored, and prove one account."""
+    with BlockingClient(urls, trust=TrustPolicy.parse(policy.read_text())) as client:
+        ledger = client.ledger(LEDGER)
+        ledger.declare_table("postings", ["account STRING", "amount DECIMAL(12, 2)"])
+        ledger.query(PROVABLE)
+        eventually(lambda: ledger.index("postings", "by_account").state == "ready", "the index is built")
+        amounts = [Decimal(each["amount"]) for each in POSTINGS.values() if each["account"] == "a1"]
+        for selected, expected in (("SUM(amount)", [sum(amounts)]), ("amount", amounts)):
+            statement = f"SELECT VALUE {selected} FROM postings WHERE account = ?"  # noqa: S608
+            rows = ledger.query(statement, "a1", complete=True)
+            assert (sorted(rows), rows.complete) == (expected, True)
 
 
 def all_at_once(members):
@@ -85,6 +117,9 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgr
     with cluster_of(release, tmp_path) as members, log.open("w") as output:
         members.create(members.settled())
         urls = [members.url(each) for each in members.http]
+        with BlockingClient(urls) as loader:
+            loader.ledger(LEDGER).create_table("postings")
+            loader.ledger(LEDGER).write([Put("postings", *each) for each in POSTINGS.items()])
         stele = "-m", "stele.cli"
         python(tree_of(release), *stele, "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0])
         command = [sys.executable, "-P", PROGRAMS / "writer.py", policy, *urls]
@@ -99,6 +134,8 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgr
             write_more()
             for _ in upgrade(members):
                 write_more()
+            prove_balance(urls, policy)
+            write_more()
         assert writer.returncode == 0
         acknowledged = defaultdict(list)
         for key, number in map(json.loads, log.read_text().splitlines()):
