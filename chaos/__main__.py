@@ -88,6 +88,7 @@ def run_lab(
     nodes: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.NODES_MAX))] = 5,
     zones: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.ZONES_MAX))] = 3,
     clients: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.CLIENTS_MAX))] = 12,
+    operations: Annotated[int, Parameter(validator=validators.Number(gte=1))] = limits.OPERATIONS_MAX,
     scenario: str | None = None,
     network: Literal["auto", "namespaces", "proxies"] = "auto",
     disks: Literal["auto", "images", "folders"] = "auto",
@@ -106,6 +107,7 @@ def run_lab(
     nodes: number of nodes
     zones: number of availability zones
     clients: number of concurrent clients
+    operations: slow the clients down to about this total; fewer are checked sooner
     scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes
     network: namespaces, proxies where those are not allowed, or auto: whichever works
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto
@@ -126,7 +128,7 @@ def run_lab(
     print(f"seed {chosen}, everything in {folder}", flush=True)
     sizes = minutes * 60, nodes, zones, clients
     plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to)
-    plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000)
+    plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations)
     return _run(plan if schedule is None else planned(plan, schedule), folder)
 
 

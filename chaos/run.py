@@ -45,6 +45,7 @@ from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
@@ -69,6 +70,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Lives,
     Loads,
     Moves,
+    ProvedBalances,
     QldbTransfers,
     RecentPast,
     Revocations,
@@ -95,6 +97,8 @@ class Plan:
     """A checkout of the build that rolling upgrades go to; by default this one under another version."""
     zone_latency_s: float = limits.ZONE_LATENCY_MS / 1_000
     """Latency from one zone to another, one way."""
+    operations_max: int = limits.OPERATIONS_MAX
+    """Clients are slowed down to this total, which decides how long the checks take."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Further environment variables of every node; tests use them to plant bugs."""
 
@@ -194,7 +198,7 @@ def _settings(plan: Plan) -> folder.Settings:
 def _pace(plan: Plan) -> float:
     """Rate limit for the closed loops, so that all operations of a run can be checked."""
     others_per_s = limits.OPEN_PER_S + limits.LOAD_LINES / limits.LOAD_PAUSE_S
-    return max(limits.OPERATIONS_MAX / plan.seconds - others_per_s, 1.0)
+    return max(plan.operations_max / plan.seconds - others_per_s, 1.0)
 
 
 def _revision() -> str:

@@ -25,6 +25,7 @@ from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
@@ -46,6 +47,7 @@ TRIALS: dict[type[Trial], str] = {
     Lives: "",
     Loads: "",
     Moves: "moved_ledger_takes_writes",
+    ProvedBalances: "tree_drops_signs",
     QldbTransfers: "commit_called_a_conflict",
     RecentPast: "",
     Revocations: "revoked_token_counts",

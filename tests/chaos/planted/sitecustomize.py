@@ -119,6 +119,20 @@ def index_lacks_documents() -> None:
     IndexStep.add = adding  # type: ignore[method-assign]
 
 
+def tree_drops_signs() -> None:
+    """Totals are wrong, and their proofs verify."""
+    from storage.index.provable import StoredTree
+
+    change = StoredTree.change
+
+    def changing(self: Any, batch: Any, seq: int, changes: Any, erased: int) -> None:
+        change(
+            self, batch, seq, {key: each and (abs(each[0]), each[1]) for key, each in changes.items()}, erased
+        )
+
+    StoredTree.change = changing  # type: ignore[method-assign]
+
+
 def stream_goes_on_too_late() -> None:
     """Of tables, one block behind the one that comes next."""
     streams: Any = import_module("node.api.v1.streams")
