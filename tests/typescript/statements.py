@@ -52,7 +52,7 @@ OF_RECEIPTS = {
     "page": ("SELECT n FROM t WHERE day >= ? ORDER BY day DESC LIMIT 15", date(1969, 12, 31)),
     "unordered": ("SELECT * FROM t",),
     "any rows": ("SELECT n FROM t LIMIT ?", 2),
-    "ties": ("SELECT b AS flag, n FROM t ORDER BY flag",),
+    "ties": ("SELECT b AS flag, n FROM t WHERE b >= false ORDER BY flag",),
     "capitals": ("select sum(AMOUNT) from t where s = 'a' and I < 1",),
     "literal": ("SELECT COUNT(*) FROM t WHERE day < DATE '2024-02-29'",),
     "grouped": ("SELECT b, COUNT(*) FROM t GROUP BY b",),
