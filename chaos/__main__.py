@@ -107,7 +107,7 @@ def run_lab(
     nodes: number of nodes
     zones: number of availability zones
     clients: number of concurrent clients
-    operations: slow the clients down to about this total; fewer are checked sooner
+    operations: slow clients down to about this total, and shorten bulk trials alike; for quicker checks
     scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes
     network: namespaces, proxies where those are not allowed, or auto: whichever works
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto

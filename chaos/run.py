@@ -330,10 +330,18 @@ class Laboratory:
                 for client in clients:
                     tasks.create_task(mix.work(client, stopped))
                 for trial in self._trials:
-                    tasks.create_task(self._beside(trial.name, trial.work(stopped)))
+                    tasks.create_task(self._beside(trial.name, self._work(trial, stopped)))
                 await self._wait(stopped)
         self.result.ended_ns = time.monotonic_ns()
         self.result.judged["proofs of growth"] = verifier.proved
+
+    async def _work(self, trial: Trial, stopped: asyncio.Event) -> None:
+        """With fewer operations, the trials that fill the disks end sooner, because fsck reads all of it."""
+        share = self._plan.operations_max / limits.OPERATIONS_MAX
+        if share < 1 and isinstance(trial, Heavy | Loads):
+            stopped = asyncio.Event()
+            asyncio.get_running_loop().call_later(share * self._plan.seconds, stopped.set)
+        await trial.work(stopped)
 
     async def _beside(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         """Runs work whose failure is reported, but stops neither the load nor other checks."""
