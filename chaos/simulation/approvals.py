@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from chaos.simulation.declared import declared_refusal
 from chaos.simulation.reviewers import FORGED
 from chaos.simulation.rules import Request, identity
 from chaos.simulation.state import Ledger, table_refusal
@@ -36,8 +37,10 @@ def request(ledger: Ledger, command: RequestApproval, now: int) -> str:
         refused, made.versions = (
             ("revision-unknown", ()) if document is None else document.fresh(wanted.versions)
         )
-        if refused:
-            return refused
+    elif isinstance(wanted, Transact):
+        refused = declared_refusal(ledger, wanted.operations)
+    if refused:
+        return refused
     waiting[wanted.tx] = made
     return "created"
 

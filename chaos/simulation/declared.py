@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 import operator
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from fractions import Fraction
 from functools import lru_cache
 from typing import Any
 
+from chaos.simulation.state import Ledger
 from stele.rules.declaration import Condition, Declaration, Field
+from storage.commands import Operation
 
 _COMPARISONS = {">=": operator.ge, "<": operator.lt}
 _TYPES_BY_VALUE = ("DECIMAL", "TIMESTAMP")
@@ -32,6 +35,20 @@ def fits(declaration: Declaration | None, payload: bytes, *, is_new: bool = True
         if is_new and value is not None and written != stored(field, value):
             return False
     return all(_evaluated(each.condition, values) is not False for each in declaration.checks)
+
+
+def declared_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
+    """Why a declaration or a write-once table forbids the operations; empty if none does."""
+    for at, operation in enumerate(operations):
+        table = ledger.tables[operation.table]
+        is_used = operation.key in table.documents or any(
+            (each.table, each.key) == (operation.table, operation.key) for each in operations[:at]
+        )
+        if table.write_once_seq is not None and (is_used or operation.op == "delete"):
+            return "write-once"
+        if operation.op == "put" and not fits(table.declaration, operation.payload):
+            return "constraint-violation"
+    return ""
 
 
 def stored(field: Field, value: Any) -> Any:

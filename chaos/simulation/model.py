@@ -13,7 +13,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from chaos.simulation import approvals
-from chaos.simulation.declared import fits, indexed, key_type
+from chaos.simulation.declared import declared_refusal, indexed, key_type
 from chaos.simulation.provable import encoded, lacks_amount, roots_of, types_of
 from chaos.simulation.rules import DAY_US, Hold, Request, can_hold
 from chaos.simulation.state import Answer, Change, Document, Index, Ledger, Shown, Table, table_refusal
@@ -405,7 +405,7 @@ class Model:
         if isinstance(operations, str):
             return Answer(operations)
         command = replace(command, operations=operations)
-        refused = _declared_refusal(ledger, operations) or _delete_refusal(ledger, operations)
+        refused = declared_refusal(ledger, operations) or _delete_refusal(ledger, operations)
         refused = refused or self._approval_refusal(ledger, command, request)
         refused = refused or _entries_refusal(ledger, command.operations)
         answer = Answer(refused) if refused else self._commit(ledger, command)
@@ -591,19 +591,6 @@ def _without_updates(ledger: Ledger, operations: Sequence[Operation]) -> tuple[O
             return "constraint-violation"
         found[at] = replace(operation, op="put", payload=payload)
     return tuple(found)
-
-
-def _declared_refusal(ledger: Ledger, operations: Sequence[Operation]) -> str:
-    for at, operation in enumerate(operations):
-        table = ledger.tables[operation.table]
-        is_used = operation.key in table.documents or any(
-            (each.table, each.key) == (operation.table, operation.key) for each in operations[:at]
-        )
-        if table.write_once_seq is not None and (is_used or operation.op == "delete"):
-            return "write-once"
-        if operation.op == "put" and not fits(table.declaration, operation.payload):
-            return "constraint-violation"
-    return ""
 
 
 def _condition_refusal(table: Table, condition: Condition, read_at: int) -> str:
