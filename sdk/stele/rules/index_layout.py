@@ -52,7 +52,7 @@ class Layout:
         if self.declared:
             values = values.copy()
             for place, field in self.declared.items():
-                values[place] = _typed(field, values[place])
+                values[place] = key_value(field, values[place])
         return values
 
 
@@ -162,14 +162,15 @@ def _types(field: Field) -> object:
     return {each.name: found for each in field.fields if (found := _types(each))}
 
 
-def _typed(field: Field, value: Any) -> Any:
+def key_value(field: Field, value: Any) -> Any:
+    """The value of a declared field as a key has it."""
     kind = type(value)
     if kind is dict:
         return value | {
-            each.name: _typed(each, value[each.name]) for each in field.fields if each.name in value
+            each.name: key_value(each, value[each.name]) for each in field.fields if each.name in value
         }
     if kind is list:
-        return value if field.items is None else [_typed(field.items, each) for each in value]
+        return value if field.items is None else [key_value(field.items, each) for each in value]
     if value is None or field.type not in _BY_VALUE:
         return value
     found = typed_value(field, value)

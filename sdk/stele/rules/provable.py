@@ -10,9 +10,9 @@ import msgspec
 
 from stele.format.index_keys import encode
 from stele.format.limits import TREE_KEY_SIZE_BYTES_MAX
-from stele.rules.declaration import Declaration, Field, field_at, type_text
+from stele.rules.declaration import PRECISION_MAX, Declaration, Field, field_at
 from stele.rules.errors import ConstraintViolated, RuleBroken
-from stele.rules.index_layout import INDEXES_CACHED, Document, IndexInvalid, layout_of, parse_field
+from stele.rules.index_layout import INDEXES_CACHED, Document, IndexInvalid, key_value, parse_field
 from stele.rules.table import IndexDefinition
 from stele.rules.values import Unfit, is_stored, stored_value
 
@@ -55,6 +55,9 @@ class _Column:
                 f"field {text} is {field.type}, and provable index {index!r} needs one of {', '.join(types)}"
             )
             raise RuleBroken("rule-refused", fact)
+        # ALTER TABLE can lower the precision, and older revisions keep their entries.
+        if field.type == "DECIMAL":
+            field = msgspec.structs.replace(field, precision=PRECISION_MAX)
         self.field: Field = field
         self.path = tuple([each.name for each in steps if each])
         self._index, self._text, self._is_stored = index, text, is_stored(field)
@@ -72,7 +75,7 @@ class _Column:
             raise self.violated("type", str(error)) from None
 
     def violated(self, rule: str, fact: str) -> ConstraintViolated:
-        needs = f"provable index {self._index!r} needs field {self._text} as {type_text(self.field)}"
+        needs = f"provable index {self._index!r} needs field {self._text} as {self.field.type}"
         return ConstraintViolated(self._text, rule, f"{needs}, and its value {fact}")
 
 
@@ -84,7 +87,6 @@ class Provable:
         self.definition = definition
         self._columns = [_Column(name, each, declaration, _SCALARS) for each in definition.fields]
         self._sum = None if definition.sum is None else _Column(name, definition.sum, declaration, _SUMMED)
-        self.layout = layout_of(definition.fields, declaration)
         self.fields = tuple([each.field for each in self._columns])
         self.scale = self._sum.field.scale if self._sum and self._sum.field.type == "DECIMAL" else None
         """The decimals of a DECIMAL amount."""
@@ -95,7 +97,7 @@ class Provable:
 
     def entry(self, key: str, document: Document) -> tuple[bytes, int]:
         """A document's key in the tree, and its amount in units. Raises RuleBroken."""
-        values = encode(self.layout.typed([each.value_in(document) for each in self._columns]))
+        values = encode([key_value(each.field, each.value_in(document)) for each in self._columns])
         return self.checked_key(values, key), self.units(document)
 
     def checked_key(self, values: bytes, key: str) -> bytes:

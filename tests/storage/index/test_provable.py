@@ -14,6 +14,8 @@ from stele.format.merkle import leaf_hash
 from stele.rules.declaration import Field
 from stele.rules.index_layout import key_of
 from storage import keys, limits, rows
+from storage.check.findings import FsckReport, no_progress
+from storage.check.fsck_trees import check_trees
 from storage.commands import (
     CreateProvableIndex,
     CreateTable,
@@ -280,3 +282,13 @@ def test_an_import_that_ends_between_seals_gets_its_own_root(books):
     assert copy.finish_import() is None
     copy.apply(copy.seal())
     copy.check_roots()
+
+
+def test_older_revisions_keep_their_entries_under_a_lower_precision(books):
+    books.apply(books.provable("q", ("amount",)), books.post("k", "12345.00"), books.seal())
+    before = books.view()
+    books.apply(books.post("k"), books.declare(*FIELDS[:-1], replace(AMOUNT, precision=3)))
+    assert before.index_total(TABLE, "q", b"", b"") == (1, 1234500)
+    report = FsckReport()
+    check_trees(books.disk, report, no_progress, LEDGER, books.state.row, [*books.state.tables.values()])
+    assert report.findings == []
