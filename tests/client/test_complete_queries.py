@@ -313,3 +313,29 @@ def test_totals_need_the_signatures_that_the_reader_demands(single, books):
         books.put("signed", "b", {"amount": 1, "units": 1})
         with pytest.raises(VerificationFailed):
             ledger.query(statement, complete=True)
+
+
+@pytest.mark.parametrize(
+    ("condition", "wrong", "right"),
+    [
+        ("account = ?", 1000, "1000"),
+        ("account IN ('a', ?)", 1.5, None),
+        ("? = n", "0099", 99),
+        ("n BETWEEN 0 AND ?", "5", Decimal("5.5")),
+        ("n = 77 AND (account = ? OR account = 'a')", True, "b"),
+        ("flag = ?", "true", True),
+        ("flag AND rate > ?", "x", 1),
+    ],
+)
+def test_a_value_of_another_type_is_no_silent_empty_balance(books, condition, wrong, right):
+    for table, complete in (("plain", False), ("indexed", False), ("indexed", True)):
+        statement = f"SELECT COUNT(*) FROM {table} WHERE {condition}"
+        assert books.query(statement, wrong, complete=complete).warnings
+        assert not books.query(statement, right, complete=complete).warnings
+        with pytest.raises(Invalid):
+            books.query(statement, wrong, complete=complete, strict=True)
+
+
+def test_the_proof_of_a_whole_large_table_names_the_missing_index(books):
+    (warning,) = books.query("SELECT SUM(amount) FROM big WHERE account = 'a'", complete=True).warnings
+    assert warning.endswith("CREATE PROVABLE INDEX ON big (account) SUM (amount)")

@@ -126,7 +126,8 @@ def test_a_query_begins_again_if_its_node_fails_between_rows(books, monkeypatch)
     async def broken(*arguments, **options):
         monkeypatch.setattr(Ledger, "rows_together", whole)
         async for rows in whole(*arguments, **options):
-            yield rows[:1]
+            del rows[1:]
+            yield rows
         raise Unavailable("the connection broke")
 
     monkeypatch.setattr(Ledger, "rows_together", broken)

@@ -129,7 +129,7 @@ def import_export(
                 bar.update(seq, completed=source.position_bytes())
             if not last_line:
                 raise InputError(f"{file} has no block from before that end")
-        if any(each.provable for found in _indexes_of(ledger).values() for each in found):
+        if _has_provable_indexes(ledger):
             # The cluster finishes an import only after it has recomputed the roots.
             ledger.import_blocks(b"", index=True)
             wait_for_indexes(ledger, observer, only_unique=False)
@@ -212,6 +212,13 @@ def _has_only_roots(ledger: BlockingLedger, block: dict[str, Any]) -> bool:
     if not tables or not all(map(is_roots_name, tables)):
         return False
     return tables.isdisjoint(each.name for each in ledger.tables())  # System tables are not listed.
+
+
+def _has_provable_indexes(ledger: BlockingLedger) -> bool:
+    try:
+        return any(each.provable for found in _indexes_of(ledger).values() for each in found)
+    except NotFound:
+        return False  # The check of the result reports a node that has only pretended to import.
 
 
 def _indexes_of(ledger: BlockingLedger) -> dict[str, list[IndexInfo]]:

@@ -49,6 +49,17 @@ def lacking_index(entry: TableEntry, readings: Sequence[Reading]) -> NotProvable
     )
 
 
+def scan_warnings(entry: TableEntry, readings: Sequence[Reading]) -> list[str]:
+    """Name the index that would have spared a query the proof of a whole table."""
+    return [
+        f"the proof covers all of table {entry.name!r}, because no provable index serves the condition. "
+        "On declared fields, this one would: "
+        + create_index(entry.name, each.wanted, provable=True, sum=each.summed)
+        for each in readings
+        if each.table == entry.name and each.wanted
+    ]
+
+
 def _undeclared(table: str, fields: Sequence[str], summed: str | None) -> NotProvable:
     statement = create_index(table, fields, provable=True, sum=summed) if fields else None
     return NotProvable(

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from stele.client.complete.advice import CANNOT, lacking_index
+from stele.client.complete.advice import CANNOT, lacking_index, scan_warnings
 from stele.client.complete.parts import Entry, Part, entries_of
 from stele.client.complete.requests import Requests, Wanted
 from stele.client.complete.statement import IndexName, Statement, outline_of, statement_of
@@ -274,6 +274,8 @@ class Answering:
                     await self._emit(self._marked(Rows(rows)))
 
             warnings = await stream(trial, proof, take, typed=self._ledger._typed)
+            if trial.scanned:
+                warnings += scan_warnings(proof.index.entry, trial.statement.plan.readings)
             return self._marked(rows_with(kept, warnings))
 
         try:

@@ -20,6 +20,7 @@ from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.index_reading import documents_of
 from stele.query.plan.join_order import Chain, best_order, chain_of
+from stele.query.plan.mistyped import type_checks
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
@@ -272,7 +273,10 @@ class SourcePlanner:
         documents = self._documents(
             node, table, access, first, is_repeated=len(scope.levels) > 1 or any(scope.levels)
         )
-        return Found(_binding(node, documents), access.slots, access.is_ordered, not found, totals)
+        rows = _binding(node, documents)
+        if declaration := self.binder.declarations.get(table):
+            rows = _after([*type_checks(wishes.where, terms, declaration, self.compiler)], rows)
+        return Found(rows, access.slots, access.is_ordered, not found, totals)
 
     def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
         """The provable indexes of a table. They do not keep the past."""
@@ -489,6 +493,15 @@ def table_of(node: Source | Join, scope: Scope) -> str | None:
 def _usable(terms: Sequence[Term], is_alone: bool) -> list[Term]:
     """The terms, without those that depend on other sources if `is_alone`."""
     return [each for each in terms if not (is_alone and each.slots)]
+
+
+def _after(checks: Sequence[Callable[[Row], None]], rows: Rows) -> Rows:
+    def checked(row: Row) -> Iterable[Row]:
+        for check in checks:
+            check(row)
+        return rows(row)
+
+    return checked if checks else rows
 
 
 def _counting(rows: Rows) -> Rows:
