@@ -37,7 +37,7 @@ from rocksdict import (
     WriteOptions,
 )
 
-from storage import disk, limits
+from storage import disk, keys, limits
 from storage.errors import FilesRemain, StoreDamaged, StoreInUse
 from storage.failures import failure, opening_failure
 from storage.log_records import check_log_records, newest_log_named
@@ -162,7 +162,7 @@ class Engine:
         try:
             value: bytes | None = self._database.get(key)
         except Exception as error:
-            raise failure(f"cannot read row {key.hex()}", error) from error
+            raise failure(f"cannot read row {keys.shown(key)}", error) from error
         return value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

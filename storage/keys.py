@@ -275,3 +275,8 @@ def index_of(key: bytes) -> tuple[int, int, int]:
     """(ledger, table, index) in a key of kind O or an `index_entries`; in kind H a block comes last."""
     _, ledger, table, index = struct.unpack(">cIQQ", key)
     return ledger, table, index
+
+
+def shown(key: bytes) -> str:
+    """A key for messages, in hex. It omits the values of indexes, which an erasure could not remove there."""
+    return (key[:INDEX_PREFIX_SIZE_BYTES] if key.startswith((b"P", b"p")) else key).hex()

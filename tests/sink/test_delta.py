@@ -34,6 +34,7 @@ def lake(tmp_path):
 
 def test_a_copy_has_revisions_current_documents_and_a_proof(books, tmp_path):
     lake, large = tmp_path / "a läke #1", Decimal("1234567890123456789012345678.91")
+    books.create_index("postings", "by_note", ["note"], provable=True, sum="amount")
     for key in ("a", "b", "ü'\"%"):
         books.put("postings", key, {"amount": 1})
     sink(books, lake)

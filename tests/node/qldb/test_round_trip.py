@@ -146,3 +146,14 @@ def test_a_bulk_load_in_several_objects(node, tmp_path):
     lines = [b'{"key":"k%d","data":{"n":%d,"text":"%b"}}\n' % (n, n, b"x" * 200) for n in range(30_000)]
     ledger.ask("POST", "bulk?table=Cars", b"".join(lines))
     copied(ledger, tmp_path)
+
+
+def test_a_provable_index_becomes_an_ordinary_one(node, tmp_path):
+    with BlockingClient(node.url, trust=TrustPolicy.on_first_use()) as client:
+        books = client.ledger(client.create_ledger("provable").name)
+        books.create_table("postings", ["account STRING", "cents INT"])
+        books.query("CREATE PROVABLE INDEX ON postings (account) SUM (cents)")
+        books.put("postings", "p", {"account": "a", "cents": 5})
+        assert books.query("SELECT VALUE SUM(cents) FROM postings", complete=True) == [5]
+        copy = client.ledger(copied(Ledger(node, books.name), tmp_path).name)
+        assert [(each.fields, each.provable) for each in copy.indexes("postings")] == [(["account"], False)]

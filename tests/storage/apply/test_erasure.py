@@ -8,13 +8,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple
 
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure
+from stele.rules.declaration import Declaration, Field
 from storage import directory, keys, limits, rows
 from storage.check import fsck
 from storage.clearing import PendingErasure
-from storage.commands import Condition, Erase
+from storage.commands import Condition, CreateProvableIndex, Erase
 from storage.engine import Batch, Engine
 from storage.errors import FilesRemain
 from storage.outcomes import Committed
@@ -253,6 +255,25 @@ def put_row(path: Path, key: bytes, value: bytes | None) -> bytes | None:
     engine.write(batch, sync=True)
     engine.close()
     return before
+
+
+@pytest.mark.parametrize("drops", [False, True])
+def test_rewriting_leaves_no_key_or_path_of_a_tree(driver, drops):
+    secret = "".join(chr(0x4E00 + byte * 64) for byte in driver.random_bytes(24))
+    names, sought = [f"k{n}" for n in range(40)], [secret.encode(), secret.encode().hex().encode()]
+    for command in (
+        driver.declare("cars", Declaration((Field("STRING", "text"),))),
+        CreateProvableIndex(*astuple(driver.create_index("cars", "by_text", "text"))),
+        driver.transact(*[driver.put("cars", key, {"text": secret}) for key in names]),
+        driver.seal(),
+    ):
+        committed(driver.one(command))
+    driver.store.engine.flush()
+    assert all(files_with(driver.path, what) for what in sought)
+    for command in [driver.drop_index("cars", "by_text")] * drops + [erase(driver, key) for key in names]:
+        committed(driver.one(command))
+    driver.store.clearing.rewriting(driver.store.clearing.pending())()
+    assert not any(files_with(driver.path, what) for what in sought)
 
 
 @pytest.mark.parametrize("index", ["none", "kept", "dropped"])
