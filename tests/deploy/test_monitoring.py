@@ -46,7 +46,7 @@ def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
     [
         ("check", "rules", "alerts.yml"),
         ("check", "config", "--syntax-only", "prometheus.yml"),
-        ("test", "rules", "alerts_test.yml"),
+        ("test", "rules", "alerts_test.yml", "alerts_days_test.yml"),
     ],
     ids=" ".join,
 )
