@@ -244,6 +244,7 @@ def test_a_page_served_by_a_follower_may_write_through_it(cluster: list[ServedNo
 
 def until_cosigned(node: ServedNode, ledger: str) -> None:
     """Wait until all have cosigned the ledger: a node's store must not be patched while it does that."""
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/export").status == 200  # Seals its last blocks.
     assert node.ask("GET", f"/v1/ledgers/{ledger}/checkpoint?cosignatures=3").status == 200
 
 
@@ -263,7 +264,8 @@ def test_a_node_that_is_behind_does_not_say_that_something_is_unknown(
     document = "/v1/ledgers/newest/tables/cars/documents/k"
     with monkeypatch.context() as lagging:
         # As if the follower had not applied the ledger yet.
-        lagging.setattr(store, "machine", behind)
+        with follower.paused():  # A ledger never vanishes in the middle of a step.
+            lagging.setattr(store, "machine", behind)
         for path in (
             "/v1/ledgers/newest?consistency=snapshot",
             "/v1/ledgers/newest/tables/cars?consistency=snapshot",
@@ -293,7 +295,8 @@ def test_a_tile_that_a_node_lacks_comes_from_the_leader(
     shown = follower.ask("GET", path)
     assert (shown.body, shown.headers["X-Stele-Node"]) == (expected, follower.config.node_id)
     with monkeypatch.context() as lagging:
-        lagging.setattr(follower.node.services.store, "sealed", lambda _ledger: None)
+        with follower.paused():
+            lagging.setattr(follower.node.services.store, "sealed", lambda _ledger: None)
         # The leader compresses for whom it answers, which is the follower, and the follower passes on bytes.
         passed_on = follower.ask("GET", path, headers={"Accept-Encoding": "gzip"})
         assert (passed_on.body, passed_on.headers["X-Stele-Node"]) == (expected, leader.config.node_id)
