@@ -115,7 +115,7 @@ def get_query_receipt(
     """Get and check a receipt of a query's complete answer, such as a closing balance.
 
     The query needs a provable index. The receipt discloses more than the answer, so give it only to
-    somebody who may read the whole table.
+    readers of the whole table.
 
     Parameters
     ----------
@@ -132,7 +132,7 @@ def get_query_receipt(
         out.write(text)
     complain(
         "warning: the receipt also discloses the table's total, subtotals, neighbouring keys and amounts, "
-        "and all fields of the documents read. Give it only to somebody who may read the whole table"
+        "and all fields of the documents read. Give it only to readers of the whole table"
     )
 
 

@@ -119,7 +119,7 @@ _decode: Callable[[bytes], Node] = msgspec.msgpack.Decoder(Node).decode
 
 
 def tag_of(salt: bytes, leaf_hash: bytes, created_seq: int) -> bytes:
-    """Bind an entry to its revision. Without the salt, nobody can test a guess against the tree."""
+    """Bind an entry to its revision. Without the salt, the tree cannot confirm a guess."""
     return sha256(b"\x05" + salt + leaf_hash + created_seq.to_bytes(8)).digest()
 
 

@@ -384,7 +384,7 @@ def examine(
 
 
 def _is_of_roots(block: shape.Block, changes: Changes) -> bool:
-    """Whether a block has only roots of provable indexes. Like a seal, it is nobody's transaction."""
+    """Whether a block has only roots of provable indexes. Like a seal, it is not a user's transaction."""
     names = (changes.system_tables.get(each.leaf.table, "") for each in block.revisions)
     return bool(block.revisions) and all(map(is_roots_name, names))
 

@@ -14,6 +14,7 @@ from stele.client.evaluation import result_row
 from stele.client.index_proofs import ProvedRanges
 
 ROWS_AT_ONCE = 256
+"""Bounds the rows that wait in memory, and those that are evaluated on the event loop."""
 
 
 async def stream(
