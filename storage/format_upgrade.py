@@ -16,7 +16,7 @@ from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken
 from storage.format_packing import UNPACKED_FORMATS, pack
 
-STORE_FORMAT = b"stele-store-13"
+STORE_FORMAT = b"stele-store-14"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
 version is reported as such, and not as damaged."""
 
@@ -31,6 +31,7 @@ PREVIOUS_FORMATS = (
     b"stele-store-10",
     b"stele-store-11",
     b"stele-store-12",
+    b"stele-store-13",
 )
 """The newer ones lack only optional fields and kinds of rows."""
 

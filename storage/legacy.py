@@ -21,6 +21,7 @@ MARKED_REQUEST_VERSION = 9
 LONG_NONCE_VERSION = 10
 OWN_STATEMENT_VERSION = 11
 SHARED_RULES_VERSION = 12
+WHOLE_RECORD_VERSION = 13
 
 _IMPORTED_BEFORE = {
     Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
@@ -67,6 +68,7 @@ class Legacy:
         self.accepts_nonce_of_any_request = version < OWN_STATEMENT_VERSION
         self.quota_ignores_blocks = version < SHARED_RULES_VERSION
         self.omits_qldb_definitions = version < SHARED_RULES_VERSION
+        self.freezes_moved_ledgers = version < WHOLE_RECORD_VERSION
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:
