@@ -13,8 +13,10 @@ import pytest
 
 from tests.house.tree import ROOT
 
-RELEASES = ("573f9a10", "25dc6615")
+RELEASES = ("573f9a10", "25dc6615", "4deb6e8f")
 FIRST, PREVIOUS = RELEASES[0], RELEASES[-1]
+ROLLING = RELEASES[1:]
+"""The releases whose nodes can share a cluster with today's."""
 DATA = Path(__file__).with_name("data")
 
 _trees = TemporaryDirectory(prefix="stele-releases-")

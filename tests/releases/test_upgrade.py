@@ -13,7 +13,7 @@ from stele.client import BlockingClient, Conflict, Put, TrustPolicy
 from storage.check import fsck
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
-from tests.releases import FIRST, PREVIOUS, environment_of, python, tree_of
+from tests.releases import FIRST, RELEASES, ROLLING, environment_of, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.waiting import eventually
 
@@ -22,6 +22,7 @@ pytestmark = pytest.mark.system
 POSTINGS = {f"p{n}": {"account": f"a{n % 3}", "amount": (n - 100) / 4} for n in range(300)}
 """More than one step of a build takes."""
 PROVABLE = "CREATE PROVABLE INDEX by_account ON postings (account) SUM (amount)"
+WITHOUT_PROVABLE = "25dc6615"
 
 
 @pytest.fixture(autouse=True)
@@ -30,12 +31,12 @@ def _own_memory(tmp_path, monkeypatch):
 
 
 def cluster_of(release, folder):
-    members = Members(folder, **({} if release == PREVIOUS else {"allow_erasure": True}))
+    members = Members(folder, **({} if release in ROLLING else {"allow_erasure": True}))
     members.trees = dict.fromkeys(members.http, tree_of(release)) if release else {}
     return members.running()
 
 
-@pytest.mark.parametrize(("client", "nodes"), [(FIRST, FIRST), (None, FIRST), (None, PREVIOUS), (None, None)])
+@pytest.mark.parametrize(("client", "nodes"), [(FIRST, FIRST), *((None, each) for each in (*RELEASES, None))])
 def test_a_program_of_the_first_release_works(client, nodes, tmp_path):
     with cluster_of(nodes, tmp_path) as members:
         python(
@@ -43,7 +44,7 @@ def test_a_program_of_the_first_release_works(client, nodes, tmp_path):
         )
 
 
-def test_the_previous_client_verifies_declared_and_restored_tables(tmp_path):
+def test_released_clients_verify_declared_and_restored_tables(tmp_path):
     with cluster_of(None, tmp_path) as members:
         members.create(members.settled())
         url, policy = members.url(members.settled()), tmp_path / "policy"
@@ -55,7 +56,7 @@ def test_the_previous_client_verifies_declared_and_restored_tables(tmp_path):
             ledger.declare_table("books", write_once=True)
             ledger.drop_table("books")
             ledger.query("UNDROP TABLE books")
-        for tree in (tree_of(PREVIOUS), None):
+        for tree in (*map(tree_of, ROLLING), None):
             stele, where = ("-m", "stele.cli"), ("--endpoints", url)
             if not policy.exists():
                 python(tree, *stele, "policy", "make", LEDGER, "-o", policy, *where)
@@ -71,16 +72,21 @@ def one_by_one(members):
         del members.trees[node_id]
         members.start(node_id)
         members.until_whole()
-        if members.trees:
+        lead(members, node_id)
+        if tree_of(WITHOUT_PROVABLE) in members.trees.values():
             refuse_provable_index(members, node_id)
         yield
+
+
+def lead(members, upgraded):
+    if members.leader() != upgraded:
+        with BlockingClient(members.url(upgraded)) as client:
+            client.transfer_leadership(upgraded)
 
 
 def refuse_provable_index(members, upgraded):
     """An upgraded leader names the reason. An old one does not know the statement."""
     with BlockingClient(members.url(upgraded)) as client:
-        if members.leader() != upgraded:
-            client.transfer_leadership(upgraded)
         with pytest.raises(Conflict) as refused:
             client.ledger(LEDGER).query(PROVABLE)
         assert refused.value.problem.type.endswith("upgrade-incomplete")
@@ -110,7 +116,8 @@ def all_at_once(members):
 
 
 @pytest.mark.parametrize(
-    ("release", "client", "upgrade"), [(PREVIOUS, PREVIOUS, one_by_one), (FIRST, None, all_at_once)]
+    ("release", "client", "upgrade"),
+    [*((each, each, one_by_one) for each in ROLLING), (FIRST, None, all_at_once)],
 )
 def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgrade, tmp_path):
     policy, log, tree = tmp_path / "policy", tmp_path / "acknowledged", client and tree_of(client)

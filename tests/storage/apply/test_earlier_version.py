@@ -16,7 +16,7 @@ from node.stamps import Stamps
 from storage.command_versions import least_version
 from storage.commands import Command, Load, StreamPart, Transact, encode_group
 from storage.store import Store
-from tests.releases import PREVIOUS, python, tree_of
+from tests.releases import ROLLING, python, tree_of
 from tests.storage.apply.test_restarts import seals
 
 ENTRIES = 3_000
@@ -36,8 +36,9 @@ for index, line in enumerate(sys.stdin, 1):
 
 
 @pytest.mark.system
-def test_the_previous_release_applies_its_commands_in_the_same_way(tmp_path: Path) -> None:
-    earlier = tree_of(PREVIOUS)
+@pytest.mark.parametrize("release", ROLLING)
+def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: Path) -> None:
+    earlier = tree_of(release)
     version = int(python(earlier, "-c", "from storage.command_versions import *; print(LATEST_VERSION)"))
     rng, now = random.Random(version), 1_790_000_000_000_000
     workload, stamps = Workload(rng), Stamps(lambda: now * 1000, rng.randbytes)
