@@ -17,6 +17,7 @@ from stele.client.receipts import Receipts
 from stele.client.times import time_text
 from stele.client.transport import Request, routed_to
 from stele.client.trust import parse_key
+from stele.format.attachment import FileKeys
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.verify import shape
 from stele.verify.checkpoint import parse_checkpoint_text
@@ -57,8 +58,8 @@ class ErasureLists(Receipts, Inventories):
     ) -> SubjectErasure:
         """A proved list of all erasures from block `from_seq` or after the time `since`, before `to_seq`.
 
-        `plan_repeat` applies it to a restored ledger. It omits attachments, which follow their documents. The
-        server can omit erasures. The result also has those of the earlier list `extend`. Raises Conflict,
+        `plan_repeat` applies it to a restored ledger. It omits committed files, which follow their documents.
+        The server can omit erasures. The result also has those of the earlier list `extend`. Raises Conflict,
         Forbidden, Invalid, VerificationFailed.
         """
         if since is not None:
@@ -75,7 +76,9 @@ class ErasureLists(Receipts, Inventories):
         while following is not None and (to_seq is None or following < to_seq):
             page = await self._get("/erasures", ErasureBlocks, {"from": str(following)})
             for each in page.erasures:
-                if each.table not in attachments and (to_seq is None or each.seq < to_seq):
+                if (to_seq is None or each.seq < to_seq) and (
+                    each.table not in attachments or await self._is_uncommitted_upload(each.table, each.key)
+                ):
                     seqs.add(each.seq)
                     places.add((each.table, each.key))
             if len(seqs) > LISTED_ERASURES_MAX:
@@ -89,6 +92,11 @@ class ErasureLists(Receipts, Inventories):
         written = {each.seq for revisions in stored for each in revisions if each.erased in seqs}
         earlier_seqs, earlier_written = await self._blocks_of(extend)
         return await self._listed(seqs | earlier_seqs, written | earlier_written, [])
+
+    async def _is_uncommitted_upload(self, table: str, key: str) -> bool:
+        """Whether this is the record of an upload that no revision owns."""
+        file = FileKeys.of(key)
+        return file is not None and key == file.record and not await self._stored(table, file.manifest)
 
     async def _blocks_of(self, earlier: bytes | None) -> tuple[set[int], set[int]]:
         """The erasures and writing blocks of a list of this journal. Raises Invalid and Conflict."""

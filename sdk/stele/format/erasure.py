@@ -20,6 +20,9 @@ from stele.format.errors import InvalidErasure
 from stele.format.limits import INTEGER_MAX
 from stele.format.signed_write import Signed, erasure_statement
 
+CONTEXT_REASON = "the contents of its transaction are erased"
+"""The reason that nodes record when a context goes with the last content of its transaction."""
+
 _Version = Annotated[int, msgspec.Meta(ge=0, le=INTEGER_MAX)]
 
 
