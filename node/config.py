@@ -197,6 +197,9 @@ class Config:
     oidc_name_claim
         The claim that names the person in journals and grants, such as email. People must not be able to
         choose its value.
+    oidc_trust_addresses
+        Accept an e-mail address as a name if the token does not say whether it is verified. Set this only if
+        the provider's administrators assign all addresses.
     oidc_groups_claim
         The claim that lists the person's groups; a nested one as realm_access.roles.
     oidc_client_id
@@ -311,6 +314,7 @@ class Config:
     oidc_issuer: str = ""
     oidc_audiences: Annotated[tuple[str, ...], Parameter(negative="")] = ()
     oidc_name_claim: str = "sub"
+    oidc_trust_addresses: Annotated[bool, Parameter(negative="")] = False
     oidc_groups_claim: str = "groups"
     oidc_client_id: str = ""
     oidc_client_secret_file: Path | None = None

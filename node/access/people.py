@@ -28,6 +28,11 @@ NOT_BEFORE_LEEWAY_S = 60
 VERIFIED_MAX = 1_024
 """Tokens whose signature need not be verified again."""
 
+_VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
+"""The standard claim, and that of Microsoft Entra ID."""
+_TRUE = (True, "true", "True", "1")
+"""Some providers send booleans as text."""
+
 _JWS = jws.JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
 _JWS.max_header_length = limits.HEADER_SIZE_BYTES_MAX  # Some providers put certificates there.
 _JWS.max_signature_length = 2_048
@@ -137,13 +142,28 @@ class People:
         name = _claim(claims, config.oidc_name_claim)
         if not isinstance(name, str) or not is_provided(PERSON_PREFIX + name):
             raise TokenRefused(f"needs the claim {config.oidc_name_claim!r}, with {PROVIDED_NAME_RULE}")
-        # A subject is the provider's own, even if it equals the address. Some providers send "true" as text.
-        is_address = config.oidc_name_claim != "sub" and name == claims.get("email")
-        if is_address and claims.get("email_verified") not in (None, True, "true", "True"):
-            raise TokenRefused("has an e-mail address that the provider has not verified")
+        if config.oidc_name_claim != "sub":  # The provider assigns a subject, even if it is an address.
+            _check_address(name, claims, is_trusted=config.oidc_trust_addresses)
         clients = audiences if stated.azp is None else (stated.azp,)
         groups = _groups(_claim(claims, config.oidc_groups_claim))
         return Person(PERSON_PREFIX + name, groups, stated.exp, claims.get("nonce"), clients)
+
+
+def _check_address(name: str, claims: dict[str, Any], *, is_trusted: bool) -> None:
+    """Raise TokenRefused if the name is an e-mail address that the person may not own."""
+    email = claims.get("email")
+    is_email = isinstance(email, str) and email.encode().lower() == name.encode().lower()
+    if not is_email and "@" not in name:
+        return
+    # These claims describe `email`, not an address in another claim.
+    stated = [claims[each] for each in _VERIFICATION_CLAIMS if is_email and claims.get(each) is not None]
+    if any(each not in _TRUE for each in stated):
+        raise TokenRefused("has an e-mail address that the provider has not verified")
+    if not stated and not is_trusted:
+        raise TokenRefused(
+            "names the person by an e-mail address, but does not say that it is verified: let the provider "
+            "send it as email with email_verified or xms_edov, or set oidc_trust_addresses"
+        )
 
 
 def _is_signed_with(signed: jws.CompactSignature, key: PublicKey) -> bool:

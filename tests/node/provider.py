@@ -91,7 +91,7 @@ class Provider:
         return Client(self._app).open(path, self.url, method=method, data=data, headers=list(headers))
 
     def add_user(self, subject, **claims):
-        headers = [("Content-Type", "application/json")]
+        headers, claims = [("Content-Type", "application/json")], {"email_verified": True, **claims}
         assert self._ask("PUT", f"/users/{subject}", json.dumps(claims), headers).status_code == 204
 
     def issued(self, subject):
@@ -106,6 +106,7 @@ class Provider:
     def claims(self, email="ada@example.com", **changed):
         """Those of a valid token. None removes one."""
         claims = {"iss": self.url, "aud": AUDIENCE, "sub": "1", "email": email, "exp": time.time() + 3600}
+        claims["email_verified"] = True
         return {name: value for name, value in (claims | changed).items() if value is not None}
 
     def token(self, email="ada@example.com", *, key=None, header=None, **changed):

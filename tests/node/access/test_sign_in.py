@@ -206,6 +206,13 @@ def test_every_route_refuses_forged_tokens(node, provider, forged):
         ({"email_verified": False}, 401),
         ({"email_verified": "false"}, 401),
         ({"email_verified": "true"}, 200),
+        ({"email_verified": None}, 401),
+        ({"email_verified": None, "email": "ada"}, 401),
+        ({"email_verified": [True]}, 401),
+        ({"email_verified": None, "xms_edov": True}, 200),
+        ({"email_verified": None, "xms_edov": "0"}, 401),
+        ({"email_verified": False, "xms_edov": True}, 401),
+        ({"xms_edov": False}, 401),
         ({"events": {}}, 401),
         ({"groups": [1, None, {}, "", "a\0"]}, 200),
         ({"header": {"kid": None, "x5t": "a" * 600, "nonce": "b"}}, 200),
@@ -217,6 +224,31 @@ def test_claims(node, provider, claims, status):
     if "nbf" in claims:
         claims = {"nbf": time.time() + claims["nbf"]}
     assert node.send(provider.token(**claims), "GET", WHOAMI).status == status
+
+
+@pytest.mark.parametrize(
+    ("claim", "is_trusted", "accepted"),
+    [
+        ("upn", False, {"verified", "no address"}),
+        ("upn", True, {"verified", "no address", "unstated", "another is verified", "without email"}),
+        ("sub", False, None),
+    ],
+)
+def test_an_address_in_another_claim_must_be_verified_too(tmp_path, provider, claim, is_trusted, accepted):
+    cases = {
+        "verified": {},
+        "no address": {claim: "ada", "email_verified": False},
+        "unstated": {"email_verified": None},
+        "another is verified": {"email": "eve@example.com"},
+        "without email": {"email": None},
+        "denied": {"email_verified": False},
+        "denied by Entra": {"email_verified": None, "xms_edov": False},
+    }
+    tokens = {name: provider.token(**{claim: "Ada@example.com", **each}) for name, each in cases.items()}
+    settings = provider.settings | {"oidc_name_claim": claim, "oidc_trust_addresses": is_trusted}
+    with Guarded(tmp_path, settings) as node:
+        found = {name: node.send(token, "GET", WHOAMI).status for name, token in tokens.items()}
+    assert found == {name: 200 if name in (accepted or cases) else 401 for name in cases}
 
 
 def test_malformed_tokens_are_refused(node, provider):
