@@ -172,3 +172,12 @@ def require(
         f"{role_with(permission)!r} has",
         permission=permission,
     )
+
+
+def require_for_condition(principal: Principal, ledger: str, table: str, *, is_range: bool) -> None:
+    """Raise Problem (forbidden) unless the principal may learn whether a condition holds.
+
+    Every write shows the version of its key. A range would also disclose keys that the writer does not know.
+    """
+    if is_range or not principal.may("write", ledger, table):
+        require(principal, "read", ledger, table)

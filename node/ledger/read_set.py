@@ -73,6 +73,11 @@ class ReadSet:
     def tables(self) -> set[str]:
         return {table for table, _ in self._reads}
 
+    @property
+    def tables_with_ranges(self) -> set[str]:
+        """The tables with a range of keys or index values, which may be merged reads of single keys."""
+        return {table for (table, _), reads in self._reads.items() if reads.ranges}
+
     def copy(self) -> ReadSet:
         found = ReadSet(self._entries_max)
         for place, reads in self._reads.items():

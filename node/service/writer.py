@@ -10,7 +10,7 @@ from typing import Protocol, TypeVar
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
-from node.access.roles import NODE, Principal, require
+from node.access.roles import NODE, Principal, require, require_for_condition
 from node.ledger.committer import Committer, CommitUnknown, Submit
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
@@ -384,13 +384,13 @@ def same_index(view: View, table: str, wanted: IndexSettings) -> IndexInfo | Non
 
 
 def check_permissions(principal: Principal, transaction: Transaction) -> None:
-    """Raise Problem (forbidden) if a permission was revoked since it was used."""
+    """Raise Problem (forbidden) unless the principal may still commit these writes and reads."""
     ledger = transaction.view.ledger
     for table in transaction.tables_written:
         require(principal, "write", ledger, table)
+    with_ranges = transaction.reads.tables_with_ranges
     for table in transaction.tables_read:
-        if not principal.may("write", ledger, table):
-            require(principal, "read", ledger, table)
+        require_for_condition(principal, ledger, table, is_range=table in with_ranges)
 
 
 def _following(tx: bytes) -> bytes:

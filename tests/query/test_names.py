@@ -352,7 +352,7 @@ def test_a_table_that_may_only_be_written_is_no_unknown_one() -> None:
     with pytest.raises(QueryError, match="you may write table 'Vehicle', but not read it"):
         plan("SELECT * FROM Vehicle", [], ["Vehicle"])
     insert = "INSERT INTO Vehicle VALUE {} AT 'k' ON CONFLICT DO"
-    with pytest.raises(QueryError, match="but not read it: leave out RETURNING"):
+    with pytest.raises(QueryError, match="but not read it"):
         plan(f"{insert} UPDATE EXCLUDED RETURNING *", [], ["Vehicle"])
-    for allowed in (f"{insert} UPDATE EXCLUDED", f"{insert} REPLACE EXCLUDED RETURNING *"):
+    for allowed in (f"{insert} NOTHING", f"{insert} REPLACE EXCLUDED RETURNING *"):
         plan(allowed, [], ["Vehicle"])

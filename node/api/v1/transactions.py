@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from node import limits
-from node.access.roles import require
+from node.access.roles import require, require_for_condition
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.context import CONTEXT, context_of
@@ -86,9 +86,9 @@ def check_tables(call: Call, transactions: Sequence[schemas.TransactionBody]) ->
         require(call.principal, "write", ledger, table)
     for table in {each.table for each in operations if isinstance(each, schemas.UpdateBody)}:
         require(call.principal, "read", ledger, table)
-    for table in {each.table for wanted in transactions for each in wanted.conditions}:
-        if not call.principal.may("write", ledger, table):
-            require(call.principal, "read", ledger, table)
+    conditions = {(each.table, each.key is UNSET) for wanted in transactions for each in wanted.conditions}
+    for table, is_range in conditions:
+        require_for_condition(call.principal, ledger, table, is_range=is_range)
 
 
 async def log_updates(call: Call, commands: Sequence[Transact]) -> None:

@@ -118,9 +118,13 @@ class ChangeCompiler:
 
     def _insert(self, node: Insert, scope: Scope) -> Changes:
         table = self.target(node.table, scope)
-        if table not in scope.tables and node.on_conflict == "UPDATE" and node.returning is not None:
-            message = f"you may write table {table!r}, but not read it: leave out RETURNING"
-            raise self.binder.wrong(message, node.returning)
+        if table not in scope.tables and node.on_conflict == "UPDATE":
+            # Checks, indexes and limits see the merged document, so their refusals would disclose it.
+            message = (
+                f"you may write table {table!r}, but not read it, as UPDATE EXCLUDED does: write the whole "
+                "document with REPLACE EXCLUDED"
+            )
+            raise self.binder.wrong(message, node.table)
         value = self._compiler.collection(node.value, scope)
         key = None if node.key is None else self._compiler.compile(node.key, scope)
         inner = scope.nested().bound(Variable(table, scope.width, is_implied=True))
