@@ -41,7 +41,7 @@ from chaos.trials.files import Files
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
-from chaos.trials.keeping import Keeping
+from chaos.trials.keeping import CONTROL, Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
@@ -245,7 +245,7 @@ def _judge(result: Run, collected: Collected | None, progress: Callable[[str], N
     ]
     result.anomalies += verdict("the disks", lambda: check_disks(result.data, progress))
     if result.erased:
-        result.anomalies += verdict("erased texts", lambda: check_erased(result.data, result.erased))
+        result.anomalies += verdict("erased texts", lambda: check_erased(result.data, result.erased, CONTROL))
     result.anomalies += _late(result)
 
 

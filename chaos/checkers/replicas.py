@@ -6,13 +6,13 @@ import multiprocessing
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ProcessPoolExecutor
 from itertools import zip_longest
-from mmap import ACCESS_READ, mmap
 from pathlib import Path
 
 import msgspec
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
+from chaos.checkers.traces import search_files
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.errors import VerificationError
 from stele.verify.export import verify_export
@@ -101,15 +101,15 @@ def check_disks(data: Mapping[str, Path], progress: Callable[[str], None]) -> li
     return found
 
 
-def check_erased(data: Mapping[str, Path], secret: str) -> list[Anomaly]:
-    """Searches all files in the nodes' data directories for a text that was erased."""
+def check_erased(data: Mapping[str, Path], secret: str, control: str) -> list[Anomaly]:
+    """Searches the nodes' data directories for a text that was erased, and for one that was not."""
     found = []
     for node_id, directory in data.items():
-        for path in sorted(each for each in directory.rglob("*") if each.is_file() and each.stat().st_size):
-            with path.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as content:
-                if content.find(secret.encode()) >= 0:
-                    what = f"{node_id} still has it in {path.relative_to(directory)}"
-                    found.append(Anomaly("what was erased is in no file", what))
+        files = search_files(directory, [secret.encode(), control.encode()])
+        for name in files.get(secret.encode(), []):
+            found.append(Anomaly("what was erased is in no file", f"{node_id} still has it in {name}"))
+        if control.encode() not in files:
+            found.append(Anomaly("what is kept stays", f"{node_id} has the control text in no file"))
     return found
 
 

@@ -15,6 +15,9 @@ from functools import partial
 from chaos.checkers.anomaly import Anomaly
 from chaos.trials.trial import Answer, Nodes, again_and_again, journal_of, nodes_at, until
 
+CONTROL = "a text that is never erased"
+"""The search for the erased text must find this one."""
+
 _LEDGER = "trial-keeping"
 _BY_HOLD, _BY_RETENTION = "files", "books"
 _HELD, _FREE = "held-", "free-"
@@ -41,7 +44,7 @@ class Keeping:
         """Keys of documents with the secret whose erasure is not confirmed yet."""
         self._found: list[Anomaly] = []
         self._secret = "".join(chr(0x4E00 + secrets.randbelow(20_000)) for _ in range(24))
-        """A text that only erased documents hold; so random that compression leaves it as it is."""
+        """A text that only erased documents hold."""
         self.gone = ""
         """The secret, once every node has reported that nothing of it is left."""
         self.judged = 0
@@ -56,6 +59,7 @@ class Keeping:
 
     async def _prepare(self, nodes: Nodes) -> None:
         await nodes.create(_LEDGER, _BY_HOLD, _BY_RETENTION)
+        await nodes.insist("PUT", _document(_BY_HOLD, "control"), {"text": CONTROL})
         await nodes.insist("PUT", f"{_LEDGER}/tables/{_BY_RETENTION}/retention", _RETENTION)
         await nodes.insist(
             "POST", f"{_LEDGER}/tables/{_BY_HOLD}/holds", {"reason": "a trial", "prefix": _HELD}

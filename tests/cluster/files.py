@@ -5,11 +5,11 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
-from tests.storage.files import files_with
+from chaos.checkers.traces import files_with
 
 
 def unique_text() -> str:
-    """72 bytes that LZ4 cannot break up: no four of them stand anywhere else."""
+    """72 bytes that occur nowhere else."""
     return "".join(chr(0x4E00 + secrets.randbelow(20_000)) for _ in range(24))
 
 

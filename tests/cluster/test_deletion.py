@@ -44,11 +44,16 @@ async def test_erased_text_leaves_the_files_of_deleted_ledgers(sound: Cluster) -
     processes = {node.id: node.pid for node in sound.nodes()}
     async with aiohttp.ClientSession() as session:
         leader = await leader_of(session, sound)
+        control, base = unique_text(), f"{leader.http}/v1/ledgers/control"
+        await ask(session, "PUT", base)
+        await ask(session, "PUT", f"{base}/tables/people")
+        await ask(session, "PUT", f"{base}/tables/people/documents/max", {"address": control})
         clients = [come_and_go(session, leader.http, f"client{n}", secrets) for n in range(CLIENTS)]
         await asyncio.gather(*clients)
     eventually(
         lambda: not any(holding(sound.data, each.encode()) for each in secrets), "the files are cleared"
     )
+    assert len(holding(sound.data, control.encode())) == 3
     assert {node.id: node.pid for node in sound.nodes()} == processes
 
 

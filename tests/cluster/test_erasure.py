@@ -106,10 +106,10 @@ async def test_no_file_of_any_node_holds_what_was_erased(sound: Cluster) -> None
 @pytest.mark.slow
 async def test_a_node_that_was_down_completes_later(cluster: Cluster) -> None:
     """Until every replica is clean, the answer does not say that it is."""
-    secret = unique_text()
+    secret, kept = unique_text(), unique_text()
     async with aiohttp.ClientSession() as session:
         leader = await leader_of(session, cluster)
-        await write_secrets(session, leader.http, secret, "kept")
+        await write_secrets(session, leader.http, secret, kept)
         await converged(session, cluster, LEDGER)
         victim = next(node for node in cluster.nodes() if node.id != leader.id)
         cluster.kill(victim)
@@ -121,6 +121,7 @@ async def test_a_node_that_was_down_completes_later(cluster: Cluster) -> None:
         # The supervisor starts it again.
         await until_complete(session, f"{leader.http}{BASE}/erasures/{made['seq']}")
         assert holding(cluster.data, secret.encode()) == {}
+        assert len(holding(cluster.data, kept.encode())) == 3
     cluster.stop()
 
 
@@ -136,6 +137,7 @@ def test_a_node_that_comes_back_by_snapshot_after_an_erasure(tmp_path: Path) -> 
         down = next(each for each in ("n0", "n1", "n2") if each != leader)
         eventually(lambda: members.caught_up(down, leader), "everybody has it")
         members.kill(down)
+        assert files_with(tmp_path / down, secret.encode())
         body = {"table": "cars", "key": "erika", "versions": "all", "reason": "asked for"}
         path = f"/v1/ledgers/{BOOKS}/erasures"
         status, made = members.ask(leader, "POST", path, json.dumps(body).encode())

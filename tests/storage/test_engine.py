@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 from rocksdict import Options
 
+from chaos.checkers.traces import files_with
 from storage import directory, keys
 from storage import engine as engine_module
 from storage.check import fsck
@@ -240,7 +241,7 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
 
     def files_with_a_key() -> set[str]:
         forms = b"@example.com", b"@example.com".hex().upper().encode()
-        return {f.name[:3] for f in tmp_path.iterdir() if any(each in f.read_bytes() for each in forms)}
+        return {name[:3] for each in forms for name in files_with(tmp_path, each)}
 
     monkeypatch.setattr(engine_module, "_options", small_files)
     engine = Engine(tmp_path)
