@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from stele.format.attachment import RECORDS_PREFIX, FileKeys, owner_part
+import msgspec
+
+from stele.format.attachment import RECORDS_PREFIX, FileKeys, decode_manifest, owner_part, superseded_ids
+from stele.format.erasure import parse_erasure
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from storage import keys, rows
 from storage.disk import Disk
 from storage.errors import InvariantBroken
-from storage.ledger_state import LedgerState, TableState
+from storage.ledger_state import LedgerState, TableState, stored_block
 
 UPLOADS_AT_ONCE = 64
 _LIVE = rows.OP_NUMBERS["put"]
@@ -77,6 +80,34 @@ class StoredFiles:
     def owner(self, file: FileKeys, key: str, committed_seq: int) -> rows.RevisionRow:
         """The revision of document `key` that owns a committed file."""
         return self._revision(owner_row_key(self._state.number, file.table_number, key, committed_seq))
+
+    def name(self, file: FileKeys) -> str | None:
+        """The name of a committed file, until its manifest is erased."""
+        manifest = self.part(file.manifest)
+        if manifest is None or manifest.erased_by is not None:
+            return None
+        try:
+            return decode_manifest(manifest.payload).name
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return None  # No honest leader has written it.
+
+    def earlier_namesakes(self, file: FileKeys) -> Iterator[tuple[int, str] | None]:
+        """Block and id of the document's earlier files with this file's name; None for each other upload."""
+        name, manifest = self.name(file), self._current(file.manifest)
+        if name is None or manifest is None:
+            return
+        for each in self._files(f"{RECORDS_PREFIX}{file.owner}."):
+            seq = each.committed_seq
+            yield (seq, each.keys.id) if seq and seq < manifest.seq and self.name(each.keys) == name else None
+
+    def superseded_by(self, file: FileKeys) -> list[str] | None:
+        """The ids that the erasure of a file's manifest names as superseded; None if it does not say."""
+        manifest = self.part(file.manifest)
+        # During an import, the erasure's block may be yet to come.
+        if manifest is None or manifest.erased_by is None or manifest.erased_by >= self._state.size:
+            return None
+        block = stored_block(self._disk, self._state.number, manifest.erased_by)
+        return superseded_ids(parse_erasure(block.information).reason)
 
     def chunks(self, file: FileKeys) -> list[str]:
         """The keys of the chunks that are stored and not erased."""

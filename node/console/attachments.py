@@ -22,8 +22,11 @@ ROUTES = Routes("console", ROOT)
 async def attachments_of(call: Call, api: OwnApi, path: tuple[str, ...]) -> list[Attachment]:
     """The files of the document at `path`, including superseded ones. Raises Refused."""
     try:
-        found: Attachments = await api.get(call, *path, "attachments", kind=Attachments, superseded="true")
+        found: Attachments = await api.get(call, *path, "attachments", kind=Attachments, history="true")
     except Refused as refused:
+        if refused.slug == "invalid-parameter":  # The leader has version 0.2.0.
+            found = await api.get(call, *path, "attachments", kind=Attachments, superseded="true")
+            return found.attachments
         if refused.slug not in ("not-found", "erased"):
             raise
         return []

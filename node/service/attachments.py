@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import pairwise
 
 from msgspec.structs import replace
 
@@ -10,13 +12,37 @@ from node.problems import Problem
 from node.upkeep.sweeping import paced
 from stele.format.attachment import FileKeys, chunk_content, decode_manifest, owner_part
 from stele.format.times import datetime_of
-from stele.wire.attachments import Attachment
+from stele.wire.attachments import Attachment, Attachments
 from storage.attachments import StoredFiles
 from storage.errors import TableUnknown
 from storage.journal.blocks import table_number
 from storage.rows import RevisionRow
 from storage.store import Store
-from storage.view import View
+from storage.view import Revision, View
+
+_REVISIONS_AT_ONCE = 64
+
+
+@dataclass
+class _Superseding:
+    """Finds the superseded files of a document, given all that were committed, erased ones too."""
+
+    before_seq: int = 0
+    """All files before this block are superseded."""
+    ids: set[str] = field(default_factory=set)
+    newest_seqs: dict[str, int] = field(default_factory=dict)
+    """By name."""
+
+    def add(self, files: StoredFiles, file: FileKeys, seq: int) -> None:
+        if (name := files.name(file)) is not None:
+            self.newest_seqs[name] = max(seq, self.newest_seqs.get(name, 0))
+        elif (ids := files.superseded_by(file)) is not None:
+            self.ids.update(ids)
+        else:  # Version 0.2.0 has erased it. It may have had the name of any earlier file.
+            self.before_seq = max(seq, self.before_seq)
+
+    def covers(self, file: Attachment) -> bool:
+        return file.id in self.ids or file.seq < max(self.before_seq, self.newest_seqs[file.name])
 
 
 @dataclass(frozen=True)
@@ -48,26 +74,49 @@ class Owner:
     def keys_of(self, file_id: str) -> FileKeys:
         return FileKeys(owner_part(table_number(self.table_id), self.key), file_id)
 
-    async def attachments(self) -> list[Attachment]:
+    async def attachments(self) -> Attachments:
         """The files that are not erased, by name, and then newest first. Raises Problem."""
         newest = self.view.history(self.table_id, self.key, None, 1)
         if not newest:
             raise Problem("not-found", f"there is no document {self.key!r} in table {self.table_id!r}")
         files, found = self.files, list[Attachment]()
+        superseding, erasure = _Superseding(), None
         async for each in paced(
             () if files is None else files.files_of(table_number(self.table_id), self.key)
         ):
-            if files is not None and each.has_record and each.committed_seq is not None:
-                revision = files.owner(each.keys, self.key, each.committed_seq)
-                if revision.erased_by is None and each.committed_seq <= self.view.seq:
-                    found.append(_described(files, each.keys, revision, each.committed_seq))
+            if files is None or each.committed_seq is None or each.committed_seq > self.view.seq:
+                continue
+            superseding.add(files, each.keys, each.committed_seq)
+            revision = files.owner(each.keys, self.key, each.committed_seq)
+            if revision.erased_by is not None:
+                erasure = max(revision.erased_by, erasure or 0)
+            elif each.has_record:
+                found.append(_described(files, each.keys, revision, each.committed_seq))
         if not found and newest[0].erased_by is not None:
             raise self._erased(newest[0].version, newest[0].erased_by)
         found.sort(key=lambda each: (each.name, -each.seq))
-        return [
-            replace(each, superseded=place > 0 and found[place - 1].name == each.name)
-            for place, each in enumerate(found)
+        current = [each.version for each in found if not superseding.covers(each)]
+        created = await self._created_again(min(current)) if current else 0
+        found = [
+            replace(each, superseded=each.version < created or superseding.covers(each)) for each in found
         ]
+        return Attachments(found, self.view.seq, erasure)
+
+    async def _created_again(self, after_version: int) -> int:
+        """The newest of the later versions that was put while the key was deleted or erased, or else 0."""
+        async for revision, before in paced(pairwise(self._history())):
+            if revision.version <= after_version:
+                break
+            was_erased = before.erased_by is not None and before.erased_by < revision.seq
+            if revision.op == "put" and (before.op == "delete" or was_erased):
+                return revision.version
+        return 0
+
+    def _history(self) -> Iterator[Revision]:
+        version = None
+        while page := self.view.history(self.table_id, self.key, version, _REVISIONS_AT_ONCE):
+            yield from page
+            version = page[-1].version
 
     def attachment(self, file_id: str) -> Attachment:
         """A committed file. Raises Problem (not-found, erased)."""

@@ -94,7 +94,9 @@ class Uploads:
         self._writer = writer
         self._digests: dict[tuple[bytes, FileKeys], _Digest] = {}
 
-    async def begin(self, owner: Owner, wanted: UploadRecord, stamp: Stamp) -> tuple[Upload, bool]:
+    async def begin(
+        self, owner: Owner, wanted: UploadRecord, stamp: Stamp, *, needs_document: bool = False
+    ) -> tuple[Upload, bool]:
         """Begin an upload, or find the unfinished one of the same principal and file.
 
         Returns it, and whether it is new.
@@ -120,6 +122,8 @@ class Uploads:
             raise Problem("attachment-limit", detail, limit=limits.FILES_PER_DOCUMENT_MAX)
         if not was_attached:  # Otherwise the commit may be a repetition, which its idempotency key shows.
             self._check_write_once(owner)
+            if needs_document:
+                _present_content(owner)
         view = owner.view
         await self._writer.make_system_table(view.ledger, ATTACHMENTS_TABLE, view.ledger_id)
         keys = owner.keys_of(self._writer.stamps.salt()[:16].hex())

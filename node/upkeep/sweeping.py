@@ -20,7 +20,7 @@ from node import limits
 from node.ledger.committer import CommitError, Committer, Overloaded
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
-from stele.format.attachment import FileKeys
+from stele.format.attachment import FileKeys, manifest_reason
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from storage.attachments import StoredFiles
 from storage.commands import Erase
@@ -67,6 +67,9 @@ class _Swept:
     size: int = 0
     has_caught_up: bool = False
 
+    def covers(self, files: StoredFiles) -> bool:
+        return self.has_caught_up and files.erased_seq < self.size
+
 
 class Sweeping:
     """Background tasks. Only the leader erases."""
@@ -93,6 +96,13 @@ class Sweeping:
                     pause_s = SWEEP_RETRY_S
             await asyncio.sleep(pause_s)
 
+    def is_erasing(self, ledger: str) -> bool:
+        """Whether this node still stores erased contents of a ledger, or files that must follow them."""
+        files = self._store.files(ledger)
+        if files is not None and not self._swept.get(files.ledger_id, _Swept()).covers(files):
+            return True
+        return bool(self._store.machine.ledgers[ledger].erasures)
+
     async def run_abandoned(self) -> None:
         while True:
             await asyncio.sleep(ABANDONED_INTERVAL_S)
@@ -113,7 +123,7 @@ class Sweeping:
     async def _sweep(self, files: StoredFiles) -> bool:
         """Work off some erasures. Returns whether more may be waiting."""
         swept = self._swept[files.ledger_id]
-        if swept.has_caught_up and files.erased_seq < swept.size:
+        if swept.covers(files):
             return False
         erasures = files.erasures(swept.size, ERASURES_AT_ONCE)
         async for seq, erasure in paced(erasures):
@@ -129,9 +139,13 @@ class Sweeping:
         left = files.parts_left(file)
         if not left or not self._replica.is_leader:
             return not left
-        for start in range(0, len(left), PARTS_AT_ONCE):
-            if not await self._erase(files, left[start : start + PARTS_AT_ONCE], ENDED):
+        parts = [each for each in left if each != file.manifest]
+        for start in range(0, len(parts), PARTS_AT_ONCE):
+            if not await self._erase(files, parts[start : start + PARTS_AT_ONCE], ENDED):
                 return False
+        if file.manifest in left:
+            earlier = [each async for each in paced(files.earlier_namesakes(file)) if each is not None]
+            await self._erase(files, [file.manifest], manifest_reason(max(earlier)[1] if earlier else None))
         # A chunk may have been committed just before the erasure of the record.
         return not files.parts_left(file)
 

@@ -26,7 +26,16 @@ from node.api.edge.parameters import (
     table_of,
 )
 from node.api.edge.preconditions import idempotency_key, request_digest, write_conditions
-from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, REPLAYED, Call, Content, Routes
+from node.api.edge.route import (
+    IDEMPOTENCY_KEY,
+    IF_MATCH,
+    IF_NONE_MATCH,
+    REPLAYED,
+    Call,
+    Content,
+    Header,
+    Routes,
+)
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.config import Config
@@ -51,6 +60,12 @@ from stele.wire.attachments import Attached, Attachment, Attachments, Upload
 from storage.rows import Sealed
 
 _NOT_PLAIN = re.compile(r"[^A-Za-z0-9 ._()+,=@-]")
+_DOCUMENT = Header(
+    "Stele-Document",
+    "Refuse the upload unless the document exists, as a commit without `data` would.",
+    "^exists$",
+    "exists",
+)
 _BYTES = Content(MEDIA_TYPE_DEFAULT, {"type": "string", "format": "binary"})
 
 
@@ -79,7 +94,8 @@ class OwnerQuery(ReadQuery, kw_only=True, frozen=True):
 
 
 class AttachmentsQuery(OwnerQuery, kw_only=True, frozen=True):
-    superseded: Annotated[bool, Meta(description="Also list files whose name a later one has.")] = False
+    superseded: Annotated[bool, Meta(description="Also list files whose name a current one has.")] = False
+    history: Annotated[bool, Meta(description="List all files that are not erased.")] = False
 
 
 class ContentQuery(OwnerQuery, kw_only=True, frozen=True):
@@ -113,8 +129,18 @@ async def _owner(call: Call, query: LedgerQuery, views: Views) -> Owner:
     "/uploads",
     {200: "The unfinished upload of this file.", 201: "The upload is begun."},
     permission="write",
+    headers=(_DOCUMENT,),
     body=UploadBody,
-    problems=("attachment-too-large", "attachment-limit", "write-once", "approval-required", "rule-refused"),
+    problems=(
+        "attachment-too-large",
+        "attachment-limit",
+        "write-once",
+        "approval-required",
+        "rule-refused",
+        "not-found",
+        "gone",
+        "erased",
+    ),
 )
 async def begin_upload(
     call: Call, query: LedgerQuery, bodies: Bodies, views: Views, writer: Writer, uploads: Uploads
@@ -134,7 +160,8 @@ async def begin_upload(
     owner = await _owner(call, query, views)
     sha256, principal = body.sha256.strip(), call.principal.name
     wanted = UploadRecord(name, media_type, body.size_bytes, sha256, owner.table_id, owner.key, principal)
-    upload, is_new = await uploads.begin(owner, wanted, stamp(call, writer))
+    needs_document = call.header(_DOCUMENT.name) == "exists"
+    upload, is_new = await uploads.begin(owner, wanted, stamp(call, writer), needs_document=needs_document)
     return answer_struct(upload, status=201 if is_new else 200)
 
 
@@ -236,15 +263,24 @@ async def list_attachments(call: Call, query: AttachmentsQuery, views: Views) ->
     Like its history, they stay readable after a delete, and in a dropped table.
     """
     owner = await _owner(call, query, views)
-    found = [each for each in await owner.attachments() if query.superseded or not each.superseded]
-    return answer_struct(Attachments(found, owner.view.seq))
+    listed = await owner.attachments()
+    if query.history:
+        return answer_struct(listed)
+    found = [each for each in listed.attachments if not each.superseded]
+    if query.superseded:
+        # Clients of version 0.2.0 take the first file of a name for the current one.
+        names = {each.name for each in found}
+        found = [each for each in listed.attachments if each.name in names]
+    return answer_struct(msgspec.structs.replace(listed, attachments=found))
 
 
 @ROUTES("GET", "/attachments/{attachment}", "The file.", permission="read", problems=("not-found", "erased"))
 async def get_attachment(call: Call, query: OwnerQuery, views: Views) -> WholeAnswer[Attachment]:
-    """Describe a file of a document. Only the list says whether it is superseded."""
+    """Describe a file of a document."""
     owner = await _owner(call, query, views)
-    return answer_struct(owner.attachment(call.names[3]))
+    file = owner.attachment(call.names[3])
+    listed = (await owner.attachments()).attachments
+    return answer_struct(next((each for each in listed if each.id == file.id), file))
 
 
 @ROUTES(

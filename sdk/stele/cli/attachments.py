@@ -109,7 +109,7 @@ def get_attachment(
     Parameters
     ----------
     name
-        The file's name, for the newest one of that name, or its id.
+        The file's name, for the current one of that name, or its id.
     receipt
         Also write a receipt to this file, as `stele attachment receipt` does.
     """
@@ -136,11 +136,11 @@ def list_attachments(
     Parameters
     ----------
     superseded
-        Also list files whose name a later one has.
+        Also list files that a later one has replaced, or that are from before the key was created again.
     """
     with session.open() as client:
         found = client.ledger(ledger).attachments(table, key, superseded=superseded)
-    session.printer().items(found, COLUMNS)
+    session.printer().items(found, (*COLUMNS, "superseded") if superseded else COLUMNS)
 
 
 @attachment_app.command(name="receipt")
@@ -152,7 +152,7 @@ def attachment_receipt(
     Parameters
     ----------
     name
-        The file's name, for the newest one of that name, or its id.
+        The file's name, for the current one of that name, or its id.
     """
     with connection.open(first_use=True) as client:
         connection.trusted_key(client, ledger)

@@ -10,7 +10,15 @@ from typing import Any
 import msgspec
 
 from stele.client import retry
-from stele.client.errors import Invalid, NotFound, SteleError, VerificationFailed
+from stele.client.errors import (
+    PROBLEM_PREFIX,
+    Gone,
+    Invalid,
+    NotFound,
+    Problem,
+    SteleError,
+    VerificationFailed,
+)
 from stele.client.ledger_base import name_and_id
 from stele.client.limits import ATTEMPT_TIMEOUT_S, STALL_TIMEOUT_S
 from stele.client.local_files import Place, Staged, staged
@@ -30,7 +38,7 @@ class Attachments(Uploads, Receipts):
     """The files of documents.
 
     `table` is a name, or an id, which also reaches a dropped table whose name another one has taken. `file`
-    is an Attachment, its id, or a name, which means the newest file of that name.
+    is an Attachment, its id, or a name, which means the current file of that name.
     """
 
     async def attachments(
@@ -38,13 +46,11 @@ class Attachments(Uploads, Receipts):
     ) -> list[Attachment]:
         """The files of a document by name, also after its deletion.
 
-        `superseded`: also those whose name a later file has. `verify` is on by default if the client has a
+        `superseded`: also those that are no longer current. `verify` is on by default if the client has a
         trust policy. It proves each file, but not that none is missing. Raises NotFound, Gone (erased),
         VerificationFailed.
         """
-        path, query = self._files_path(table, key)
-        query |= {"superseded": "true"} if superseded else {}
-        found = (await self._call(Request("GET", path, query=query))).decode(wire.Attachments).attachments
+        found = (await self._files(table, key, superseded=superseded)).attachments
         if self._verifies(verify):
             for each in found:
                 await self._proved(table, key, each)
@@ -88,15 +94,28 @@ class Attachments(Uploads, Receipts):
             raise Invalid(f"the id of an attachment is 32 lowercase hex digits, not {file_id[:40]!r}")
         return self._document_path(name, key) + "/attachments" + (f"/{file_id}" if file_id else ""), query
 
+    async def _files(self, table: str, key: str, *, superseded: bool) -> wire.Attachments:
+        path, query = self._files_path(table, key)
+        try:
+            answer = await self._call(
+                Request("GET", path, query | ({"history": "true"} if superseded else {}))
+            )
+        except Invalid as error:
+            if not superseded or error.slug != "invalid-parameter":
+                raise
+            answer = await self._call(Request("GET", path, query | {"superseded": "true"}))  # Version 0.2.0.
+        return answer.decode(wire.Attachments)
+
     async def _find(self, table: str, key: str, file: str | Attachment) -> Attachment:
         """A file as the server describes it."""
         if isinstance(file, Attachment):
             return file
         if not isinstance(file, str):
             raise Invalid(f"a file is an Attachment, its id or its name, not {type(file).__name__}")
-        listed = await self.attachments(table, key, superseded=True, verify=False)
-        matches = [each for each in listed if each.id == file] or [
-            each for each in listed if each.name == file
+        listed = await self._files(table, key, superseded=True)
+        named = [each for each in listed.attachments if each.name == file]
+        matches = [each for each in listed.attachments if each.id == file] or [
+            each for each in named if not each.superseded
         ]
         if matches:
             return matches[0]
@@ -105,7 +124,17 @@ class Attachments(Uploads, Receipts):
             found = (await self._call(Request("GET", path, query=query))).decode(Attachment)
             if found.id == file:
                 return found
-        raise NotFound(f"document {key!r} of table {table!r} has no file {file!r}")
+        detail = f"document {key!r} of table {table!r} has no current file {file!r}"
+        if listed.erasure is not None:
+            detail += f": block {listed.erasure} has erased files of it, with their names"
+        if named:
+            detail += f". The superseded file of version {named[0].version} has the id {named[0].id}"
+        if listed.erasure is None:
+            raise NotFound(detail)
+        raise Gone(
+            detail,
+            problem=Problem(PROBLEM_PREFIX + "erased", status=410, detail=detail, erasure=listed.erasure),
+        )
 
     async def _proved(self, table: str, key: str, file: Attachment) -> bytes:
         """The receipt of a file. Raises VerificationFailed unless it proves all that `file` says."""

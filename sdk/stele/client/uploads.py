@@ -94,6 +94,7 @@ class Uploads(LedgerBase):
         path, headers = self._document_path(table, key), _precondition(if_version, if_absent)
         repeat_key = idempotency_key_of(idempotency_key)
         data_member = b"" if data is None else b',"data":' + encode_json(data, "data")
+        begin_headers = {"Stele-Document": "exists"} if data is None else {}
         writer, uploader = self if context is None else self.with_context(context), self.with_context(None)
         with ExitStack() as stack:
             sources = [await asyncio.to_thread(Source, each, stack) for each in files]
@@ -101,7 +102,7 @@ class Uploads(LedgerBase):
                 raise Invalid("the files of one commit must differ in name")
             digests = [await asyncio.to_thread(each.sha256) for each in sources]
             for attempt in range(1, ATTEMPTS_MAX + 1):
-                ids = await uploader._upload(path, sources, digests, progress)
+                ids = await uploader._upload(path, begin_headers, sources, digests, progress)
                 writer._note_ledger(uploader._ledger_id)
                 body = b'{"uploads":%b%b}' % (msgspec.json.encode(ids), data_member)
                 request = Request(
@@ -123,10 +124,17 @@ class Uploads(LedgerBase):
         return attached
 
     async def _upload(
-        self, path: str, sources: Sequence[Source], digests: Sequence[str], progress: OnProgress | None
+        self,
+        path: str,
+        begin_headers: dict[str, str],
+        sources: Sequence[Source],
+        digests: Sequence[str],
+        progress: OnProgress | None,
     ) -> list[str]:
         """Begin or resume uploads, and send what they lack. Returns their ids."""
-        uploads = [await self._begin(path, *each) for each in zip(sources, digests, strict=True)]
+        uploads = [
+            await self._begin(path, begin_headers, *each) for each in zip(sources, digests, strict=True)
+        ]
         missing = [
             (source, upload.id, number)
             for source, upload in zip(sources, uploads, strict=True)
@@ -157,7 +165,7 @@ class Uploads(LedgerBase):
             await asyncio.wait(senders)
         return [each.id for each in uploads]
 
-    async def _begin(self, path: str, source: Source, sha256: str) -> Upload:
+    async def _begin(self, path: str, headers: dict[str, str], source: Source, sha256: str) -> Upload:
         body = encode_json(
             {
                 "name": source.name,
@@ -166,7 +174,8 @@ class Uploads(LedgerBase):
                 "sha256": sha256,
             }
         )
-        upload = (await self._call(Request("POST", path + "/uploads", body=body))).decode(Upload)
+        request = Request("POST", path + "/uploads", body=body, headers=headers)
+        upload = (await self._call(request)).decode(Upload)
         is_known = upload.chunk_size_bytes == CHUNK_SIZE_BYTES and upload.id.isalnum()
         if not is_known or not all(0 <= each < source.chunks for each in upload.missing):
             raise ServerFailed(f"the server asks for chunks that {source.name} does not have")

@@ -6,6 +6,9 @@
 
 OWNER is the number of the owning table, a dot, and the SHA-256 of the owning document's key. ID is random.
 Keys outlast an erasure, so they tell nothing of the file but its number of chunks.
+
+An erased manifest takes the file's name with it. The reason of that erasure therefore names the file that it
+had superseded, which must not become current again.
 """
 
 from __future__ import annotations
@@ -40,6 +43,8 @@ _name_forbids = re.compile("[\x00-\x1f/\\\\\x7f-\x9f\u202a-\u202e\u2066-\u2069\u
 _WORD = "[A-Za-z0-9][A-Za-z0-9!#$&^_.+-]*"
 _is_media_type = re.compile(f"{_WORD}/{_WORD}(; ?{_WORD}={_WORD})*").fullmatch
 _part_of = re.compile(rf"[ucm]\.([0-9]+\.[0-9a-f]{{64}})\.({ID_PATTERN})(\.[0-9]{{4}})?").fullmatch
+_MANIFEST_ENDED = "the file's document is erased; superseded file: "
+_superseded_in = re.compile(f"{_MANIFEST_ENDED}(?:none|({ID_PATTERN}))").search
 _CHUNK_START, _CHUNK_END = b'{"data":"', b'"}'
 
 
@@ -114,6 +119,17 @@ class FileKeys(NamedTuple):
 def owner_part(table_number: int, key: str) -> str:
     """The part of keys that names the owner. Its length is bounded, so every document can have files."""
     return f"{table_number}.{hashlib.sha256(key.encode()).hexdigest()}"
+
+
+def manifest_reason(superseded_id: str | None) -> str:
+    """The reason for erasing a manifest, given the newest earlier file of its name."""
+    return _MANIFEST_ENDED + (superseded_id or "none")
+
+
+def superseded_ids(reason: str) -> list[str] | None:
+    """The files that a `manifest_reason` names; None for any other reason."""
+    found = _superseded_in(reason)
+    return None if found is None else list(filter(None, found.groups()))
 
 
 def chunk_payload(content: bytes) -> bytes:

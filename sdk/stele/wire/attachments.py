@@ -11,7 +11,7 @@ from stele.wire.members import Count, Hash, Hex32, Omitted, ReadSeq, Response, T
 class Attachment(Response, frozen=True):
     """A file of a document. It was committed with `version` of the document, in block `seq`.
 
-    `superseded`: a later file of the document has the same name.
+    `superseded`: a later file has or had the same name, or the key was created again since.
     """
 
     id: Hex32
@@ -30,10 +30,14 @@ class Attachment(Response, frozen=True):
 
 
 class Attachments(Response, frozen=True):
-    """The files of a document by name; those of one name newest first."""
+    """The files of a document by name; those of one name newest first.
+
+    `erasure` is the newest block that has erased a version with files, whose names are no longer known.
+    """
 
     attachments: list[Attachment]
     read_seq: ReadSeq
+    erasure: Omitted[Count | None] = None
 
 
 class Attached(Response, frozen=True):
