@@ -4,8 +4,9 @@ A new ledger is live. An import begins by copying the blocks of another cluster.
 turn to replaying the transactions of another database instead. Its end makes the ledger live.
 
 A live ledger can move to another cluster. It is paused while its last blocks are copied, and can then still
-resume. Once the move is committed, the target may take writes, so the journal here has ended. Writers are
-told to retry until the ledger is moved, which leaves the time to route them to the target.
+resume. Once the move is committed, the target may take writes, so the shared journal has ended. Writers are
+told to retry until the ledger is moved, which leaves the time to route them to the target. A moved ledger
+still erases contents and releases holds, with blocks that the target lacks.
 """
 
 from __future__ import annotations
@@ -22,9 +23,11 @@ from storage.commands import (
     DropLedger,
     DropTable,
     EndApproval,
+    Erase,
     ForgetRequests,
     ImportedBlock,
     MoveLedger,
+    ReleaseHold,
     ReplayedTransaction,
     Seal,
     SetLedger,
@@ -51,3 +54,6 @@ PERMITTED_IN_MOVE: dict[MoveState, set[type]] = {
     "committed": _WITHOUT_BLOCK,
     "moved": _WITHOUT_BLOCK,
 }
+
+APPENDED_AFTER_MOVE = Erase, ReleaseHold, Seal
+"""The commands, with their subclasses, for which a moved ledger appends blocks."""

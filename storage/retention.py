@@ -29,6 +29,8 @@ def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
     """Until when a ledger cannot be deleted, given the time of its newest block; 0: it is not kept."""
     if not row.keep_days:
         return 0
+    if row.has_moved and row.shared_end is not None:
+        last_at_us = row.shared_end.at_us  # Later blocks add no contents.
     # An imported journal may have set its time back by thousands of years, and again.
     return min(max(last_at_us, row.corrected_from) + row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
 

@@ -176,6 +176,13 @@ def decode_table_use(row: bytes) -> TableUse:
     return TableUse._make(_TABLE_USE.unpack(row))
 
 
+class SharedEnd(msgspec.Struct, array_like=True, frozen=True):
+    """The `size` at which a ledger has moved, and the time of its last block then."""
+
+    size: int
+    at_us: int
+
+
 class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     """A ledger's identity and settings.
 
@@ -189,6 +196,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.
     `awaited` counts the revisions that were imported without contents, and whose erasure has not come yet.
     With `indexes_ahead`, an unfinished import maintains its indexes. A `move` makes the ledger read-only.
+    `shared_end` is set before a moved ledger appends a block that its target lacks.
     """
 
     number: int
@@ -206,6 +214,16 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     corrected_from: int = 0
     indexes_ahead: bool = False
     move: Move | None = None
+    shared_end: SharedEnd | None = None
+
+    @property
+    def has_moved(self) -> bool:
+        return self.move is not None and self.move.state == "moved"
+
+    @property
+    def takes_erasures(self) -> bool:
+        """False during a move."""
+        return self.move is None or self.has_moved
 
 
 class Sealed(msgspec.Struct, array_like=True, frozen=True):

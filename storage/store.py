@@ -366,11 +366,11 @@ class Store:
         return None if table is None else StoredFiles(self.engine, state, table)
 
     def ledgers_with_files(self) -> list[StoredFiles]:
-        """The files of all ledgers that take writes."""
+        """The files of all ledgers that take erasures."""
         live = (
             name
             for name, state in self.machine.ledgers.items()
-            if state.phase == "live" and not state.row.move
+            if state.phase == "live" and state.row.takes_erasures
         )
         return [found for name in live if (found := self.files(name)) is not None]
 
@@ -380,7 +380,7 @@ class Store:
             ExpiringTable(ledger, state.row.id, table.id, table.entry.erase_after_days)
             for ledger, state in self.machine.ledgers.items()
             for table in (*state.tables.values(), *state.replaced.values())
-            if table.entry.erase_after_days is not None and not state.row.move
+            if table.entry.erase_after_days is not None and state.row.takes_erasures
         ]
 
     def expired(

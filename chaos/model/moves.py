@@ -12,7 +12,10 @@ _NEXT = {"live": ("paused",), "paused": ("live", "committed"), "committed": ("mo
 
 
 class ModelWithMoves(ModelWithFiles):
-    """The model, extended with the steps of a move. From the first on, no request adds a block."""
+    """The model, extended with the steps of a move.
+
+    From the first on, no request adds a block. After the last, repeated erasures and releases of holds do.
+    """
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -24,7 +27,11 @@ class ModelWithMoves(ModelWithFiles):
         ledger = self.ledgers.get(request.names[1])
         if ledger is None or ledger.id not in self._moves:
             return None
-        return "ledger-read-only" if self._moves[ledger.id][0] == "moved" else "overloaded"
+        if self._moves[ledger.id][0] != "moved":
+            return "overloaded"
+        is_repeat = request.names[2:] == ("erasures",) and dict(request.headers).get("Stele-Repeat") == "true"
+        is_release = request.names[4:5] == ("holds",) and request.names[-1] == "release"
+        return None if is_repeat or is_release else "ledger-read-only"
 
     def check(self, request: Request, answer: Answer) -> None:
         """Checks a response. Raises Wrong when it is not allowed."""

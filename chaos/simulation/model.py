@@ -58,7 +58,7 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION
+from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
 
 Place: TypeAlias = tuple[str, str, str]
 """Ledger, table and key of a document."""
@@ -72,6 +72,7 @@ class Model:
         self._history: dict[Place, tuple[list[int], list[Shown | None]]] = {}
         self.index = 0
         self.is_strict = False
+        self.erases_after_moves = False
         """Whether the log requires a version of the protocol with stricter checks."""
         self.expires_by_own_age = False
         self._at = 0
@@ -103,6 +104,7 @@ class Model:
         match command:
             case RequireVersion():
                 self.is_strict |= command.version >= STRICT_VERSION
+                self.erases_after_moves |= command.version >= WHOLE_RECORD_VERSION
                 self.expires_by_own_age |= command.version >= OWN_AGE_VERSION
                 return Answer("unchanged")
             case CreateLedger():
@@ -115,7 +117,7 @@ class Model:
                 return Answer("rule-refused")
             case MoveLedger():
                 return _move(ledger, command)
-            case _ if _is_stopped(ledger, command):
+            case _ if _is_stopped(ledger, command, erases_after_moves=self.erases_after_moves):
                 return Answer("ledger-read-only" if ledger.move == "moved" else "overloaded")
             case SetLedger():
                 if command.deletion_protection is not None:
@@ -212,7 +214,7 @@ class Model:
                 return Answer("approval-required")
             if any(each.rules.holds for each in ledger.named(table)):
                 return Answer("held")
-        if ledger.keep_days and self._at < ledger.last_at + ledger.keep_days * DAY_US:
+        if ledger.keep_days and self._at < (ledger.moved_at or ledger.last_at) + ledger.keep_days * DAY_US:
             return Answer("retained")
         for table in ledger.tables:
             self._hide(name, table, ledger)
@@ -534,15 +536,19 @@ def _move(ledger: Ledger, command: MoveLedger) -> Answer:
     is_of_target = ledger.move == "live" or ledger.move_target == command.target
     if not is_of_target or not (is_allowed or command.state == ledger.move):
         return Answer("move-refused")
+    if command.state == "committed":
+        ledger.moved_at = ledger.last_at
     ledger.move, ledger.move_target = command.state, command.target
     return Answer("unchanged")
 
 
-def _is_stopped(ledger: Ledger, command: Command) -> bool:
+def _is_stopped(ledger: Ledger, command: Command, *, erases_after_moves: bool) -> bool:
     """Whether a move keeps the ledger from taking the command."""
     if ledger.move == "live" or isinstance(
         command, SetLedger | DropLedger | BuildIndex | EndApproval | ForgetRequests
     ):
+        return False
+    if erases_after_moves and ledger.move == "moved" and isinstance(command, Erase | ReleaseHold | Seal):
         return False
     if isinstance(command, Seal | CloseTime):
         return ledger.move != "paused"

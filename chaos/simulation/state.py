@@ -134,6 +134,8 @@ class Ledger:
     sealed_size: int = 0
     move: str = "live"
     move_target: str = ""
+    moved_at: int = 0
+    """The time of the last block before the move."""
     keep_days: int = 0
     """The longest retention that a table has had."""
     tables: dict[str, Table] = field(default_factory=dict)

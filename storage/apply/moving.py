@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from stele.wire.ledgers import Move
-from storage import keys
+from storage import keys, rows
 from storage.apply.transition import Transition
 from storage.commands import Command, Erase, MoveLedger, Transact
 from storage.ledger_state import LedgerState
-from storage.lifecycle import MOVE_STEPS, PERMITTED_IN_MOVE
+from storage.lifecycle import APPENDED_AFTER_MOVE, MOVE_STEPS, PERMITTED_IN_MOVE
 from storage.outcomes import LedgerChanged, Refused
 
 
@@ -37,24 +37,31 @@ def move_ledger(state: LedgerState, transition: Transition, command: MoveLedger)
 
 
 def move_refusal(state: LedgerState, transition: Transition, command: Command, move: Move) -> Refused | None:
-    """The refusal of a command that could append a block which the target lacks."""
+    """The refusal of a command because of a move. Records the end of the shared journal before it grows."""
     if type(command) in PERMITTED_IN_MOVE[move.state] or _is_repeated(state, transition, command):
         return None
-    if move.state == "moved":
-        detail = (
-            f"ledger {state.name!r} is read-only here: it has moved to cluster {move.target}, so use that"
-        )
-        refused = Refused("ledger-read-only", detail)
-    else:
-        # Clients of all versions, and the drivers of QLDB, retry after this reason.
-        detail = (
-            f"ledger {state.name!r} is moving to cluster {move.target}: repeat this in a moment. If it "
-            "lasts, `stele ledger move` was interrupted, and must be repeated"
-        )
-        refused = Refused("overloaded", detail)
+    may_grow = state.row.has_moved and not transition.legacy.freezes_moved_ledgers
+    if may_grow and isinstance(command, APPENDED_AFTER_MOVE):
+        if state.row.shared_end is None:
+            transition.change_row(state, shared_end=rows.SharedEnd(state.size, state.last_at))
+        return None
+    refused = stopped_by(state.name, move)
     if isinstance(command, Transact | Erase):
         transition.record_unwritten(state, command.tx, refused)
     return refused
+
+
+def stopped_by(ledger: str, move: Move) -> Refused:
+    """The refusal of a request that belongs to the target of a move."""
+    if move.state == "moved":
+        detail = f"ledger {ledger!r} is read-only here: it has moved to cluster {move.target}, so use that"
+        return Refused("ledger-read-only", detail)
+    # Clients of all versions, and the drivers of QLDB, retry after this reason.
+    detail = (
+        f"ledger {ledger!r} is moving to cluster {move.target}: repeat this in a moment. If it "
+        "lasts, `stele ledger move` was interrupted, and must be repeated"
+    )
+    return Refused("overloaded", detail)
 
 
 def _is_repeated(state: LedgerState, transition: Transition, command: Command) -> bool:

@@ -8,6 +8,7 @@ import msgspec
 
 from stele.format.block import parse_header
 from stele.format.signed_write import Signed
+from stele.wire.journal import Departure
 from storage import keys, rows
 from storage.disk import Disk
 from storage.errors import BlockUnknown, InvariantBroken
@@ -114,6 +115,20 @@ class Journal:
             )
         return rows.decode_revision(row)
 
+    @property
+    def shared_size(self) -> int:
+        """The size without the blocks that were appended after a move, which its target lacks."""
+        size, end = self.size, self._state.row.shared_end
+        return size if end is None else end.size
+
+    @property
+    def departure(self) -> Departure | None:
+        """The tree that the target of a committed move continues."""
+        move = self._state.row.move
+        if move is None or move.state == "paused":
+            return None
+        return Departure(self.shared_size, self.root(self.shared_size).hex())
+
     def root(self, size: int) -> bytes:
         self._check_size(size)
         return self._state.tree.root(size)
@@ -161,6 +176,8 @@ class Journal:
         Times after `latest` come from a wrong clock and may be corrected, so they prove nothing.
         """
         state = self._state
+        if (end := state.row.shared_end) is not None and at > max(end.at_us, state.closed_at):
+            return False  # The target of the move may have blocks of that time.
         if any(at <= known <= latest for known in (state.last_at, state.closed_at)):
             return True
         if not self.is_ahead(latest):

@@ -15,13 +15,13 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.forward import Forwarder
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
+from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Header, Routes
 from node.api.edge.sender import stamp
 from node.api.v1.schemas import ErasureBody
 from node.config import Config
 from node.problems import Problem
 from node.service.views import Views
-from node.service.writer import Writer, committed
+from node.service.writer import Writer, committed, refusal
 from node.upkeep.erasing import Erasing
 from node.upkeep.sweeping import paced
 from stele.format.block import parse_header
@@ -29,6 +29,7 @@ from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.format.times import datetime_of
 from stele.wire.retention import Erasure, ErasureReplica
+from storage.apply.moving import stopped_by
 from storage.commands import Erase
 from storage.directory import unused_databases
 from storage.errors import LedgerUnknown
@@ -39,6 +40,13 @@ ERASURE_ASK_TIMEOUT_S = 2.0
 
 _ERASURE = "/v1/ledgers/{ledger}/erasures/{seq}"
 _decode_replica = msgspec.json.Decoder(ErasureReplica).decode
+
+_REPEAT = Header(
+    "Stele-Repeat",
+    "The erasure was made in another copy of the ledger before. The source of a move takes no others.",
+    "^true$",
+    "true",
+)
 
 ROUTES = Routes("erasure", "/v1/ledgers/{ledger}/erasures")
 
@@ -133,6 +141,15 @@ class Progress:
         return found
 
 
+def _check_not_moved(store: Store, command: Erase) -> None:
+    """Refuse a new erasure at the source of a move: it would succeed, and the target keep the contents."""
+    info, key = store.ledger(command.ledger), command.idempotency_key
+    if info is None or info.move is None or command.ledger_id not in (b"", info.id):
+        return
+    if key is None or store.repeated(info.name, key, command.request_digest) is None:
+        raise refusal(stopped_by(info.name, info.move))
+
+
 def _no_erasure(ledger: str, seq: int) -> Problem:
     return Problem("not-found", f"block {seq} of ledger {ledger!r} is not an erasure that you may see")
 
@@ -143,7 +160,7 @@ def _no_erasure(ledger: str, seq: int) -> Problem:
     {202: "The erasure is committed."},
     permission="erase",
     by_table=True,
-    headers=(IDEMPOTENCY_KEY,),
+    headers=(IDEMPOTENCY_KEY, _REPEAT),
     body=ErasureBody,
     answer_headers={"Location": "The path of the erasure and its progress."},
     problems=(
@@ -190,6 +207,8 @@ async def erase_revisions(
         signed=None if isinstance(wanted.signed, UnsetType) else wanted.signed.signed(),
         ignores_deletions=True,
     )
+    if call.header(_REPEAT.name) != "true":
+        _check_not_moved(writer.store, command)
     outcome = committed(writer.accepted(command, await writer.erase(command)))
     location = _ERASURE.format(ledger=ledger, seq=outcome.seq)
     response = answer_struct(await progress.describe(ledger, outcome.seq), status=202, location=location)

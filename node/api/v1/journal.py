@@ -286,7 +286,9 @@ async def get_consistency_proof(
     if query.old > new:
         raise BlockUnknown(query.old - 1, new)
     path = [node.hex() for node in journal.consistency(query.old, new)]
-    return answer_struct(Consistency(from_size=query.old, to_size=new, path=path))
+    return answer_struct(
+        Consistency(from_size=query.old, to_size=new, path=path, departure=journal.departure)
+    )
 
 
 @ROUTES("GET", "/proofs/state", "The proof, as of a seal.", permission="audit", by_table=True)

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from aiohttp import web
 from msgspec import UNSET, Meta
+from msgspec.structs import replace
 
 from node.access.deletions import Deletions
 from node.api.edge.answers import WholeAnswer, answer_struct
@@ -20,6 +21,7 @@ from node.service.views import Views
 from node.service.writer import Writer
 from node.trust.signing import Signing
 from node.upkeep.clocks import Clocks
+from node.upkeep.sweeping import Sweeping
 from stele.format.block import parse_header
 from stele.format.errors import InvalidTime
 from stele.format.names import OWN_LEDGERS
@@ -85,7 +87,7 @@ async def list_ledgers(
     if query.consistency == "strong":
         await reads.strong()
     found = [
-        _described(info, signing)
+        _described(info, store, signing)
         for info in store.ledgers()
         if info.name not in OWN_LEDGERS and call.principal.may("verify", info.name)
     ]
@@ -94,11 +96,13 @@ async def list_ledgers(
 
 @ROUTES("GET", "/{ledger}", "The ledger.", permission="verify")
 async def get_ledger(
-    call: Call, query: ReadQuery, views: Views, signing: Signing
+    call: Call, query: ReadQuery, views: Views, signing: Signing, sweeping: Sweeping
 ) -> WholeAnswer[wire.LedgerInfo]:
     """Get a ledger and its settings."""
     await views.fresh(call.reading(query))
-    return answer_struct(_shown(call, views.store, signing))
+    info = _shown(call, views.store, signing)
+    has_moved = info.move is not None and info.move.state == "moved"
+    return answer_struct(replace(info, erasing=has_moved and sweeping.is_erasing(info.name)))
 
 
 @ROUTES("GET", "/{ledger}/usage", "The usage.", permission="verify")
@@ -179,9 +183,9 @@ async def put_move(
 ) -> WholeAnswer[wire.LedgerInfo]:
     """Take a step of a move to another cluster, as `stele ledger move` does.
 
-    `paused` stops the writes, and `live` resumes them. `committed` ends the journal of a paused ledger for
+    `paused` stops the writes, and `live` resumes them. `committed` gives a paused ledger up for
     good, if it is sealed and has `size` blocks. Writes get 503 `overloaded` until the last step, `moved`, and
-    then 409 `ledger-read-only`.
+    then 409 `ledger-read-only`. A moved ledger still takes repeated erasures and releases of holds.
     """
     step, _ = await bodies.parse(call, MoveBody)
     stamp(call, writer)  # As for a deletion.
@@ -231,10 +235,10 @@ def _shown(call: Call, store: Store, signing: Signing) -> wire.LedgerInfo:
     if info is None:
         raise LedgerUnknown(name)
     call.shows(info.id, info.size - 1)
-    return _described(info, signing)
+    return _described(info, store, signing)
 
 
-def _described(info: LedgerInfo, signing: Signing) -> wire.LedgerInfo:
+def _described(info: LedgerInfo, store: Store, signing: Signing) -> wire.LedgerInfo:
     corrections = [wire.CorrectedTime(seq=seq, at=datetime_of(at)) for seq, at in info.corrections]
     return wire.LedgerInfo(
         name=info.name,
@@ -248,4 +252,5 @@ def _described(info: LedgerInfo, signing: Signing) -> wire.LedgerInfo:
         importing=info.importing,
         time_corrections=corrections or None,
         move=info.move,
+        departure=store.journal(info.name).departure,
     )

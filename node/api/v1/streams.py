@@ -164,7 +164,9 @@ class ChangeStreams:
                 raise
             raise self._lost(ledger, last) from error
         journal = self.views.store.journal(ledger)
-        newest_seq = journal.size - 1
+        newest_seq = journal.shared_size - 1
+        if seen_seq is not None and seen_seq > newest_seq and (target := self._moved_to(ledger)):
+            raise _moved(ledger, target)
         if last is not None and not tag_of(journal, last.seq).startswith(last.tag):
             await self.views.reads.strong()  # Only the leader knows which of two ledgers was deleted.
             raise self._lost(ledger, last)

@@ -52,7 +52,7 @@ def move(
     switch
         A shell command that routes clients to the target. Until it ends, the source tells writers to retry.
     keep_source
-        Accept that holds or approval rules keep the source from ever being deleted.
+        Accept that retention, holds or approval rules keep the source from being deleted.
     round_s_max
         Stop the writes after a round of copying that took at most so many seconds.
     abort
@@ -87,7 +87,10 @@ def move(
     warn_of_weak_proof(other)
     if not moved.proved:
         complain("without --policy and --target-policy the result is not proved: it is what the nodes say")
-    complain("back up both clusters now. Later erasures do not reach the source: delete it when you can")
+    complain(
+        "back up both clusters now. Delete the source when you can; until then, repeat later erasures there "
+        "with stele erasure repeat"
+    )
     session.printer().item(moved)
 
 

@@ -102,10 +102,16 @@ class Erasures(Receipts, Documents):
         reason: str,
         repeat_key: str,
         signed: Signed | None = None,
+        *,
+        is_listed: bool = False,
     ) -> Erasure:
+        """`is_listed`: it repeats an erasure from a list, so the source of a move takes it."""
         members = {"table": table, "key": key, "versions": wanted, "reason": reason}
         body = encode_json(members if signed is None else members | {"signed": signed})
-        request = Request("POST", self.path + "/erasures", body=body, idempotency_key=repeat_key)
+        headers = {"Stele-Repeat": "true"} if is_listed else None
+        request = Request(
+            "POST", self.path + "/erasures", body=body, headers=headers, idempotency_key=repeat_key
+        )
         made = (await self._call(request)).decode(Erasure)
         if not _is_requested(made, table, key, wanted, reason):
             raise VerificationFailed(f"the server answers with block {made.seq}, which is another erasure")

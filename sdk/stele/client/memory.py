@@ -28,20 +28,23 @@ from stele.client.limits import (
 )
 from stele.files import write_private
 from stele.text import decode
+from stele.wire.journal import Departure
 
 T = TypeVar("T")
 
 _FILE = "checkpoints.json"
 
 
-class Remembered(msgspec.Struct, frozen=True):
+class Remembered(msgspec.Struct, frozen=True, omit_defaults=True):
     """The newest checkpoint of one journal, as a signed note, and its ledger's id.
 
-    The id is empty until an answer has proved it.
+    The id is empty until an answer has proved it. With a `departure`, the checkpoint is of the source of a
+    move, and other clusters share only that part of its journal.
     """
 
     note: str
     ledger_id: str
+    departure: Departure | None = None
 
 
 class CarriedPolicy(msgspec.Struct, frozen=True):

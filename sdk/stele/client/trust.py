@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Awaitable, Callable
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
 from stele.client.memory import CheckpointMemory, Remembered
@@ -22,7 +22,7 @@ from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy as Policy
 from stele.verify.proof import ProofVerifier
-from stele.wire.journal import Consistency
+from stele.wire.journal import Consistency, Departure
 
 
 class TrustPolicy:
@@ -232,6 +232,7 @@ class Guard:
         memory: CheckpointMemory,
         fetch: FetchConsistency,
         ledger: str,
+        departure: Departure | None = None,
     ) -> None:
         """`ledger` is the ledger's name. Raises NotTrusted for a malformed ledger id."""
         self.verifier_key = verifier_key
@@ -255,6 +256,8 @@ class Guard:
         """All known keys of the log, without cosigners. Sufficient for checkpoints of the past."""
         self._memory = memory
         self._fetch = fetch
+        self._departure = departure
+        """As the server has last stated it."""
         self.former: list[Guard] = []
         """The ledger's guards in other clusters, until a checkpoint has extended theirs."""
 
@@ -325,18 +328,62 @@ class Guard:
             )
         for other in self.former:
             if (known := other.newest()) is not None:
-                if seen.size < other.size_of(known):
-                    detail = "another cluster has shown a later checkpoint of this ledger: correct the route"
-                    raise Rollback(detail, remembered=known.note, seen=note)
-                await other._covered(known, note, seen)
+                await other._check_continued(known, note, seen)
         self.former = []
         while True:
             known = self.newest()
-            if known is not None and await self._covered(known, note, seen):
+            if known is not None and await self._covered(known, self._open(known), note, seen):
                 return
-            new = Remembered(note=note, ledger_id=self.ledger_id if self.id_is_proved else "")
+            ledger_id = self.ledger_id if self.id_is_proved else ""
+            new = Remembered(note, ledger_id, await self._departure_of(note, seen, known))
             if self._memory.replace(self.verifier_key, known, new):
                 return
+
+    async def _departure_of(self, note: str, seen: Checkpoint, known: Remembered | None) -> Departure | None:
+        """The stated departure, once `seen` is proved to extend it.
+
+        It is not signed, so it never takes back a block that another cluster already had to continue.
+        """
+        stated = self._departure
+        if stated is None or not 0 < stated.size < seen.size:
+            return None
+        if known is None or known.departure != stated:
+            if known is not None and stated.size < self._shared(known).size:
+                return None
+            new = Remembered(note, "", stated)
+            await self._covered(new, self._shared(new), note, seen)
+        return stated
+
+    def _shared(self, remembered: Remembered) -> Checkpoint:
+        """The part of a remembered journal that the target of a move must continue."""
+        whole, departure = self._open(remembered), remembered.departure
+        if departure is None:
+            return whole
+        try:
+            return replace(whole, size=departure.size, root=bytes.fromhex(departure.root))
+        except ValueError as error:
+            raise ServerFailed("the root with which the ledger has moved is not hex") from error
+
+    async def _check_continued(self, known: Remembered, note: str, seen: Checkpoint) -> None:
+        """Check that `seen`, of another cluster, continues the journal. Raises Rollback and SplitView."""
+        shared = self._shared(known)
+        if seen.size >= shared.size:
+            try:
+                await self._covered(known, shared, note, seen)
+                return
+            except SplitView:
+                if not await self._has_left_before(shared.size):
+                    raise
+        detail = "another cluster has shown a later checkpoint of this ledger: correct the route"
+        raise Rollback(detail, remembered=known.note, seen=note)
+
+    async def _has_left_before(self, size: int) -> bool:
+        """Whether the server states that the ledger has moved away with fewer blocks."""
+        try:
+            departure = (await self._fetch(1, 1)).departure
+        except NotFound:  # The caller of a read would take the document for absent.
+            return False
+        return departure is not None and departure.size < size
 
     def open_past(self, note: str) -> Checkpoint:
         """The checkpoint in a note that the log has signed, now or in the past. Cosignatures are not checked.
@@ -357,9 +404,8 @@ class Guard:
             "ran `steled recover`. " + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key)
         )
 
-    async def _covered(self, remembered: Remembered, note: str, seen: Checkpoint) -> bool:
-        """Whether the remembered checkpoint is at least as new. Raises SplitView for another journal."""
-        known = self._open(remembered)
+    async def _covered(self, remembered: Remembered, known: Checkpoint, note: str, seen: Checkpoint) -> bool:
+        """Whether the remembered tree `known` is at least as new. Raises SplitView for another journal."""
         if known.size == seen.size:
             if known.root != seen.root:
                 raise SplitView(
@@ -383,4 +429,5 @@ class Guard:
                 remembered=remembered.note,
                 seen=note,
             ) from error
+        self._departure = proof.departure
         return newer is known

@@ -1,7 +1,7 @@
 """Move a ledger to another cluster while it is in use.
 
 This is a two-phase commit whose decision the source records. Until then, the copy is an unfinished import,
-which takes no writes. From then on, the source appends no block. The clusters hold all progress, so a move
+which takes no writes. From then on, the source takes no contents. The clusters hold all progress, so a move
 can be repeated from any machine.
 """
 
@@ -30,10 +30,14 @@ from stele.format.names import OWN_LEDGERS
 from stele.journal.exporting import lacks_contents
 from stele.journal.importing import chunks, wait_for_indexes
 from stele.observer import LOGGING, Observer
+from stele.verify.history import CATALOGUE
 from stele.verify.succession import KEY_LEDGER
 
 ROUND_S_MAX = 1.0
 """By default, writes stop after a round of copying that took at most this long."""
+
+_ERASING_S_MAX = 600.0
+_ERASING_POLL_S = 0.1
 
 _ROUNDS_MAX = 100
 _SLOW_ROUNDS_MAX = 5
@@ -43,7 +47,7 @@ _SLOW_ROUNDS_MAX = 5
 class MovedLedger(msgspec.Struct, frozen=True):
     """The result of a move. It is `proved` if both clients have a trust policy.
 
-    `size` is the number of blocks that the source keeps. `pause_s` lasted from the stop of writes to the end
+    `size` counts the blocks that both clusters share. `pause_s` lasted from the stop of writes to the end
     of the switch; it is None if an earlier, interrupted call has stopped them.
     """
 
@@ -67,8 +71,8 @@ def move_ledger(
     """Move a ledger, or finish its move, as `stele ledger move` does.
 
     `switch` redirects the clients once the target is live; a repeated move may call it again. `keep_source`
-    accepts that holds or approval rules keep the source from ever being deleted. Raises UsageError, Conflict,
-    Forbidden, Unavailable, VerificationFailed.
+    accepts that retention, holds or approval rules keep the source from being deleted. Raises UsageError,
+    Conflict, Forbidden, Unavailable, VerificationFailed.
     """
     if name in OWN_LEDGERS:
         raise UsageError(f"ledger {name!r} belongs to its cluster, and cannot move")
@@ -77,7 +81,8 @@ def move_ledger(
     mover, paused_s = _Mover(source, target, name, observer), None
     state = mover.check()
     if state == "live":
-        mover.check_tables(keep_source=keep_source)
+        if not keep_source:
+            mover.check_deletable()
         mover.prepare(round_s_max)
         paused_s = time.monotonic()
     if state in ("live", "paused"):
@@ -92,6 +97,7 @@ def move_ledger(
     if waiting := mover.original.approvals():
         ids = ", ".join(each.id for each in waiting)
         observer.warn(f"warning: make these requests for approval again in the target: {ids}")
+    mover.wait_for_erasures()
     return MovedLedger(name, info.id, size, pause_s, mover.original.verifies and mover.copy.verifies)
 
 
@@ -141,19 +147,37 @@ class _Mover:
             self.original.set_move("live", self.destination)
         return state
 
-    def check_tables(self, *, keep_source: bool) -> None:
-        """Raise Conflict for rules that could never end in the source, which would take a block."""
-        for table in self.original.tables():
-            is_active = table.state == "active"
-            if not keep_source and (
-                self.original.retention(table.name, verify=False).holds
-                or (is_active and self.original.approval_rules(table.name, verify=False).rules)
-            ):
-                raise Conflict(
-                    f"table {table.name!r} has holds or approval rules. They move with it, but cannot end in "
-                    "a read-only ledger, so the source could never be deleted: accept that with "
-                    "--keep-source, or end them first"
+    def check_deletable(self) -> None:
+        """Raise Conflict if a rule will keep the source from being deleted."""
+        if rule := next(self._keeping_rules(), None):
+            raise Conflict(
+                f"{rule}. While the source exists, each later erasure must be repeated there with "
+                "`stele erasure repeat`: accept that with --keep-source"
+            )
+
+    def _keeping_rules(self) -> Iterator[str]:
+        tables = self.original.tables()
+        for table in tables:
+            if table.state == "active" and self.original.approval_rules(table.name, verify=False).rules:
+                yield f"table {table.name!r} has approval rules, so the source can never be deleted"
+            if self.original.retention(table.name, verify=False).holds:
+                yield f"table {table.name!r} has holds, which keep the source until they are released there"
+        # The usage also names dropped tables whose name another table has taken.
+        used = {each.id for each in self.original.usage().tables} - {CATALOGUE}
+        for table_id in sorted(used.union(each.id for each in tables)):
+            if days := self.original.retention(table_id, verify=False).keep_days:
+                yield f"the retention of table {table_id!r} keeps the source for {days} days after the move"
+
+    def wait_for_erasures(self) -> None:
+        """Wait until the source has finished the erasures that the pause has interrupted."""
+        deadline_s = time.monotonic() + _ERASING_S_MAX
+        while self.original.info().erasing:
+            if time.monotonic() > deadline_s:
+                raise Unavailable(
+                    "the ledger has moved, but the source has not finished its erasures: upgrade all its "
+                    "nodes if some are older, and repeat the move to wait again"
                 )
+            time.sleep(_ERASING_POLL_S)
 
     def prepare(self, round_s_max: float) -> None:
         """Do all that takes long while the source takes writes."""
@@ -192,8 +216,9 @@ class _Mover:
             raise
 
     def finish(self) -> int:
-        """Make the copy live, and prove it. Returns the size of the source."""
-        size = self.original.info().size
+        """Make the copy live, and prove it. Returns the size with which the ledger has moved."""
+        info = self.original.info()
+        size = (info.departure or info).size
         if self._size < size:
             raise Conflict(
                 f"the target has lost blocks of ledger {self._name!r} since the move was committed: restore "

@@ -17,12 +17,20 @@ class Inclusion(Response, frozen=True):
     path: list[Hash]
 
 
+class Departure(Response, frozen=True):
+    """The tree with which a ledger has moved. Later blocks differ between the source and the target."""
+
+    size: Count
+    root: Hash
+
+
 class Consistency(Response, frozen=True, rename={"from_size": "from", "to_size": "to"}):
     """RFC 6962 consistency proof between two tree sizes; hashes in hex."""
 
     from_size: Count
     to_size: Count
     path: list[Hash]
+    departure: Omitted[Departure | None] = None
 
 
 class KeptCheckpoint(Response, frozen=True):

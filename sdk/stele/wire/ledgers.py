@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from stele.query.plan.advice import Observed
 from stele.rules.declaration import Declaration
+from stele.wire.journal import Departure
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
 
@@ -33,7 +34,8 @@ class LedgerInfo(Response, frozen=True):
     """One ledger. `size` is the number of blocks in its journal.
 
     `copy_id` distinguishes one that was imported or recovered from others with its `id`. While it is
-    `importing`, retention, holds and approval rules do not prevent its deletion.
+    `importing`, retention, holds and approval rules do not prevent its deletion. A moved ledger is
+    `erasing` while the answering node has unfinished erasures of it.
     """
 
     name: str
@@ -47,6 +49,8 @@ class LedgerInfo(Response, frozen=True):
     importing: Omitted[bool] = False
     time_corrections: Omitted[list[CorrectedTime] | None] = None
     move: Omitted[Move | None] = None
+    departure: Omitted[Departure | None] = None
+    erasing: Omitted[bool] = False
 
 
 class LedgerList(Response, frozen=True):
