@@ -13,11 +13,11 @@ from stele.format.erasure import Erasure, parse_erasure
 from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import format_time
 from storage.errors import TableUnknown
-from storage.journal.blocks import Journal, Leaf
+from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.rows import RevisionRow, StoredBlock
 from storage.store import Store
-from storage.view import TableInfo
+from storage.view import TableInfo, View
 
 STREAM_PROGRESS_BLOCKS = 1_000
 """After this many blocks without a change in its tables, a stream sends a position to resume from."""
@@ -43,7 +43,7 @@ class Shown(NamedTuple):
     """A block as a stream shows it.
 
     `event` is empty for a block without changes in the followed tables. `tables` are the names of tables that
-    the block creates or drops; `revisions` is the number of all its revisions.
+    the block creates or drops; `revisions` is the number of leaves that were read for it.
     """
 
     event: bytes
@@ -61,14 +61,14 @@ class SharedEvents:
         self._made: dict[tuple[bytes, int, int, frozenset[str] | None], Shown] = {}
         self._size_bytes = 0
 
-    def of(self, journal: Journal, seq: int, tables: frozenset[str] | None) -> Shown:
-        """Convert block `seq` for followers of the tables with these ids, or of all."""
+    def of(self, journal: Journal, view: View, seq: int, tables: frozenset[str] | None) -> Shown:
+        """Convert block `seq` for followers of the tables with these ids, or of all. `view` is the newest."""
         if seq < journal.size - STREAM_SHARED_BLOCKS:
-            return _shown(journal, seq, tables)
+            return _shown(journal, view, seq, tables)
         place = journal.ledger_id, journal.erased_seq, seq, tables
         shown = self._made.get(place)
         if shown is None:
-            shown = self._made[place] = _shown(journal, seq, tables)
+            shown = self._made[place] = _shown(journal, view, seq, tables)
             self._size_bytes += _size_bytes(shown)
             while self._size_bytes > STREAM_SHARED_SIZE_BYTES_MAX:
                 self._size_bytes -= _size_bytes(self._made.pop(next(iter(self._made))))
@@ -168,8 +168,9 @@ class Feed:
             raise self._end
         events: list[bytes] = []
         size_bytes = revisions = 0
+        view = self._store.view(self._ledger)
         for seq in range(self._next_seq, min(self._next_seq + EXPORT_CHUNK_BLOCKS_MAX, self.journal.size)):
-            shown = self._events.of(self.journal, seq, self._tables)
+            shown = self._events.of(self.journal, view, seq, self._tables)
             self._next_seq = seq + 1
             for name in shown.tables:
                 if name in self.names:
@@ -201,42 +202,45 @@ class Feed:
         return _event(self.journal, seq, self.journal.block(seq), [], None)
 
 
-def _shown(journal: Journal, seq: int, tables: frozenset[str] | None) -> Shown:
+def _shown(journal: Journal, view: View, seq: int, tables: frozenset[str] | None) -> Shown:
     block = journal.block(seq)
     catalogue: list[str] = []
 
     def wanted(leaf: Leaf) -> bool:
         if leaf.table == _CATALOGUE_ID:
             catalogue.append(leaf.key)
-        return _is_followed(journal, tables, leaf.table) or _is_context(journal, leaf)
+        return _is_followed(journal, tables, leaf.table) or _is_context(journal, leaf.table)
 
     revisions, context = [], None
     for leaf, row in journal.changes(seq, block, wanted):
-        if _is_context(journal, leaf):
+        if _is_context(journal, leaf.table):
             context = row
         if _is_followed(journal, tables, leaf.table):
             revisions.append(_revision(leaf, row))
-    erasure = None
+    erasure, leaves = None, block.leaves
     if not block.leaves and block.commit().kind == "erasure":
         erasure = parse_erasure(block.information)
-        # A consumer that has copied contexts must learn of their erasure.
-        is_of_context = tables is None and erasure.table.startswith(f"{CONTEXTS_TABLE}@")
-        if not is_of_context and not _is_followed(journal, tables, erasure.table):
-            erasure = None
+        if not _is_context(journal, erasure.table):
+            erasure = erasure if _is_followed(journal, tables, erasure.table) else None
+        elif tables is not None:
+            # A consumer has a context if it follows a table of the context's transaction.
+            written = view.get(CONTEXTS_TABLE, erasure.key)
+            leaves = () if written is None else journal.block(written.seq).leaves
+            erasure = erasure if any(decode_leaf(each).table in tables for each in leaves) else None
     event = b""
     if tables is None or revisions or erasure is not None:
         shown = () if context is None else (context.payload, context.erased_by)
         author = author_members(principal_in(block.information), *shown) if revisions or erasure else b""
         event = _event(journal, seq, block, revisions, erasure, author)
-    return Shown(event, tuple(catalogue), len(block.leaves))
+    return Shown(event, tuple(catalogue), len(leaves))
 
 
 def _is_followed(journal: Journal, tables: frozenset[str] | None, table_id: str) -> bool:
     return not journal.is_system(table_id) if tables is None else table_id in tables
 
 
-def _is_context(journal: Journal, leaf: Leaf) -> bool:
-    return leaf.table.startswith(CONTEXTS_TABLE) and journal.is_system(leaf.table)
+def _is_context(journal: Journal, table_id: str) -> bool:
+    return table_id.startswith(f"{CONTEXTS_TABLE}@") and journal.is_system(table_id)
 
 
 def _event(
