@@ -13,6 +13,7 @@ from stele.format.errors import FormatError
 from storage import keys, rows
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Batch, Engine
+from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.format_packing import UNPACKED_FORMATS, pack
 
@@ -33,7 +34,7 @@ PREVIOUS_FORMATS = (
     b"stele-store-12",
     b"stele-store-13",
 )
-"""The newer ones lack only optional fields and kinds of rows."""
+"""The newer ones lack only the counts of erased contents, and optional fields and kinds of rows."""
 
 Progress = Callable[[int, int], None]
 """Called with the number of rows that were read, and an estimate of how many there are at most."""
@@ -45,6 +46,9 @@ def silent(_done: int, _at_most: int) -> None:
 
 ROWS_REPORTED = 10_000
 """Rows between two calls of Progress."""
+
+COUNTS_AT_ONCE = 100_000
+"""Rows with counts of erased contents in one write."""
 
 
 def why_unreadable(engine: Engine) -> str | None:
@@ -79,14 +83,16 @@ def upgrade(engine: Engine, progress: Progress = silent) -> None:
     if found not in PREVIOUS_FORMATS:
         return
     batch = Batch()
-    if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
-        reader = _Reader(engine, progress, passes=1 if found == UNCOUNTED_FORMAT else 2)
-        try:
-            if found != UNCOUNTED_FORMAT:
-                pack(engine, UNCOUNTED_FORMAT, reader.count_row)
+    reader = _Reader(engine, progress, passes=2 if found in UNPACKED_FORMATS else 1)
+    try:
+        if found in UNPACKED_FORMATS:
+            pack(engine, UNCOUNTED_FORMAT, reader.count_row)
+        if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
             _count(reader, batch)
-        except (msgspec.MsgspecError, struct.error, FormatError, ValueError) as error:
-            raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
+        for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
+            _count_erased(reader, rows.decode_ledger(row))
+    except (msgspec.MsgspecError, struct.error, FormatError, ValueError) as error:
+        raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
     batch.put(keys.FORMAT, STORE_FORMAT)
     engine.write(batch, sync=True)
 
@@ -158,3 +164,33 @@ def _count_revisions(reader: _Reader, batch: Batch, number: int) -> None:
             size_bytes += len(revision) - rows.REVISION_HEAD_SIZE_BYTES
         last_seq = rows.U64.unpack(row)[0]
         batch.put(key, rows.encode_table_use(last_seq, documents, revisions, size_bytes))
+
+
+def _count_erased(reader: _Reader, ledger: rows.LedgerRow) -> None:
+    """Write the counts of erased contents, in place of those of an interrupted conversion."""
+    engine, tally = reader.engine, ErasedTally(ledger.number)
+    batch, counts = Batch(), keys.of_ledger(b"e", ledger.number)
+    batch.delete_range(counts, keys.end_of(counts))
+    engine.write(batch)
+
+    def flush() -> None:
+        added = Batch()
+        tally.flush(engine, added)
+        engine.write(added)
+
+    for prefix in _erased_prefixes(reader, ledger):
+        for key, row in reader.rows(prefix):
+            tally.add_stored(key, rows.decode_revision(row))
+            if len(tally) >= COUNTS_AT_ONCE:
+                flush()
+    flush()
+
+
+def _erased_prefixes(reader: _Reader, ledger: rows.LedgerRow) -> list[bytes]:
+    """Prefixes that cover all revisions of the documents with erased contents."""
+    if ledger.importing:  # Contents may be missing whose erasures are not imported yet.
+        return [keys.of_ledger(b"D", ledger.number)]
+    erasures = (rows.decode_erasure(row) for _, row in reader.rows(keys.of_ledger(b"E", ledger.number)))
+    return sorted(
+        {keys.revisions_of_table(ledger.number, each.table) + each.key.encode() + b"\0" for each in erasures}
+    )

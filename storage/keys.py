@@ -18,6 +18,7 @@
     V ledger | size | key id | name          valid cosignatures over another root than the journal's
     G ledger name                            names of ledgers that were deleted
     E ledger | seq                           erasures, and this node's progress with each
+    e ledger | table | level | position      counts of erased contents, by block (storage/erased_counts.py)
     S ledger | bucket                        the state map's buckets, each as of some seal
     W ledger                                 the journal's size at the seal that all buckets have reached
     W ledger | size | level | page           the state map's tree, from a clean stop to the next start
@@ -52,7 +53,7 @@ LEDGERS = b"L"
 DROPPED_LEDGERS = b"G"
 DELETIONS = b"Y"
 INDEX_PROGRESS = b"O"
-PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOAp"
+PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOApe"
 BEHIND_ALL = b"\xff"
 EVERYTHING = (b"", BEHIND_ALL)
 
@@ -64,6 +65,7 @@ _ledger_u32 = struct.Struct(">cII").pack
 _ledger_u64 = struct.Struct(">cIQ").pack
 _ledger_u64_u64 = struct.Struct(">cIQQ").pack
 _tile = struct.Struct(">cIBQ").pack
+_erased_counts = struct.Struct(">cIQBQ").pack
 _state_page = struct.Struct(">cIQBI")
 _revision_place = struct.Struct(">QI")
 INDEX_PREFIX_SIZE_BYTES = struct.calcsize(">cIQQ")
@@ -134,6 +136,11 @@ def place_of(suffix: bytes) -> tuple[int, int]:
     return _U64_MAX - seq, _U32_MAX - leaf_index
 
 
+def table_and_seq_of(key: bytes) -> tuple[int, int]:
+    """(table, seq) in a key of kind D."""
+    return int.from_bytes(key[_SIZE_AT : _SIZE_AT + 8]), place_of(key[-REVISION_SUFFIX_SIZE_BYTES:])[0]
+
+
 def transaction(number: int, tx: bytes) -> bytes:
     return _ledger(b"X", number) + tx
 
@@ -202,6 +209,10 @@ def deletion(number: int) -> bytes:
 
 def erasure(number: int, seq: int) -> bytes:
     return _ledger_u64(b"E", number, seq)
+
+
+def erased_counts(number: int, table: int, level: int, position: int) -> bytes:
+    return _erased_counts(b"e", number, table, level, position)
 
 
 def approval_request(number: int, tx: bytes) -> bytes:

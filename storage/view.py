@@ -15,6 +15,7 @@ from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from storage import keys, limits, rows
 from storage.disk import Cursor, Disk, FrozenRows
+from storage.erased_counts import erased_count
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
 from storage.index.definition import surveyed
 from storage.index.departures import departures_of
@@ -309,6 +310,14 @@ class View:
                     return RevisionPage(found, after)
             newest = cursor.seek(stem[:-1] + b"\1")
         return RevisionPage(found, None)
+
+    def erased(self, table: str, since: int | None = None) -> int:
+        """The number of documents that `scan` omits because they are erased, also by a later block.
+
+        With `since`, the number of erased puts among `revisions`. `table` as there. Raises `TableUnknown`.
+        """
+        since_seq = self.seq if since is None else since
+        return erased_count(self._disk, self._state.number, self._of_id(table).number, since_seq, self.seq)
 
     def successor(self, table: str, key: str, end_seq: int) -> Revision | None:
         """The revision right after the one that the view shows, in block `end_seq` at the latest.

@@ -38,6 +38,7 @@ class _Document(msgspec.Struct):
 class _Documents(msgspec.Struct):
     documents: list[_Document]
     next: str | None = None
+    erased: int = 0
 
 
 class TableQuery(Query, kw_only=True, frozen=True):
@@ -95,6 +96,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         table=table,
         rules={} if block else await api.get(call, "ledgers", ledger, "tables", table),
         protection=protection,
+        erased=found.erased,
         denied=denied,
         rows=[(each, preview(each.data)) for each in found.documents],
         query=query,

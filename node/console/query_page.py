@@ -26,7 +26,7 @@ CONSOLE_QUERY_COLUMNS_MAX = 30
 """Rows and columns of a query's answer that a page shows."""
 
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
-_NOT_FACTS = ("rows", "types", "warnings")
+_NOT_FACTS = ("rows", "types", "warnings", "erased")
 
 ROUTES = Routes("console", ROOT)
 
@@ -37,6 +37,7 @@ class _Answer(msgspec.Struct):
     rows: list[msgspec.Raw]
     warnings: list[str] = []
     read_seq: int = -1
+    erased: int = 0
 
 
 class StatementQuery(Query, kw_only=True, frozen=True):
@@ -142,6 +143,7 @@ def _table(answered: bytes) -> dict[str, Any]:
         "rows_max": CONSOLE_QUERY_ROWS_MAX,
         "columns_max": CONSOLE_QUERY_COLUMNS_MAX,
         "characters_max": limits.CONSOLE_PREVIEW_CHARACTERS,
+        "erased": answer.erased,
         "warnings": answer.warnings,
         "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
     }

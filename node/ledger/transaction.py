@@ -94,6 +94,8 @@ class Transaction:
         """A replaced write to a write-once table. The commit has both writes, and is refused."""
         self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
+        self._were_erased: dict[str, tuple[tuple[int, int], dict[str, bool]]] = {}
+        """By table, a cache of which written keys are erased in the snapshot, for one block and count."""
         self._operations = 0
         self._size_bytes = 0
 
@@ -149,6 +151,20 @@ class Transaction:
             return None if payload is None else Document(key, payload, None)
         found = self._read(table, key)
         return None if found is None else Document(key, found.payload, found)
+
+    def erased(self, table: str) -> int:
+        """As `View.erased`, without the documents that it has written again. It is not in the read set."""
+        count, written = self._view.erased(table), self._writes.get(table)
+        if not (count and written):
+            return count
+        stamp, known = self._were_erased.get(table, (None, {}))
+        if stamp != (self.read_seq, count) or not known.keys() <= written.keys():
+            known = {}
+            self._were_erased[table] = (self.read_seq, count), known
+        for key in written.keys() - known.keys():
+            found = self._view.get(table, key)
+            known[key] = found is not None and found.op == "put" and found.erased_by is not None
+        return count - sum(known.values())
 
     def scan(
         self,

@@ -138,8 +138,10 @@ def execute(
             return replace(changed, documents_read=context.rows, statement=shown)
         for value in planned.rows(readers, parameters, context):
             found.add(value)
-        warnings = tuple(context.warnings)
-        return Answer(found.take(), documents_read=context.rows, statement=shown, warnings=warnings)
+        warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
+        return Answer(
+            found.take(), documents_read=context.rows, statement=shown, warnings=warnings, sources=sources
+        )
     except _TooLarge as error:
         return Refusal("query-too-large", str(error))
     finally:

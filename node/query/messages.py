@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from node.query.codec import CodecName
 from node.query.reading import Page, Wanted
 from stele.query.plan.advice import Observed
+from stele.query.plan.past import Past
 from stele.query.syntax.schema import SchemaChange, Table
 
 HEAD = struct.Struct(">Q")
@@ -127,6 +128,9 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     warnings: tuple[str, ...] = ()
     cheap_names: frozenset[str] | None = None
     """If the plan is cheap (node.query.cheap): the names in the statement, which may be those of tables."""
+
+    sources: tuple[Past, ...] | None = None
+    """The tables of a query; None for a statement that writes."""
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):

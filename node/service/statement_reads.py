@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -12,6 +12,7 @@ from msgspec.json import encode
 
 from node import limits
 from node.access.roles import require
+from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.reading import Page, Wanted, history_after
@@ -24,10 +25,10 @@ from node.service.views import Views
 from stele.format.block import commitment, leaf_bytes
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
-from stele.query.plan.past import USER_TABLES, History, Moment, Past
+from stele.query.plan.past import USER_TABLES, History, Moment, Past, Snapshot
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
-from storage.errors import TableUnknown
+from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry, table_id
 from storage.view import Revision, RevisionPlace, TableInfo, View
@@ -253,6 +254,30 @@ class StatementReads:
         else:
             transaction.remember_keys(name, wanted.prefix, wanted.after, page.after)
 
+    async def erased(self, sources: Iterable[Past] | None) -> int | None:
+        """The erased documents of a query's tables. Call it last: an erasure may overtake the query."""
+        if sources is None:
+            return None
+        counts: dict[tuple[str, int | None, int], int] = {}
+        for each in sources:
+            if each.table == USER_TABLES or not self._may_read(each.table.partition("@")[0]):
+                continue
+            # A query that needs no document of a source succeeds even if its table or moment does not exist.
+            with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
+                table, since = each.table, None
+                moment = each.end if isinstance(each, History) else each.moment
+                if moment is not None and moment not in self._former and await self._seq_of(moment) is None:
+                    continue
+                view = self.view if moment is None else await self._as_of(moment)
+                if isinstance(each, History):
+                    table, since = self._history_table(table), await self._since(each)
+                source = view.tag(table), since, view.seq
+                if self.transaction is not None and each == Snapshot(table):
+                    counts.setdefault(source, self.transaction.erased(table))
+                else:
+                    counts[source] = view.erased(table, since)
+        return sum(counts.values())
+
     # The past.
 
     async def _hold(self, view: View, table: str, index: str) -> Page:
@@ -273,14 +298,13 @@ class StatementReads:
         return Page([])
 
     async def _history(self, view: View, wanted: Wanted, past: History) -> Page:
-        named = self.view.table(wanted.table)
-        table = wanted.table if named is None else named.id  # As of `end`, another one may have had the name.
+        table = self._history_table(wanted.table)
         try:
             view.check_table(table)
         except TableUnknown:
             self.view.check_table(table)
             return Page([], None)  # It was created after `end`.
-        since = 0 if past.start is None else await self._seq_of(past.start) or 0
+        since = await self._since(past)
         async with self.views.reads.turn():
             page = view.revisions(
                 table,
@@ -292,6 +316,14 @@ class StatementReads:
             )
         documents, after = self._committed(view, table, page.revisions), page.after
         return Page(documents, None if after is None else history_after(*after))
+
+    def _history_table(self, name: str) -> str:
+        """The table's id, because another table may have had the name at the end of a history."""
+        named = self.view.table(name)
+        return name if named is None else named.id
+
+    async def _since(self, past: History) -> int:
+        return 0 if past.start is None else await self._seq_of(past.start) or 0
 
     async def _as_of(self, moment: Moment) -> View:
         """The view as of a moment.

@@ -75,7 +75,7 @@ class Done(NamedTuple):
 
     `lines` are the rows, as in `worker.Rows`. `seq` is the block that the statement created, or else read.
     `repeated`: an earlier request with the same idempotency key has created it. `reads` has the keys of the
-    documents read, by table, if they were requested.
+    documents read, by table, if they were requested. `erased` counts those erased from a query's tables.
     """
 
     lines: bytes
@@ -83,6 +83,7 @@ class Done(NamedTuple):
     repeated: bool = False
     reads: dict[str, list[str]] | None = None
     warnings: tuple[str, ...] = ()
+    erased: int | None = None
 
 
 class Commit(NamedTuple):
@@ -140,12 +141,13 @@ class Statements:
             ask = replace(_in_one_page(ask), tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
                 found = await self.workers.whole(ask, read_page if named is None else named.page)
+            erased = await reads.erased(found.sources)
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
-        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings)
+        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased)
 
-    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> tuple[str, ...]:
-        """As `query`, but pass any number of rows to `take` as they are found. Returns the warnings."""
+    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> Done:
+        """As `query`, but pass any number of rows to `take` as they are found."""
         reads = StatementReads(sender, self.views, view)
 
         async def take_permitted(lines: bytes) -> None:
@@ -156,7 +158,7 @@ class Statements:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
                 found = await self.workers.answer(ask, reads.pages_for(ask.statement), take_permitted)
-        return found.warnings
+            return Done(b"", view.seq, warnings=found.warnings, erased=await reads.erased(found.sources))
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: Ask) -> Done:
         """Run a statement in an open transaction.
@@ -169,7 +171,8 @@ class Statements:
             raise Problem(
                 "query-invalid", "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
             )
-        return Done(found.lines, transaction.read_seq, warnings=found.warnings)
+        erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
+        return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased)
 
     async def evaluate(self, reads: StatementReads, tables: list[Table], ask: Ask) -> Answer:
         """The rows and changes of a statement. The caller checks the sender again, and makes the changes."""

@@ -121,8 +121,7 @@ def erase_rows(
     indexed = state.indexed.get(erasure.table.partition("@")[0])
     if indexed is not None and indexed.number == number:
         erase_from_indexes(transition, indexed, erasure.key, chosen, seq)
-    for row_key, row in chosen:
-        transition.set_revision(row_key, rows.erased_revision(row, seq))
+    transition.erase_revisions(state, chosen, seq)
     was_live = False
     if chosen:
         newest = max(rows.decode_revision(row).version for _, row in chosen)

@@ -52,7 +52,7 @@ def erase_from_indexes(
         if row_key != _first(transition, written, behind, keys.end_of(stem)):
             continue
         _forget(transition, table, key, block, before=False)
-        later = _last(transition, written, stem, behind)
+        later = transition.last_revision(written, stem, behind)
         if later is not None:
             _forget(transition, table, key, keys.place_of(later[len(stem) :])[0], before=True)
 
@@ -62,13 +62,6 @@ def _first(transition: Transition, written: list[bytes], start: bytes, end: byte
     at = bisect_left(written, start)
     found = transition.disk.cursor(end).seek(start)
     return min([*written[at : at + 1], *([] if found is None else [found[0]])], default=None)
-
-
-def _last(transition: Transition, written: list[bytes], start: bytes, end: bytes) -> bytes | None:
-    """The last of a document's revisions before `end`."""
-    at = bisect_left(written, end)
-    found = transition.disk.last(start, end)
-    return max([*written[max(at - 1, 0) : at], *([] if found is None else [found[0]])], default=None)
 
 
 def _forget(transition: Transition, table: TableState, key: str, seq: int, *, before: bool) -> None:

@@ -562,6 +562,8 @@ def write_revisions(
             commitment, erased_by = erased[index]
             revision = rows.erased_revision(revision, erased_by)
             number = rows.decode_revision(revision).current_op
+            if number == rows.CURRENT_ERASED:
+                transition.erased(state).begin(table.number, seq)
         # The last byte of a current row is the operation: 0 for a live document.
         if number == 0:
             table.documents += previous is None or previous[-1] != 0
@@ -573,6 +575,8 @@ def write_revisions(
         current_rows[current_key] = row = encode_current(version, seq, index, number)
         if previous is not None:
             transition.rewritten[current_key] = row
+            if previous[-1] == rows.CURRENT_ERASED:
+                transition.erased(state).end(table.number, seq)
         revision_rows[table.revisions_prefix + key + b"\0" + revision_suffix(seq, index)] = revision
         versions.append(version)
         leaves.append(leaf)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from operator import itemgetter
@@ -14,6 +15,7 @@ from storage import keys, limits, rows
 from storage.apply.changes import Changes
 from storage.apply.current_rows import CurrentRows
 from storage.disk import Disk
+from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
@@ -60,6 +62,7 @@ class Transition:
         self._written_lines: dict[tuple[int, bytes], list[rows.LineRun]] = {}
         # By ledger and stream, then by block. Loaded when `line_of` is first called for a stream.
         self._runs_of_blocks: dict[tuple[int, bytes], dict[int, list[rows.LineRun]]] = {}
+        self._erased: dict[int, ErasedTally] = {}
         self._dropped: set[int] = set()
         self.dropped_ids: dict[str, bytes] = {}
         """By name, the rows of deleted ledgers that this step has put."""
@@ -90,6 +93,12 @@ class Transition:
         if self._indexes is None:
             self._indexes = IndexStep(self.disk, self.batch)
         return self._indexes
+
+    def erased(self, state: LedgerState) -> ErasedTally:
+        """This step's additions to the ledger's counts of erased contents."""
+        if state.number not in self._erased:
+            self._erased[state.number] = ErasedTally(state.number)
+        return self._erased[state.number]
 
     def changed(self, state: LedgerState) -> None:
         """Has `finish` write the end of this ledger's journal, once for all commands."""
@@ -147,6 +156,7 @@ class Transition:
     def dropped(self, state: LedgerState) -> None:
         """Discards what this step would write of a deleted ledger."""
         self._ledgers.pop(state.number, None)
+        self._erased.pop(state.number, None)
         for tables in (self._tables, self._replaced_tables):
             for table in [key for key in tables if key[0] == state.number]:
                 del tables[table]
@@ -161,6 +171,8 @@ class Transition:
             for key, row in written.items():
                 if not self._dropped or keys.ledger_of(key) not in self._dropped:
                     self.put(key, row)
+        for tally in self._erased.values():
+            tally.flush(self.disk, self.batch)
         for number, state in self._ledgers.items():
             self.put(keys.journal_end(number), state.end_row())
         for (ledger, number), table in self._tables.items():
@@ -251,8 +263,24 @@ class Transition:
             raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")
         return row
 
-    def set_revision(self, key: bytes, row: bytes) -> None:
-        self.revision_rows[key] = row
+    def erase_revisions(self, state: LedgerState, chosen: list[tuple[bytes, bytes]], seq: int) -> None:
+        """Deletes salt and payload from these rows of one document, for the erasure in block `seq`."""
+        if not chosen:
+            return
+        stem = chosen[0][0][: -keys.REVISION_SUFFIX_SIZE_BYTES]
+        written = sorted([key for key in self.revision_rows if key.startswith(stem)])
+        by_version = {rows.version_of(row): key for key, row in chosen}
+        for key, row in chosen:
+            self.revision_rows[key] = rows.erased_revision(row, seq)
+            if rows.is_live(row):
+                next_key = by_version.get(rows.version_of(row) + 1) or self.last_revision(written, stem, key)
+                self.erased(state).add_span(key, next_key)
+
+    def last_revision(self, written: list[bytes], stem: bytes, end: bytes) -> bytes | None:
+        """The last key of a document's revisions before `end`. `written` are those of this step, sorted."""
+        at = bisect_left(written, end)
+        found = self.disk.last(stem, end)
+        return max([*written[max(at - 1, 0) : at], *([] if found is None else [found[0]])], default=None)
 
     def revisions(self, stem: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows of one document's revisions, newest first.

@@ -8,6 +8,7 @@ from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
 from storage.check.fsck_journal import CheckedJournal
 from storage.engine import Engine
+from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.ledger_state import stored_block
 
@@ -28,6 +29,7 @@ class _Documents:
         self.number = number
         self.journal = journal
         self.documents = 0
+        self.erased = ErasedTally(number)
         self._stem = b""
         self._awaited: tuple[int, int | None] | None = None
         # A block of a bulk load is the newest of hundreds of documents.
@@ -48,6 +50,7 @@ class _Documents:
         except ValueError as error:
             self.report.add(self.where(stem), f"the revision of block {seq} is unreadable: {error}")
             return
+        self.erased.add_stored(key, revision)
         if stem != self._stem:
             self.finish()
             self._stem = stem
@@ -114,3 +117,15 @@ def check_revisions(
             f"ledger {name!r} current rows",
             f"{current_count} are stored, but there are {documents.documents} documents",
         )
+    _check_erased_counts(engine, report, name, number, documents.erased)
+
+
+def _check_erased_counts(
+    engine: Engine, report: FsckReport, name: str, number: int, tally: ErasedTally
+) -> None:
+    where, prefix = f"ledger {name!r} counts of erased contents", keys.of_ledger(b"e", number)
+    for key, row in tally.encoded():
+        report.compare(f"{where} {key[len(prefix) :].hex()}", engine.get(key), row)
+    count = sum(1 for _ in engine.scan(prefix, keys.end_of(prefix)))
+    if count != len(tally):
+        report.add(where, f"{count} rows are stored, but the revisions give {len(tally)}")

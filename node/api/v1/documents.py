@@ -350,6 +350,8 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
         b'],"seq":%d,"read_seq":%d' % (view.seq, view.seq),
         types_member(view, table),
     ]
+    if erased := view.erased(table):
+        parts.append(b',"erased":%d' % erased)
     if page.after is not None:
         parts.append(b',"next":' + encode(f"{page.after}/{view.tag(table)}"))
     parts.append(b"}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Annotated, TypeVar
 
@@ -111,7 +111,7 @@ async def post_query(
     With `Accept: application/x-ndjson`, rows are streamed as they are found, without a limit on their number,
     as lines `{"row": …}`. The last line is `{"rows": number, "read_seq": block}`, or `{"problem": …}` if the
     answer is incomplete. A row's line has `types` if they differ from those of the row before, and the last
-    line may have `warnings`.
+    line may have `erased` and `warnings`.
     """
     in_lines = NDJSON in (call.header("Accept") or "")
     asked, canonical = await parse_statement(call, bodies, StatementBody)
@@ -130,7 +130,7 @@ async def post_query(
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
     if in_lines:
-        return await _streamed(call, config.node_id, view.seq, partial(statements.stream, sender, view, ask))
+        return await _streamed(call, config.node_id, partial(statements.stream, sender, view, ask))
     return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
 
 
@@ -165,10 +165,10 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
 
 def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryAnswer]:
     if in_lines:
-        body = _rows_in_lines(done.lines) + _last_line(done.lines.count(b"\n"), done.seq, done.warnings)
+        body = _rows_in_lines(done.lines) + _last_line(done.lines.count(b"\n"), done)
     else:
         named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
-        body = b'{%b,"read_seq":%d%b}' % (_rows_at_once(done.lines), done.seq, named + _warned(done.warnings))
+        body = b'{%b,"read_seq":%d%b}' % (_rows_at_once(done.lines), done.seq, named + _remarks(done))
     headers = {"Content-Type": NDJSON if in_lines else JSON}
     if done.repeated:
         headers[REPLAYED] = "true"
@@ -188,12 +188,14 @@ def _rows_at_once(lines: bytes) -> bytes:
     return b'"rows":[%b]%b' % (b"\n".join(rows)[:-1].replace(b"\n", b","), member)
 
 
-def _warned(warnings: Sequence[str]) -> bytes:
-    return b',"warnings":' + encode(warnings) if warnings else b""
+def _remarks(done: Done) -> bytes:
+    """The members `erased` and `warnings`."""
+    erased = b"" if done.erased is None else b',"erased":%d' % done.erased
+    return erased + b',"warnings":' + encode(done.warnings) if done.warnings else erased
 
 
-def _last_line(rows: int, read_seq: int, warnings: Sequence[str]) -> bytes:
-    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, read_seq, _warned(warnings))
+def _last_line(rows: int, done: Done) -> bytes:
+    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _remarks(done))
 
 
 def _rows_in_lines(lines: bytes) -> bytes:
@@ -211,7 +213,7 @@ def _check_present(call: Call, query: ViewQuery) -> None:
 
 
 async def _streamed(
-    call: Call, node_id: str, read_seq: int, run: Callable[[TakeRows], Awaitable[Sequence[str]]]
+    call: Call, node_id: str, run: Callable[[TakeRows], Awaitable[Done]]
 ) -> web.StreamResponse:
     """Stream the rows.
 
@@ -228,8 +230,8 @@ async def _streamed(
             await response.write(_rows_in_lines(lines))
 
     try:
-        warnings = await run(take)
-        ending = _last_line(count, read_seq, warnings)
+        done = await run(take)
+        ending = _last_line(count, done)
     except Exception as error:
         problem = problem_of(error)
         if response is None or problem is None:

@@ -234,9 +234,13 @@ class ListedDocument(msgspec.Struct, kw_only=True, frozen=True):
 
 
 class Documents(msgspec.Struct, kw_only=True, frozen=True):
-    """A page of documents. `seq` equals `read_seq`."""
+    """A page of documents. `seq` equals `read_seq`.
+
+    `erased` counts the erased documents of the whole table, if it has any as of that block.
+    """
 
     documents: list[ListedDocument]
+    erased: Count | UnsetType = UNSET
     types: Types | UnsetType = UNSET
     seq: Count
     read_seq: ReadSeq
@@ -511,13 +515,15 @@ class QueryAnswer(msgspec.Struct, kw_only=True, frozen=True):
 
     `read_seq` is the block that was read, or that the statement created. `reads` has the keys of the
     documents that were read, by table. `types` has the index of each row whose types differ from those of the
-    row before, and its types, or null.
+    row before, and its types, or null. A query has `erased`: the number of erased documents in its tables as
+    of the block read, whatever its conditions. In `history()`, each erased version counts.
     """
 
     rows: Annotated[list[Any], Meta(extra_json_schema={"items": {"$ref": "#/components/schemas/Value"}})]
     read_seq: ReadSeq
     reads: dict[str, list[str]] | UnsetType = UNSET
     types: Types | UnsetType = UNSET
+    erased: Count | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
 
 

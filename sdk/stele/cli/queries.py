@@ -47,7 +47,7 @@ def query(
 
     With --verifier-key, --policy or --verify, the query is evaluated here, on proved documents. That no
     document is missing is proved only if a provable index serves the query, or if it states their keys.
-    Standard error says whether it is.
+    Standard error says whether it is, and how many documents of the tables are erased.
 
     Parameters
     ----------
@@ -88,12 +88,14 @@ def query(
             write_parquet(table, sys.stdout.buffer)
             if proves:
                 report_completeness(table)
-        elif proves:
-            rows = VerifiedRows(found.rows_together(text, *values, verify=True, **view))
-            Printer(output).rows(rows, columns_of(text))
-            report_completeness(rows.last)
+            report_erased(table)
         else:
-            Printer(output).rows(found.rows(text, *values, **view), columns_of(text))
+            parts = found.rows_together(text, *values, verify=proves, **view)
+            rows = VerifiedRows(parts) if proves else StreamedRows(parts)
+            Printer(output).rows(rows, columns_of(text))
+            if proves:
+                report_completeness(rows.last)
+            report_erased(rows.last)
 
 
 def statement_text(argument: str) -> str:
@@ -107,18 +109,34 @@ def statement_text(argument: str) -> str:
         raise UsageError(f"the query in {source} is not UTF-8: {error}") from error
 
 
-class VerifiedRows:
-    """The rows of a verified answer. It reads the first part at once: no output precedes a refusal."""
+class StreamedRows:
+    """The rows of an answer that arrives in parts. The `last` part describes the answer."""
 
     def __init__(self, parts: Iterator[Rows]) -> None:
         self._parts = parts
-        self.last = next(parts)
+        self.last = Rows()
 
     def __iter__(self) -> Iterator[Any]:
         yield from self.last
         for part in self._parts:
             self.last = part
             yield from part
+
+
+class VerifiedRows(StreamedRows):
+    """The rows of a verified answer. It reads the first part at once: no output precedes a refusal."""
+
+    def __init__(self, parts: Iterator[Rows]) -> None:
+        super().__init__(parts)
+        self.last = next(parts)
+
+
+def report_erased(answer: Rows | ResultTable) -> None:
+    """Print the node's count of erased documents on standard error. It omits a proved count."""
+    if answer.erased and not answer.erased_proved:
+        sys.stdout.flush()
+        noun = "document" if answer.erased == 1 else "documents"
+        complain(f"the node reports {answer.erased} erased {noun} in the tables read, not included")
 
 
 def report_completeness(answer: Rows | ResultTable) -> None:
@@ -129,7 +147,7 @@ def report_completeness(answer: Rows | ResultTable) -> None:
         complain(
             f"verified{block}, but documents may be missing; --complete proves that none is, or says why not"
         )
-    elif answer.erased is None:
+    elif not answer.erased_proved:
         complain(f"proved complete{block}")
     else:
         complain(

@@ -23,9 +23,10 @@ _CONVERTED = ("DECIMAL", "OBJECT", "ARRAY")
 
 
 def arrow_reader(table: ResultTable) -> pa.RecordBatchReader:
-    """The rows in batches with one schema."""
+    """The rows in batches with one schema. Its metadata has `erased` if documents are."""
     columns = table.columns
-    schema = pa.schema([(each.name, arrow_type(each)) for each in columns])
+    metadata = {"erased": str(table.erased)} if table.erased else None
+    schema = pa.schema([(each.name, arrow_type(each)) for each in columns], metadata)
 
     def batches() -> Iterator[pa.RecordBatch]:
         for rows, values in table.batches():

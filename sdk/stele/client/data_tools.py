@@ -91,8 +91,6 @@ class DataTools(Queries):
                 async with aclosing(self.rows_together(statement, *parameters, **options)) as parts:
                     async for rows in parts:
                         table.add(rows)
-                        table.complete, table.erased = rows.complete, rows.erased
-                        table.read_seq = rows.read_seq
                 return table
             except Unavailable:
                 # Before the first row, the request itself was retried. A write has its rows all at once.

@@ -43,7 +43,10 @@ def frame_of(rows: Sequence[Any] | ResultTable, library: FrameLibrary) -> Any:
             series[each.name] = make(found, values, None)
         else:
             series[each.name] = make(found, of_one_class(values, each), each)
-    return found.DataFrame(series or [{}] * len(table))
+    frame = found.DataFrame(series or [{}] * len(table))
+    if library == "pandas" and table.erased:
+        frame.attrs["erased"] = table.erased
+    return frame
 
 
 def _pandas_series(pandas: Any, values: list[Any], declared: Field | None) -> Any:

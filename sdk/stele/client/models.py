@@ -128,6 +128,7 @@ class QueryRows(msgspec.Struct, frozen=True):
     reads: dict[str, list[str]] = {}
     types: dict[str, Any] = {}
     warnings: tuple[str, ...] = ()
+    erased: int | None = None
 
 
 class RevisionPage(msgspec.Struct, frozen=True):

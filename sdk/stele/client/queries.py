@@ -53,6 +53,8 @@ class _Line(msgspec.Struct):
     types: Any = UNSET
     warnings: tuple[str, ...] = ()
     rows: int | UnsetType = UNSET
+    read_seq: int | None = None
+    erased: int | None = None
     problem: Problem | UnsetType = UNSET
 
 
@@ -86,7 +88,8 @@ class Queries(Transactions, IndexProofs):
         what it reads. With a signer, the client evaluates what a statement writes: see Transaction.query.
 
         Declared decimals and times are Decimal, date and datetime, as are numbers that a float would round.
-        The result's `warnings` are also issued as QueryWarning.
+        The result's `warnings` are also issued as QueryWarning. Its `erased` counts the erased documents of
+        the query's tables.
 
         `strict`: a wrong type or a missing field is an error instead of MISSING.
 
@@ -201,8 +204,15 @@ class Queries(Transactions, IndexProofs):
         if moment is not None:
             return await past_rows(by_documents, complete=complete)
         asked = Asked(statement, parameters, consistency, min_seq, strict)
-        answering = Answering(self, self._look, partial(self._list_tables, {}), asked, emit)
+        answering = Answering(
+            self, self._look, partial(self._list_tables, {}), asked, emit, count_erased=self._count_erased
+        )
         return await current_rows(statement, answering, by_documents, complete=complete)
+
+    async def _count_erased(self, table: str, seq: int) -> int | None:
+        """The erased documents of a table as of a block, as the node counts them."""
+        statement = f'SELECT 1 FROM "{table}" LIMIT 0'  # noqa: S608
+        return (await self.query(statement, as_of_seq=seq, consistency="snapshot", min_seq=seq)).erased
 
     async def _proved_query(
         self,
@@ -267,7 +277,7 @@ class Queries(Transactions, IndexProofs):
             typed=self._typed,
             complete=complete,
         )
-        rows.read_seq = moment.seq
+        rows.read_seq, rows.erased = moment.seq, found.erased
         return rows
 
     async def _check_recent(self, read_seq: int, floor: Floor) -> None:
@@ -325,7 +335,7 @@ class Queries(Transactions, IndexProofs):
         verify: bool = False,
         complete: bool = False,
     ) -> AsyncGenerator[Rows, None]:
-        """As `rows`, but yields lists of rows as they arrive.
+        """As `rows`, but yields lists of rows as they arrive. The last list has `erased`.
 
         A verified answer has at least one list. Each says whether the answer is `complete`, unless it breaks
         off with an error.
@@ -359,6 +369,8 @@ class Queries(Transactions, IndexProofs):
                         if each.types is not UNSET and self._typed:
                             types = each.types
                         rows.append(each.row if types is None else with_types(each.row, types))
+                    if end is not None:
+                        rows.read_seq, rows.erased = end.read_seq, end.erased
                     yield rows
                     if end is not None:
                         _check_end(end, count)

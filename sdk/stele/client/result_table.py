@@ -13,6 +13,7 @@ from tempfile import SpooledTemporaryFile
 from typing import Any, NamedTuple
 
 from stele.client.column_types import ColumnSurvey
+from stele.client.results import Rows
 from stele.rules.declaration import Field
 
 IN_MEMORY_SIZE_BYTES_MAX = 32 << 20
@@ -31,11 +32,12 @@ class Batch(NamedTuple):
 class ResultTable:
     """The rows of a statement, by column. `declared` has the columns that are known without rows.
 
-    `complete`, `erased` and `read_seq` are as in Rows.
+    `complete`, `erased`, `erased_proved` and `read_seq` are as in Rows.
     """
 
     complete: bool = False
     erased: int | None = None
+    erased_proved: bool = False
     read_seq: int | None = None
 
     def __init__(self, declared: Mapping[str, Field | None], rows: Iterable[Any] = ()) -> None:
@@ -53,6 +55,9 @@ class ResultTable:
 
     def add(self, rows: Iterable[Any]) -> None:
         """Append rows. One that is no object goes into the column `_1`."""
+        if isinstance(rows, Rows):
+            self.complete, self.read_seq = rows.complete, rows.read_seq
+            self.erased, self.erased_proved = rows.erased, rows.erased_proved
         items = [row if isinstance(row, dict) else {"_1": row} for row in rows]
         if not items:
             return

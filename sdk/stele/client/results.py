@@ -29,13 +29,15 @@ class Rows(list[Any]):
     """The rows of a statement. Its `warnings` are also issued as QueryWarning.
 
     `complete`: the client has proved that the answer lacks no document as of block `read_seq`. `erased` is
-    the number of erased documents, which no answer includes, in the tables read through provable indexes;
-    None without such an index. `read_seq` is None if it is unknown.
+    the number of erased documents, which no answer includes, in the tables that a query reads; None for a
+    write, and if the node is too old to say. `erased_proved`: provable indexes prove that number.
+    `read_seq` is None if it is unknown.
     """
 
     warnings: tuple[str, ...] = ()
     complete: bool = False
     erased: int | None = None
+    erased_proved: bool = False
     read_seq: int | None = None
 
 
@@ -75,7 +77,7 @@ def rows_of(answer: QueryRows, *, typed: bool) -> Rows:
             types = answer.types.get(str(place), types)
             rows[place] = with_types(row, types)
     found = rows_with(rows, answer.warnings)
-    found.read_seq = answer.read_seq
+    found.read_seq, found.erased = answer.read_seq, answer.erased
     return found
 
 

@@ -139,7 +139,10 @@ class Connection:
 
 
 class Cursor:
-    """Runs statements, and returns their rows as tuples. `lastrowid` is the last key that one has written."""
+    """Runs statements, and returns their rows as tuples.
+
+    `lastrowid` is the last key that one has written. `erased` is as in `stele.client.Rows`.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -151,6 +154,7 @@ class Cursor:
         self.description: list[Description] | None = None
         self.rowcount = -1
         self.lastrowid: str | None = None
+        self.erased: int | None = None
         self._rows: Iterator[Row] | None = None
 
     def __enter__(self) -> Self:
@@ -176,6 +180,7 @@ class Cursor:
             raise ProgrammingError("parameters must be a tuple or list, with a value for each question mark")
         has_rows = _has_rows(operation)
         table = self.connection._run(operation, parameters or (), has_rows=has_rows)
+        self.erased = table.erased
         if first_word(operation) not in DEFINING:
             self.rowcount = len(table)
         if has_rows:

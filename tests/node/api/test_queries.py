@@ -129,7 +129,11 @@ def test_rows_are_streamed_without_a_limit_of_their_number(node: ServedNode) -> 
     *rows, end = answer.body.splitlines()
     assert len(rows) == 20_000 > limits.QUERY_ROWS_MAX
     assert rows[0] == b'{"row":0}'
-    assert json.loads(end) == {"rows": len(rows), "read_seq": int(answer.headers["Stele-Read-Seq"])}
+    assert json.loads(end) == {
+        "rows": len(rows),
+        "read_seq": int(answer.headers["Stele-Read-Seq"]),
+        "erased": 0,
+    }
     assert streamed(node, "SELECT VALUE n FROM cars WHERE n < 0").body.startswith(b'{"rows":0,')
     assert streamed(node, "SELECT * FROM carz").slug == "query-invalid"
 

@@ -70,7 +70,7 @@ def test_it_shows_one_state_with_its_own_writes_and_commits_them_together(
     )
     assert [each.key for each in page.documents] == ["b", "c", "new"]
     rows = transaction.ask("POST", "/query", {"statement": "SELECT VALUE c.n FROM cars c ORDER BY c.n"}).json
-    assert rows == {"rows": [0, 0, 1], "read_seq": transaction.read_seq}
+    assert rows == {"rows": [0, 0, 1], "read_seq": transaction.read_seq, "erased": 0}
     assert get(node, ledger, "new").status == 404
 
     answer = transaction.commit()

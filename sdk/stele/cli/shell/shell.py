@@ -16,10 +16,12 @@ from stele.cli.exits import UsageError, complain
 from stele.cli.ledgers import TABLE_COLUMNS
 from stele.cli.output import Format, Printer, item_of
 from stele.cli.queries import (
+    StreamedRows,
     VerifiedRows,
     can_be_proved,
     columns_of,
     report_completeness,
+    report_erased,
     showing_warnings,
     warn_of_unproved_rows,
 )
@@ -165,19 +167,19 @@ class Shell:
     def _query(self, statement: str) -> None:
         began_s = perf_counter()
         count = 0
-        verified: VerifiedRows | None = None
+        rows = StreamedRows(iter(()))
 
         def counted() -> Iterator[Any]:
-            nonlocal count, verified
+            nonlocal count, rows
             if self.transaction is not None:
-                rows: Iterable[Any] = self.transaction.query(statement)
+                rows = StreamedRows(iter([self.transaction.query(statement)]))
             elif self._verifies and can_be_proved(statement):
                 parts = self._ledger.rows_together(statement, verify=True, **self._moment())
-                rows = verified = VerifiedRows(parts)
+                rows = VerifiedRows(parts)
             else:
                 if self._verifies and not self._signs:
                     warn_of_unproved_rows(statement)
-                rows = self._ledger.rows(statement, **self._moment())
+                rows = StreamedRows(self._ledger.rows_together(statement, **self._moment()))
             for row in rows:
                 count += 1
                 yield row
@@ -186,8 +188,9 @@ class Shell:
             self._printer().rows(counted(), columns_of(statement))
             if self._is_interactive and self._format == "table":
                 sys.stdout.write(f"({count} row{'' if count == 1 else 's'})\n")
-        if verified is not None:
-            report_completeness(verified.last)
+        if isinstance(rows, VerifiedRows):
+            report_completeness(rows.last)
+        report_erased(rows.last)
         if self._shows_time:
             complain(f"{1000 * (perf_counter() - began_s):.1f} ms")
 

@@ -86,7 +86,8 @@ class _BrokenOff(Exception):
 class Answering:
     """One answer. `emit` gets its rows in parts, except for the last ones.
 
-    For a receipt, `proofs` keep their nodes.
+    For a receipt, `proofs` keep their nodes. `count_erased` asks the node for the erased documents of a
+    table that is read only by key, as of a block.
     """
 
     def __init__(
@@ -98,6 +99,7 @@ class Answering:
         emit: Emit | None = None,
         *,
         for_receipt: bool = False,
+        count_erased: Callable[[str, int], Awaitable[int | None]] | None = None,
     ) -> None:
         self.has_emitted = False
         self.parts: list[Part] = []
@@ -107,6 +109,8 @@ class Answering:
         self._list_tables = list_tables
         self._asked = asked
         self._emit = emit
+        self._count_erased = count_erased
+        self._unproved_erased: list[int] = []
         self._for_receipt = for_receipt
         self._unusable: set[IndexName] = set()
         self._held_size_bytes: dict[Wanted, int] = {}
@@ -184,16 +188,27 @@ class Answering:
             if not trial.has_gaps and len({each.index.checkpoint for each in self.proofs}) == 1:
                 if trial.failure is not None:
                     raise trial.failure
+                await self._count_unproved(statement)
                 return self._marked(rows_with(rows, trial.context.warnings))
         raise Unsettled("the proofs of the query's indexes keep having different checkpoints; try again")
 
     def _run(self, trial: Trial) -> list[Any]:
         return [result_row(each, typed=self._ledger._typed) for each in trial.run()]
 
+    async def _count_unproved(self, statement: Statement) -> None:
+        if self._count_erased is not None:
+            seq = self.proofs[0].index.checkpoint.size - 1
+            tables = statement.entries.keys() - {each.index.entry.name for each in self.proofs}
+            counts = [await self._count_erased(table, seq) for table in tables]
+            self._unproved_erased = [each or 0 for each in counts]
+
     def _marked(self, rows: Rows) -> Rows:
         rows.complete = True
         rows.read_seq = self.proofs[0].index.checkpoint.size - 1
         rows.erased = sum({each.index.table: each.index.erased for each in self.proofs}.values())
+        # A node must not lower the proved part.
+        rows.erased += sum(max(0, each) for each in self._unproved_erased)
+        rows.erased_proved = not self._unproved_erased
         return rows
 
     async def _fetch(self, trial: Trial, wanted: list[Wanted]) -> Proved:
@@ -264,6 +279,7 @@ class Answering:
     async def _streamed(self, trial: Trial, wanted: Wanted) -> Rows:
         async def read(proof: ProvedRanges) -> Rows:
             self.proofs = [proof]
+            await self._count_unproved(trial.statement)
             kept: list[Any] = []
 
             async def take(rows: list[Any]) -> None:

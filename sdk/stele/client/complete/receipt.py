@@ -94,7 +94,7 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> Row
             raise Mismatch(f"row {number}", expected=proved.decode(), found=claimed.decode())
         rows.append(with_types(decode_exactly(text, object), types if typed else None))
     rows.complete, rows.erased, rows.read_seq = True, receipt.erased or 0, report.checkpoint.size - 1
-    rows.warnings = tuple(outcome.warnings)
+    rows.warnings, rows.erased_proved = tuple(outcome.warnings), True
     return rows
 
 

@@ -96,13 +96,15 @@ class RunContext:
     Includes rows between joins. The time is that of the start, unless given.
     """
 
-    __slots__ = ("as_stored", "now", "rows", "transaction", "warnings")
+    __slots__ = ("as_stored", "now", "rows", "transaction", "warnings", "whole_tables")
 
     def __init__(self, transaction: str | None = None, now: Timestamp | None = None) -> None:
         self.transaction = transaction
         self.now = Timestamp.at(time_ns() // 1_000) if now is None else now
         self.rows = 0
         self.warnings: list[str] = []
+        self.whole_tables: set[str] = set()
+        """The tables that expressions have used as values."""
         self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document
         """A new document as later reads of its table return it, for RETURNING."""
 
@@ -131,6 +133,7 @@ class Run:
         """The value of a table used in an expression."""
         found = self.tables[name]
         if isinstance(found, Table):
+            self.context.whole_tables.add(name)
             return Bag(document for _, document in found.documents(keep=True))
         return found
 

@@ -105,6 +105,7 @@ class SourcePlanner:
         self._indexes = indexes
         self._readings: dict[str, int] = {}
         """By table: 1 if a run reads it only once, so that it need not be cached."""
+        self.used_tables: set[str] = set()
         self.used_indexes: dict[tuple[str, str], None] = {}
         """The indexes that a run may read, by their tables' names and their own."""
 
@@ -236,6 +237,7 @@ class SourcePlanner:
         return value
 
     def _table(self, node: Source, table: str, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        self.used_tables.add(table)
         own = bound(node, scope).levels[0][len(scope.levels[0]) :]
         terms = self._terms(node, table, own)
         found = _usable(terms.of(wishes.where), wishes.is_kept)

@@ -15,7 +15,7 @@ from stele.query.errors import QueryError
 from stele.query.execute.run import Evaluate, Row, Run, RunContext
 from stele.query.plan.changes import Change, ChangeCompiler, Changes
 from stele.query.plan.explain import Reading, Steps
-from stele.query.plan.past import Past, past_of, with_committed
+from stele.query.plan.past import Past, Snapshot, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
@@ -66,6 +66,15 @@ class Plan:
 
     tree: Node | None = None
     """The statement, unless it is explained."""
+
+    from_tables: frozenset[str] = frozenset()
+    """The tables in FROM, also of the past, by their names in the plan."""
+
+    def sources(self, parameters: Sequence[Value], context: RunContext) -> tuple[Past, ...]:
+        """The tables on which a finished run depends, even if its access path has read no document."""
+        row, past = (Run({}, parameters, context),), self.past_tables
+        names = self.from_tables | context.whole_tables
+        return tuple([past[name](row) if name in past else Snapshot(name) for name in names])
 
     def check_parameters(self, count: int) -> None:
         """Raises QueryError unless the plan takes this many."""
@@ -156,6 +165,7 @@ def plan(
             collection_tables=frozenset(binder.collection_tables),
             key_parameters=binder.key_parameters,
             tree=tree,
+            from_tables=frozenset(planner.sources.used_tables),
         )
     rows = steps.rows()
     return Plan(parameters, lambda row: rows, Query(lambda row: rows, True), is_explained=True)

@@ -26,6 +26,7 @@ import type {
   QueryOptions,
   ReadOptions,
   ReceiptOptions,
+  RowsOptions,
   TableOptions,
   TransactionOptions,
   Update,
@@ -237,12 +238,14 @@ export class Ledger {
   rows<T = Data>(
     statement: string,
     parameters: readonly unknown[] = [],
-    options: QueryOptions = {},
+    options: RowsOptions = {},
   ): AsyncGenerator<T> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete");
+    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "onErased");
     if (!options.complete) return rows(this.#channel, statement, parameters, options);
     return completeRows(this.#channel, this.#prover(), statement, parameters, options, ({ erased }) => {
-      if (erased) this.#channel.binding.warn(`the table has ${erased} erased documents, which no result has`);
+      if (options.onErased) options.onErased(erased);
+      else if (erased)
+        this.#channel.binding.warn(`the table has ${erased} erased documents, which no result has`);
     });
   }
 

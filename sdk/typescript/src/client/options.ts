@@ -92,6 +92,11 @@ export interface QueryOptions extends ReadOptions, WriteOptions {
   complete?: boolean | undefined;
 }
 
+export interface RowsOptions extends QueryOptions {
+  /** Gets what `query` returns as `erased`, before the rows end. */
+  onErased?: ((erased: number) => void) | undefined;
+}
+
 export interface ChangesOptions extends CallOptions {
   tables?: readonly string[] | undefined;
   /** The first block; by default, the next one after the stream has connected. */

@@ -5,7 +5,7 @@ import { Decimal } from "./decimal.js";
 import { decode, listOf, type Types, withTypes } from "./decoding.js";
 import { encode, encodeBody, idempotencyKeyOf } from "./encoding.js";
 import { errorOf, invalid, malformed } from "./errors.js";
-import type { QueryOptions } from "./options.js";
+import type { QueryOptions, RowsOptions } from "./options.js";
 import { viewQuery } from "./reads.js";
 import type { QueryResult } from "./results.js";
 import type { Request } from "./transport.js";
@@ -16,6 +16,7 @@ const TOKEN = /--[^\r\n]*|\/\*.*?(?:\*\/|$)|('[^']*'|"[^"]*"|`[^`]*`|[\p{L}\p{N}
 interface ServedRows {
   rows: unknown;
   read_seq: number;
+  erased?: number;
   /** The types of the rows from each index on. */
   types?: Record<number, Types>;
   warnings?: string[];
@@ -25,6 +26,7 @@ interface Line {
   row?: unknown;
   types?: Types;
   rows?: number;
+  erased?: number;
   warnings?: string[];
   problem?: unknown;
 }
@@ -76,14 +78,20 @@ function decimalsIn(value: unknown): Types {
 }
 
 export function queryResult<T>(channel: Channel, served: ServedRows): QueryResult<T> {
-  const { types = {}, warnings = [] } = served;
+  const { types = {}, warnings = [], erased } = served;
   let current: Types;
   const rows = listOf(served.rows).map((row, index) => {
     if (index in types) current = types[index];
     return withTypes(row, current) as T;
   });
   for (const warning of warnings) channel.binding.warn(warning);
-  return { rows, warnings, readSeq: served.read_seq, complete: false };
+  return {
+    rows,
+    warnings,
+    readSeq: served.read_seq,
+    complete: false,
+    ...(erased === undefined ? {} : { erased }),
+  };
 }
 
 export async function query<T>(
@@ -108,7 +116,7 @@ export async function* rows<T>(
   channel: Channel,
   statement: string,
   parameters: readonly unknown[],
-  options: QueryOptions,
+  options: RowsOptions,
 ): AsyncGenerator<T> {
   const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
   if (effectOf(statement) !== "nothing") {
@@ -125,6 +133,7 @@ export async function* rows<T>(
       if (line.problem) throw errorOf(line.problem);
       if (line.row === undefined) {
         if (line.rows !== count) throw malformed(`the response has ${count} rows of ${line.rows}`);
+        if (line.erased !== undefined) options.onErased?.(line.erased);
         for (const warning of line.warnings ?? []) channel.binding.warn(warning);
         return;
       }

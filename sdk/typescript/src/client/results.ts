@@ -95,7 +95,7 @@ export interface QueryResult<T = Data> {
   readSeq: number;
   /** Whether it is proved that these are all rows, as the option `complete` asks. */
   complete: boolean;
-  /** If complete: the table's documents that no result has, because their newest revision is erased. */
+  /** The erased documents of a query's tables, which no result has. It is proved if `complete` is. */
   erased?: number;
 }
 

@@ -1,0 +1,108 @@
+"""How many erased contents a table lacks as of any block, without reading its revisions.
+
+An erased put was current from its own block until that of the document's next revision. Rows of kind `e`
+count where these spans begin and end: level 0 by block, each further level by 64 rows of the level below,
+and one row for the whole table. They follow from the revisions alone, and are not hashed.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from storage import keys, rows
+from storage.disk import Batch, Rows
+
+_LEVELS = 5
+_LEVEL_BITS = 6
+_ROW = struct.Struct(">3Q")
+
+
+class _Spans(NamedTuple):
+    """The spans that begin and end in some blocks, and the last of these blocks that has either."""
+
+    begun: int = 0
+    ended: int = 0
+    last_seq: int = 0
+
+    def plus(self, other: _Spans) -> _Spans:
+        return _Spans(self.begun + other.begun, self.ended + other.ended, max(self.last_seq, other.last_seq))
+
+
+_NONE = _Spans()
+
+
+def _decode(row: bytes | None) -> _Spans:
+    return _NONE if row is None else _Spans._make(_ROW.unpack(row))
+
+
+def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq: int) -> int:
+    """The erased puts that were current at some time from the end of one block to the end of another."""
+    total = _decode(disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)))
+    spans = {
+        seq: total if total.last_seq <= seq else _up_to(disk, ledger, table, seq)
+        for seq in {since_seq, until_seq}
+    }
+    return spans[until_seq].begun - spans[min(since_seq, until_seq)].ended
+
+
+def _up_to(disk: Rows, ledger: int, table: int, seq: int) -> _Spans:
+    found, end = _NONE, seq + 1
+    for level in range(_LEVELS):
+        start = 0 if level == _LEVELS - 1 else end >> _LEVEL_BITS << _LEVEL_BITS
+        if start < end:
+            low, high = (keys.erased_counts(ledger, table, level, each) for each in (start, end))
+            for _, row in disk.scan(low, high):
+                found = found.plus(_decode(row))
+        end >>= _LEVEL_BITS
+    return found
+
+
+class ErasedTally:
+    """Additions to the counts of one ledger."""
+
+    def __init__(self, ledger: int) -> None:
+        self._ledger = ledger
+        self._added: dict[bytes, _Spans] = {}
+        self._newer_key = b""
+
+    def __len__(self) -> int:
+        return len(self._added)
+
+    def begin(self, table: int, seq: int) -> None:
+        """A put of block `seq` is erased."""
+        self._add(table, _Spans(1, 0, seq))
+
+    def end(self, table: int, seq: int) -> None:
+        """A revision of block `seq` follows an erased put."""
+        self._add(table, _Spans(0, 1, seq))
+
+    def add_span(self, key: bytes, next_key: bytes | None) -> None:
+        """Count an erased put, given the keys of its row and of the document's next revision."""
+        self.begin(*keys.table_and_seq_of(key))
+        if next_key is not None:
+            self.end(*keys.table_and_seq_of(next_key))
+
+    def add_stored(self, key: bytes, revision: rows.RevisionRow) -> None:
+        """Count a revision if it is an erased put. Pass all rows of a document, in key order."""
+        if revision.current_op == rows.CURRENT_ERASED:
+            is_replaced = self._newer_key.startswith(key[: -keys.REVISION_SUFFIX_SIZE_BYTES])
+            self.add_span(key, self._newer_key if is_replaced else None)
+        self._newer_key = key
+
+    def encoded(self) -> Iterator[tuple[bytes, bytes]]:
+        """The rows of a ledger that has only these additions."""
+        return ((key, _ROW.pack(*spans)) for key, spans in self._added.items())
+
+    def flush(self, disk: Rows, batch: Batch) -> None:
+        """Add to the stored counts. Write the batch before the next flush."""
+        for key, spans in self._added.items():
+            batch.put(key, _ROW.pack(*spans.plus(_decode(disk.get(key)))))
+        self._added.clear()
+
+    def _add(self, table: int, spans: _Spans) -> None:
+        for level in range(_LEVELS + 1):
+            position = 0 if level == _LEVELS else spans.last_seq >> level * _LEVEL_BITS
+            key = keys.erased_counts(self._ledger, table, level, position)
+            self._added[key] = spans.plus(self._added.get(key, _NONE))
