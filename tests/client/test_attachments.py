@@ -446,3 +446,64 @@ def test_uploads_are_cleaned_up_where_erasure_is_not_allowed(tmp_path):
         for each in ledger.scan(ATTACHMENTS_TABLE):
             with pytest.raises(Conflict):
                 ledger.erase(ATTACHMENTS_TABLE, each.key, "all", reason="r")
+
+
+@pytest.mark.parametrize("erased", [(2,), (1,), (1, 2), (2, 1), (2, 1, 0)])
+async def test_no_older_file_takes_the_place_of_an_erased_one(node, ledger, monkeypatch, erased):
+    other = await ledger.attach("people", "p", b"other", name="b")
+    files = [await ledger.attach("people", "p", bytes([n]), name="a") for n in range(3)]
+    await ledger.put("people", "p", {})
+    left = {0, 1, 2}
+
+    async def check():
+        assert await ledger.attachments("people", "p") == [files[2]] * (2 in left) + [other]
+        assert await fetched(ledger, "b") == b"other"
+        for n in left:
+            assert await fetched(ledger, files[n].id) == bytes([n])
+            assert Http(node, ledger)("GET", f"/attachments/{files[n].id}").json.get("superseded", False) == (
+                n < 2
+            )
+        for name, verify in itertools.product(["guess"] + ["a"] * (2 not in left), (True, False)):
+            with pytest.raises(Gone) as gone:
+                await fetched(ledger, name, verify=verify)
+            assert (gone.value.slug, gone.value.problem.erasure) == ("erased", erasure.seq)
+
+    for n in erased:
+        left.remove(n)
+        with monkeypatch.context() as unswept:
+            unswept.setattr(node.node.services.store, "ledgers_with_files", list)
+            erasure = await ledger.erase("people", "p", [files[n].version], reason="r", verify=False)
+            await check()
+        await until_complete(ledger, erasure)
+        await check()
+    await ledger.attach("people", "p", b"new", name="a")
+    assert await fetched(ledger, "a") == b"new"
+
+
+@pytest.mark.parametrize("end", ["delete", "erase", "erased delete"])
+async def test_a_key_that_is_created_again_inherits_no_file(ledger, monkeypatch, end):
+    monkeypatch.setattr(served, "_REVISIONS_AT_ONCE", 2)
+    former = await ledger.attach("people", "p", b"former", name="a")
+    await (ledger.delete("people", "p") if "delete" in end else ledger.put("people", "p", {}))
+    if "erase" in end:
+        await ledger.erase("people", "p", [former.version + 1], reason="r", verify=False)
+    own = await ledger.attach("people", "p", b"own", name="b", data={})
+    for _ in range(3):
+        assert await ledger.attachments("people", "p") == [own]
+        await ledger.put("people", "p", {})
+    with pytest.raises(NotFound):
+        await fetched(ledger, "a")
+    listed = await ledger.attachments("people", "p", superseded=True)
+    assert [(each.id, each.superseded) for each in listed] == [(former.id, True), (own.id, False)]
+    assert await fetched(ledger, former.id) == b"former"
+
+
+async def test_a_file_for_a_missing_document_is_refused_before_its_upload(ledger):
+    first = await ledger.attach("people", "p", b"x", name="a", idempotency_key="once")
+    await ledger.delete("people", "p")
+    before = await parts(ledger)
+    for key, error in (("misspelt", NotFound), ("p", Gone)):
+        with pytest.raises(error):
+            await ledger.attach("people", key, b"y", name="a")
+    assert await parts(ledger) == before
+    assert await ledger.attach("people", "p", b"x", name="a", idempotency_key="once") == first
