@@ -101,7 +101,7 @@ class Attachments(Uploads, Receipts):
                 Request("GET", path, query | ({"history": "true"} if superseded else {}))
             )
         except Invalid as error:
-            if not superseded or error.slug != "invalid-parameter":
+            if not superseded or error.slug != "unknown-parameter":
                 raise
             answer = await self._call(Request("GET", path, query | {"superseded": "true"}))  # Version 0.2.0.
         return answer.decode(wire.Attachments)
