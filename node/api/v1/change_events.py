@@ -160,7 +160,7 @@ class Feed:
     @property
     def is_behind(self) -> bool:
         """Whether there are events to send. Raises LedgerUnknown for a deleted ledger."""
-        return self.journal.size > self._next_seq or self._has_ended
+        return self.journal.shared_size > self._next_seq or self._has_ended
 
     def next(self) -> bytes:
         """Return the next batch of events. Raises Problem (table-dropped) at the end."""
@@ -169,7 +169,9 @@ class Feed:
         events: list[bytes] = []
         size_bytes = revisions = 0
         view = self._store.view(self._ledger)
-        for seq in range(self._next_seq, min(self._next_seq + EXPORT_CHUNK_BLOCKS_MAX, self.journal.size)):
+        for seq in range(
+            self._next_seq, min(self._next_seq + EXPORT_CHUNK_BLOCKS_MAX, self.journal.shared_size)
+        ):
             shown = self._events.of(self.journal, view, seq, self._tables)
             self._next_seq = seq + 1
             for name in shown.tables:

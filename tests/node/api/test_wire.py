@@ -18,5 +18,12 @@ def test_only_omitted_members_are_left_out_and_times_have_six_decimals():
     assert msgspec.json.decode(body, type=LedgerList) == listed
     schema = build_document(ROUTES, version="")["components"]["schemas"]["Ledger"]
     assert set(schema["required"]) == sent.keys()
-    assert schema["properties"].keys() - sent.keys() == {"copy_id", "importing", "move", "time_corrections"}
+    assert schema["properties"].keys() - sent.keys() == {
+        "copy_id",
+        "departure",
+        "erasing",
+        "importing",
+        "move",
+        "time_corrections",
+    }
     assert schema["properties"]["copy_id"]["type"] == "string"

@@ -1,0 +1,78 @@
+"""Files that version 0.2.0 has stored, erased, or left in the source of a move."""
+
+import io
+
+import pytest
+
+from chaos.checkers.traces import files_with
+from stele.client import BlockingClient, Gone
+from stele.format.attachment import CHUNK_SIZE_BYTES
+from tests.releases import python, tree_of
+from tests.releases.test_upgrade import cluster_of
+from tests.waiting import eventually
+
+pytestmark = pytest.mark.system
+
+RELEASE = "4deb6e8f"
+DOWNLOADS = """
+import io, sys
+from stele.client import BlockingClient, NotFound, TrustPolicy
+from stele.journal import verify_journal
+with BlockingClient(sys.argv[1], trust=TrustPolicy.on_first_use()) as client:
+    for name in ("files", "moved"):
+        verify_journal(client.ledger(name))
+    for file in sys.argv[2:]:
+        try:
+            print(client.ledger("files").download("t", "late", file, io.BytesIO()).version)
+        except NotFound:
+            print("none")
+"""
+
+
+def erase_correction(ledger, key):
+    seq = ledger.erase("t", key, [2], reason="r").seq
+    eventually(lambda: ledger.erasure(seq).complete, "the file is erased")
+
+
+def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_path):
+    gone, kept = b"the file of an erased document. ", b"the file of another document... "
+    with cluster_of(RELEASE, tmp_path) as members:
+        members.settled()
+        with BlockingClient([*map(members.url, members.http)]) as client:
+            files, moved = client.ledger("files"), client.ledger("moved")
+            for each in (files, moved):
+                client.create_ledger(each.name)
+                each.create_table("t")
+            for key in ("early", "late"):
+                files.attach("t", key, b"0", name="b", data={})
+                draft, _ = (files.attach("t", key, each, name="a") for each in (b"1", b"2"))
+                files.put("t", key, {})
+            assert files.download("t", "late", "a", io.BytesIO()).version == 2
+            erase_correction(files, "early")
+
+            moved.attach("t", "gone", gone * (CHUNK_SIZE_BYTES // 2), name="a", data={})
+            moved.attach("t", "kept", kept * 3, name="a", data={})
+            seq = moved.erase("t", "gone", "all", reason="r").seq
+            moved.set_move("paused", "other")
+            size = sum(1 for _ in moved.export()) - 1
+            for state in ("committed", "moved"):
+                moved.set_move(state, "other", size=size)
+            assert files_with(tmp_path, gone)
+
+            for node_id in members.http:
+                members.stop(node_id)
+                del members.trees[node_id]
+                members.start(node_id)
+                members.until_whole()
+            eventually(lambda: moved.erasure(seq).complete, "the source erases the file, without any write")
+            assert (files_with(tmp_path, gone), bool(files_with(tmp_path, kept))) == ([], True)
+            assert moved.info().departure.size == size
+
+            erase_correction(files, "late")
+            for key, current in (("early", []), ("late", ["b"])):
+                assert [each.name for each in files.attachments("t", key)] == current
+                assert len(files.attachments("t", key, superseded=True)) == 2
+                with pytest.raises(Gone):
+                    files.download("t", key, "a", io.BytesIO())
+        found = python(tree_of(RELEASE), "-c", DOWNLOADS, members.url(members.settled()), "a", "b", draft.id)
+        assert found.split() == ["none", "0", "1"]
