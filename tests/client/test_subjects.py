@@ -125,6 +125,7 @@ def test_an_erasure_that_the_server_finds_too_large_is_halved(plain, monkeypatch
         {"prefix": ""},
         {"prefix": "a\0"},
         {"prefix": "a", "parameters": [1]},
+        {"prefix": "a", "keep_newer": True},
         {"prefix": "a", "tables": "cars"},
         {"where": "TRUE"},
         {"where": "patient IS MISSING"},
@@ -353,3 +354,87 @@ def test_unfinished_uploads_are_ended_or_named(books):
     assert not books.erase_subject(books.plan_erasure(prefix="e.", reason="asked for")).kept
     assert uploads() == ["m.new"]
     assert len(contents(books, "_stele_attachments")) == 2  # Its record and its chunk.
+
+
+def write_history(books, key, letters):
+    for letter in letters:
+        if letter == "-":
+            books.delete("cars", key)
+        else:
+            books.put("cars", key, {"patient": {"E": "Erika", "M": "Max"}[letter]})
+
+
+def test_versions_after_the_last_match_are_named_and_can_be_kept(books):
+    newer = {"EM": ((1, 1),), "MEMM": ((2, 3),), "E-M": ((2, 2),), "EM-": ((1, 2),), "E-": (), "EME": ()}
+    for key in newer:
+        write_history(books, key, key)
+    books.bulk([Put("cars", "block", {"patient": each}) for each in ("Erika", "Erika", "Max")])
+    newer["block"] = ((2, 2),)
+    whole = books.plan_erasure(**ERIKA)
+    assert {each.key: each.unmatched for each in whole.documents} == newer
+    assert {each.key: each.versions for each in whole.documents}["EM"] == ((0, 1),)
+    assert all((repr(key) in whole.warnings[-1]) == bool(newer[key]) for key in newer)
+
+    plan = books.plan_erasure(**ERIKA, keep_newer=True, resume=ErasurePlan.decode(whole.encode()))
+    result = erase(books, plan)
+    assert result.kept == []
+    assert books.plan_erasure(**ERIKA, resume=ErasurePlan.decode(plan.encode())).erasable == []
+    assert books.plan_repeat([result.proof]).erasable == []
+    assert contents(books, "cars") == [{"patient": "Max"}] * 6
+
+
+def test_kept_newer_versions_outlast_later_writes_holds_and_approvals(books):
+    ada = SigningKey("ada", Ed25519PrivateKey.generate())
+    for key in ("back", "on", "held"):
+        write_history(books, key, "MEM")
+    books.set_approval_rules("cars", [ApprovalRule("erase", 1, (ada.verifier_key(),))])
+    hold = books.place_hold("cars", key="held", reason="lawsuit")
+
+    def approved(plan):
+        return erase(books, plan, approvals=[books.approve_plan(ErasurePlan.decode(plan.encode()), ada)])
+
+    plan = books.plan_erasure(**ERIKA, keep_newer=True)
+    for key, letters in (("back", "E"), ("on", "M"), ("new", "EM")):
+        write_history(books, key, letters)
+    kept = {each.key: each.versions for each in approved(plan).kept}
+    assert kept == {"back": ((3, 3),), "held": ((0, 1),), "new": ((0, 0),)}
+    books.release_hold("cars", hold.id)
+    assert approved(books.plan_erasure(**ERIKA, resume=ErasurePlan.decode(plan.encode()))).kept == []
+    assert contents(books, "cars") == [{"patient": "Max"}] * 5
+
+
+def test_a_kept_newer_version_keeps_its_files_context_and_uploads(books):
+    books.create_table("fees", ["fee INT"])
+    for name in ("Erika", "Max"):
+        books.attach("fees", "p", b"x", name=f"{name}.pdf", data={"patient": name}, context={"for": name})
+        with pytest.raises(Invalid):
+            books.attach("fees", "p", b"x", name=f"{name}.part", data={"fee": "x"})
+    plan = books.plan_erasure(**ERIKA, keep_newer=True)
+    assert [each.files for each in plan.documents] == [("Erika.part",), ("Erika.pdf",)]
+    result = books.erase_subject(plan)
+    assert b"Erika" not in plan.encode() + result.proof + b"".join(books.export())
+    assert {each.get("name") for each in contents(books, "_stele_attachments")} == {
+        "Max.pdf",
+        "Max.part",
+        None,
+    }
+    assert contents(books, "_stele_contexts") == [{"for": "Max"}]
+
+
+@pytest.mark.parametrize("rule", ["hold", "retention"])
+@pytest.mark.parametrize("options", [{"shared_contexts": True}, {"tables": ["cars", "_stele_contexts"]}])
+def test_a_rule_on_another_subjects_document_keeps_the_context(books, rule, options):
+    for table in ("default", "cars"):
+        books.with_context({"patient": "Erika", "with": table}).write(
+            [Put("cars", f"e-{table}", {"patient": "Erika"}), Put(table, "max", {})]
+        )
+    early = books.plan_erasure(**ERIKA, **options)
+    if rule == "hold":
+        books.place_hold("default", key="max", reason="lawsuit")
+    else:
+        books.set_retention("default", keep_days=30)
+    plan = books.plan_erasure(**ERIKA, **options)
+    assert (len(early.erasable), len(plan.erasable)) == (4, 3)
+    for each in (early, plan):
+        assert [kept.by for kept in erase(books, each).kept] == ["shared"]
+    assert contents(books, "_stele_contexts") == [{"patient": "Erika", "with": "default"}]

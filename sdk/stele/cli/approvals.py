@@ -10,6 +10,7 @@ from cyclopts import App, Parameter
 from stele.cli.confirmation import read_shown
 from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session, Unverified
 from stele.cli.documents import read_data
+from stele.cli.erasure_previews import announce_effects
 from stele.cli.erasures import AllVersions, parse_versions
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
@@ -188,7 +189,7 @@ def request_erasure(
     expires_in_s: ExpiresInS = None,
     session: Session = SESSION,
 ) -> None:
-    """Request approval to erase the content of a document.
+    """Request approval to erase the content of a document. Names the files that would go.
 
     Parameters
     ----------
@@ -203,11 +204,11 @@ def request_erasure(
         raise UsageError("give either --versions or --all")
     chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
     with session.open() as client:
+        reached = client.ledger(ledger)
+        announce_effects(reached, table, key, chosen)
         _show_waiting(
             session,
-            client.ledger(ledger).request_erasure(
-                table, key, chosen, reason=reason, expires_in_s=expires_in_s
-            ),
+            reached.request_erasure(table, key, chosen, reason=reason, expires_in_s=expires_in_s),
         )
 
 

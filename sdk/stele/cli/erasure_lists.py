@@ -8,8 +8,18 @@ from typing import Any
 
 from stele.cli.connection import Output
 from stele.cli.exits import complain
+from stele.client.erasure_repeats import OTHER_KEYS
 from stele.load.sources import read_exact
-from stele.verify.erasure_list import LIST_SIZE_BYTES_MAX, Erased, Kept, ListReport, Ranges
+from stele.verify.checkpoint import Trust
+from stele.verify.erasure_list import (
+    LIST_SIZE_BYTES_MAX,
+    Erased,
+    Kept,
+    ListReport,
+    Ranges,
+    verify_erasure_list,
+)
+from stele.verify.errors import Unsigned
 
 RESULT_COLUMNS = ("table", "key", "versions", "outcome", "seq", "why")
 
@@ -23,6 +33,14 @@ _WITHOUT_RULE = {
 def read_list(path: Path) -> bytes:
     """The bytes of a list, plan or approval. Raises InputError."""
     return read_exact(str(path), LIST_SIZE_BYTES_MAX).encode()
+
+
+def verify_list_file(path: Path, policy: Trust) -> ListReport:
+    """Verify a list offline. Raises InputError and VerificationError."""
+    try:
+        return verify_erasure_list(read_list(path), policy)
+    except Unsigned as error:
+        raise Unsigned(f"{path}: {error}. {OTHER_KEYS}") from error
 
 
 def is_list_file(path: str) -> bool:

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, Output, Session
+from stele.cli.erasure_previews import announce_effects, show_preview
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
@@ -35,6 +36,7 @@ def create_erasure(
     reason: str,
     versions: str | None = None,
     all_versions: AllVersions = False,
+    preview: Flag = False,
     wait: bool = True,
     wait_s: WaitS = WAIT_S_DEFAULT,
     idempotency_key: str | None = None,
@@ -42,6 +44,7 @@ def create_erasure(
 ) -> None:
     """Erase the content of revisions on every replica, permanently.
 
+    Files go with the version that attached them, even if later versions list them; they are named first.
     Waits until it is gone; with a policy or key, the erasure is proved. Proofs of the revisions remain valid.
     Exit code 4: already erased, or the content must be kept (stele retention); 5: not every replica finished
     in time, see stele erasure show.
@@ -56,6 +59,8 @@ def create_erasure(
         Versions to erase: numbers and ranges, such as 0,3-7.
     all_versions
         Erase all present versions.
+    preview
+        Only show the versions and files that would go, and the rules that keep them.
     wait
         Wait until every replica has finished.
     wait_s
@@ -66,6 +71,15 @@ def create_erasure(
     with session.open() as client:
         reached = client.ledger(ledger)
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
+        if preview:
+            plan = reached.plan_versions(table, key, chosen, reason=reason)
+            if any(each.kept or each.approval for each in plan.documents):
+                complain(
+                    "warning: this command erases all of these versions or none, and a rule protects some"
+                )
+            show_preview(plan, session)
+            return
+        announce_effects(reached, table, key, chosen)
         made = reached.erase(
             table,
             key,

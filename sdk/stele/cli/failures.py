@@ -71,7 +71,7 @@ def describe(error: Exception) -> str:
 def _kept_evidence(error: Exception) -> str:
     """Save the signed checkpoints of a failed verification. Returns a line that says where."""
     notes = [error.remembered, error.seen] if isinstance(error, VerificationFailed) else []
-    shown = [note for note in notes if note is not None]
+    shown = [note for note in notes if note]
     if not shown:
         return ""
     text = "\n".join(shown).encode("utf-8", "surrogateescape")

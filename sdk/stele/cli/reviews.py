@@ -9,6 +9,7 @@ import msgspec
 
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import Session
+from stele.cli.erasure_previews import effect_lines
 from stele.client import Approval, BlockingLedger, Conflict, NotFound
 from stele.client.approvals import statement_of
 
@@ -90,6 +91,7 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
             before = {} if is_kept else found.data
     if request.op == "erase":
         yield "the contents of these versions go for good; read earlier ones with stele document history"
+        yield from effect_lines(ledger, request.table_id, request.key or "", tuple(request.versions))
     yield f"changes of {what}{'' if is_proved else ' (as the server shows it, without proof)'}:"
     for name in dict.fromkeys((*before, *after)):
         old, new = (_encode(each[name]).decode() if name in each else None for each in (before, after))

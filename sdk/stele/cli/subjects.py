@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 
 from cyclopts import Parameter
 
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Output, Session, read_policy
 from stele.cli.erasure_lists import read_list, show_result, versions_text
+from stele.cli.erasure_previews import effect_lines, plan_lines, show_preview, show_warnings, summary
 from stele.cli.erasures import WAIT_S_DEFAULT, WaitS, erasure_app
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import TERMINAL
@@ -19,6 +20,7 @@ from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.verification import policy_of
 from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
+from stele.client.erasure_plans import PlanOutdated
 from stele.client.subjects import to_approve
 from stele.files import is_special, write_private, write_whole
 
@@ -26,8 +28,6 @@ T = TypeVar("T")
 
 ROUNDS_MAX = 3
 """Previews in one command, while the subject's documents are being written."""
-
-PLAN_COLUMNS = ("table", "key", "versions", "attachments", "outcome", "why")
 
 Texts = Annotated[tuple[str, ...], Parameter(negative="")]
 
@@ -71,6 +71,7 @@ def erase_subject(
     table: Texts = (),
     list_file: Path | None = None,
     shared_contexts: Flag = False,
+    keep_newer: Flag = False,
     everything: Flag = False,
     steps: Steps = STEPS,
     session: Session = SESSION,
@@ -96,7 +97,10 @@ def erase_subject(
     list_file
         The list to write, or to extend. FILE.pending has the selected keys until all are erased.
     shared_contexts
-        Also erase the contexts of transactions that wrote other contents, which stay.
+        Also erase the contexts of transactions that wrote other contents, which stay, unless a hold or
+        retention keeps those.
+    keep_newer
+        Keep the versions after the last one that meets --where, as of a document that was reassigned.
     everything
         Accept an empty prefix, or a condition that is true without its fields, or of a whole large table.
     """
@@ -118,8 +122,16 @@ def erase_subject(
                     tables=table,
                     shared_contexts=shared_contexts,
                     everything=everything,
+                    keep_newer=keep_newer,
                     resume=resume,
                 )
+            except PlanOutdated as error:
+                error.args = (
+                    f"{error}. If {list_file} exists, give it to stele erasure repeat. Then run this command "
+                    "with another --list-file, which searches again. Erased versions no longer match: "
+                    f"stele erasure export lists them, and {pending} has the keys to check",
+                )
+                raise
             except Conflict as error:
                 if error.problem is None and resume is not None:
                     error.args = (f"{error}: finish the erasure in {pending}, or give another --list-file",)
@@ -127,7 +139,7 @@ def erase_subject(
 
         first = plan(_read(pending, ErasurePlan.decode) if pending is not None and pending.exists() else None)
         if not first.documents and (list_file is None or not list_file.exists()):
-            _warn(first)
+            show_warnings(first)
             complain("no document matches: nothing was erased")
             return Exit.NOT_FOUND
         return _carry_out(reached, first, plan, _Files(list_file, pending), steps, session)
@@ -138,7 +150,7 @@ def repeat_erasures(
     ledger: str,
     /,
     *lists: Path,
-    list_policy: Path | None = None,
+    list_policy: Annotated[tuple[Path, ...], Parameter(negative="")] = (),
     list_file: Path | None = None,
     steps: Steps = STEPS,
     session: Session = SESSION,
@@ -146,18 +158,19 @@ def repeat_erasures(
     """After a restore, erase again what erasure lists prove to have been erased.
 
     Versions that the ledger lacks, or whose numbers it has reused for other contents, are left out. Exit code
-    6: a list is forged, and nothing was erased; 8: some contents are kept.
+    6: a list is forged or needs another policy, and nothing was erased; 8: some contents are kept.
 
     Parameters
     ----------
     lists
         Files from stele erasure subject or stele erasure export.
     list_policy
-        The trust policy of the cluster that made the lists; by default --policy or --verifier-key.
+        The trust policy of the cluster that made the lists; by default --policy or --verifier-key. Repeat it
+        for lists from before and after a key rotation or a recovery.
     list_file
         A new list to write, of the erasures in this ledger.
     """
-    policy = read_policy(list_policy) if list_policy else policy_of(session, session.verifier_key)
+    policy = [read_policy(each) for each in list_policy] or policy_of(session, session.verifier_key)
     if not lists or policy is None:
         raise UsageError("give at least one list, and --list-policy, --policy or --verifier-key to verify it")
     texts = [read_list(each) for each in lists]
@@ -165,7 +178,7 @@ def repeat_erasures(
         reached = client.ledger(ledger)
 
         def plan(_: ErasurePlan | None) -> ErasurePlan:
-            return reached.plan_repeat(texts, trust=policy)
+            return reached.plan_repeat(texts, trust=policy, names=[str(each) for each in lists])
 
         return _carry_out(reached, plan(None), plan, _Files(list_file, None), steps, session)
 
@@ -189,9 +202,7 @@ def _carry_out(
     if steps.plan_file is not None:
         _write(steps.plan_file, plan.encode())
     if steps.preview:
-        _warn(plan)
-        output.printer().items(_rows([*plan.documents, *plan.contexts]), PLAN_COLUMNS)
-        complain(f"{_summary(plan)}; nothing was changed")
+        show_preview(plan, output)
         return Exit.OK
     if files.result is not None and (is_special(files.result) or not files.result.parent.is_dir()):
         raise UsageError(f"--list-file {files.result} must be a file in a folder that exists")
@@ -203,9 +214,14 @@ def _carry_out(
     for rounds_left in reversed(range(ROUNDS_MAX)):
         if files.pending is not None:
             _write(files.pending, plan.encode())
-        result = ledger.erase_subject(
-            plan, approvals=approvals, extend=earlier, wait_s=None, observer=TERMINAL
-        )
+        try:
+            result = ledger.erase_subject(
+                plan, approvals=approvals, extend=earlier, wait_s=None, observer=TERMINAL
+            )
+        except Conflict as error:
+            if error.problem is None and error.__cause__ is None and earlier is not None:
+                error.args = (f"{error}. Keep {files.result} under another name, and repeat this command",)
+            raise
         earlier = result.proof
         if files.result is not None:
             _write(files.result, result.proof, private=False)
@@ -217,20 +233,24 @@ def _carry_out(
         ledger.wait_until_cleared(result, wait_s=steps.wait_s)
     show_result(result.erased, result.kept, result.rules, output)
     complain(f"{len(result.erased)} erasures are proved" + (f" in {files.result}" if files.result else ""))
+    if plan.keep_newer and (newer := sum(bool(each.unmatched) for each in plan.documents)):
+        complain(f"{newer} documents keep their newer versions, which no longer match")
     if result.kept:
         complain(f"contents of {len(result.kept)} documents are kept: repeat this command once they may go")
     if any(each.by == "shared" for each in result.kept):
-        complain("--shared-contexts also erases the contexts of blocks with contents that stay")
+        complain("a context stays while a hold or retention keeps contents of its block")
+        if plan.contexts and not plan.selection.shared_contexts:
+            complain("--shared-contexts erases the other contexts of blocks with contents that stay")
     return Exit.KEPT if result.kept else Exit.OK
 
 
 def _is_confirmed(plan: ErasurePlan, steps: Steps) -> bool:
-    _warn(plan)
+    show_warnings(plan)
     if steps.yes or not plan.erasable:
         return True
     return is_agreed(
-        _lines([*plan.documents, *plan.contexts]),
-        f"{_summary(plan)}. Erase them permanently?",
+        plan_lines(plan),
+        f"{summary(plan)}. Erase them permanently?",
         otherwise="read the output of --preview, and give --yes",
     )
 
@@ -260,17 +280,16 @@ def approve_plan(
     """
     key, plan = author.needed_key(), _read(plan_file, ErasurePlan.decode)
     documents = to_approve(plan, key)
-    lines = [
-        f"{each.table}  {each.key}  versions {_parts_text(each)}  for: {each.reason}" for each in documents
-    ]
     question = (
         f"Approve erasing {len(documents)} documents of {plan.ledger} until {plan.expires}, as {key.name}?"
     )
-    if not yes and not is_agreed(lines, question, otherwise="read the plan, and give --yes"):
-        complain("nothing was signed")
-        return Exit.ERROR
     with session.open() as client:
-        approval = client.ledger(plan.ledger).approve_plan(plan, key)
+        reached = client.ledger(plan.ledger)
+        lines = _approval_lines(reached, documents)
+        if not yes and not is_agreed(lines, question, otherwise="read the plan, and give --yes"):
+            complain("nothing was signed")
+            return Exit.ERROR
+        approval = reached.approve_plan(plan, key)
     _write(approval_file, approval.encode())
     session.printer().item(
         {"documents": len(documents), "signatures": len(approval.parts), "expires": plan.expires}
@@ -311,42 +330,12 @@ def export_erasures(
     session.printer().item({"ledger": ledger, "erasures": len(result.erased), "file": str(list_file)})
 
 
-def _warn(plan: ErasurePlan) -> None:
-    for each in plan.warnings:
-        complain(f"warning: {each}")
-
-
-def _summary(plan: ErasurePlan) -> str:
-    documents, contexts = (sum(bool(each.parts) for each in part) for part in (plan.documents, plan.contexts))
-    kept = sum(bool(each.kept) for each in (*plan.documents, *plan.contexts))
-    waiting = sum(each.approval is not None for each in plan.erasable)
-    return f"{documents} documents and {contexts} contexts to erase ({waiting} need approval), {kept} to keep"
-
-
-def _parts_text(document: PlannedDocument) -> str:
-    """The versions as they are signed. The ranges of a file may be too long to expand."""
-    return ",".join(map(versions_text, document.parts))
-
-
-def _rows(documents: Sequence[PlannedDocument]) -> Iterator[dict[str, Any]]:
+def _approval_lines(ledger: BlockingLedger, documents: Sequence[PlannedDocument]) -> Iterator[str]:
     for each in documents:
-        rule = each.approval
-        needs = rule and f"{rule.required} of {', '.join(key.partition('+')[0] for key in rule.approvers)}"
-        for versions, outcome, why in (
-            (each.versions, "erase" if rule is None else "erase if approved", needs),
-            (each.kept, f"keep: {each.kept_by}", each.why),
-            (each.erased, "erased before", None),
-        ):
-            if versions:
-                values = each.table, each.key, versions_text(versions), each.attachments, outcome, why
-                yield dict(zip(PLAN_COLUMNS, values, strict=True))
-
-
-def _lines(documents: Sequence[PlannedDocument]) -> Iterator[str]:
-    for row in _rows(documents):
-        files = f", {row['attachments']} attachments" if row["attachments"] else ""
-        why = f" ({row['why']})" if row["why"] else ""
-        yield f"{row['table']}  {row['key']}  versions {row['versions']}{files}  {row['outcome']}{why}"
+        # The versions as they are signed. The ranges in a plan file may be too long to expand.
+        versions = tuple(one for part in each.parts for one in part)
+        yield f"{each.table}  {each.key}  versions {versions_text(versions)}  for: {each.reason}"
+        yield from (f"  {line}" for line in effect_lines(ledger, *each.place, versions))
 
 
 def _read(path: Path, decode: Callable[[bytes], T]) -> T:

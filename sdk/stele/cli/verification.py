@@ -11,7 +11,7 @@ from typing import Annotated, Any
 from cyclopts import Parameter
 
 from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
-from stele.cli.erasure_lists import is_list_file, read_list, show_report
+from stele.cli.erasure_lists import is_list_file, show_report, verify_list_file
 from stele.cli.exits import UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.receipts import read_authorities, verify_receipt_file
@@ -21,7 +21,6 @@ from stele.client.trust import parse_key
 from stele.format.deprecation import moved
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
-from stele.verify.erasure_list import verify_erasure_list
 from stele.verify.errors import Mismatch, Unsigned
 from stele.verify.export import ExportReport
 from stele.verify.origin import Origin
@@ -104,7 +103,7 @@ def verify(
         if is_list_file(what):
             if signer or timestamp_ca_file is not None:
                 raise UsageError("--signer and --timestamp-ca-file are for receipts, not for erasure lists")
-            listed = verify_erasure_list(read_list(Path(what)), policy)
+            listed = verify_list_file(Path(what), policy)
             _check_ledger(listed.ledger, ledger, policy)
             show_report(listed, session)
             return

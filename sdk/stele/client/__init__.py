@@ -12,6 +12,7 @@ from stele.client.blocking import BlockingClient, BlockingLedger, BlockingTransa
 from stele.client.bulk import BulkReport, Refusal
 from stele.client.bulk_lines import Acknowledgement, BulkLine
 from stele.client.client import Client
+from stele.client.erasure_effects import ErasureEffects
 from stele.client.erasure_plans import ErasurePlan, PlanApproval, PlannedDocument, SubjectErasure
 from stele.client.errors import (
     AlreadyCommitted,
@@ -131,6 +132,7 @@ __all__ = [
     "ErasedVersions",
     "Erasure",
     "ErasureReplica",
+    "ErasureEffects",
     "ErasurePlan",
     "PlannedDocument",
     "PlanApproval",

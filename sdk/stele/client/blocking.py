@@ -154,6 +154,8 @@ class BlockingLedger(Bridged):
     erasure = blocking(Ledger.erasure)
     plan_erasure = blocking(Ledger.plan_erasure, stepwise=True)
     plan_repeat = blocking(Ledger.plan_repeat, stepwise=True)
+    plan_versions = blocking(Ledger.plan_versions, stepwise=True)
+    erasure_effects = blocking(Ledger.erasure_effects, stepwise=True)
     approve_plan = blocking(Ledger.approve_plan, stepwise=True)
     erase_subject = blocking(Ledger.erase_subject, stepwise=True)
     wait_until_cleared = blocking(Ledger.wait_until_cleared, stepwise=True)

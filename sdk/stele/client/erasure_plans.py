@@ -9,13 +9,34 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from stele.client.errors import Invalid
+from stele.client.errors import Conflict, Invalid
 from stele.format.erasure import version_ranges
 from stele.format.signed_write import ApprovalRule, Signature, erasure_statement
 from stele.verify.erasure_list import Erased, Kept, KeptBy, Ranges
+from stele.verify.shape import Count
+from stele.wire.inventory import StoredTable
+
+REASON_LENGTH_MAX = 1_000
+"""The server's limit (docs/reference/limits.md)."""
 
 Place = tuple[str, str]
 """The id of a table, and the key of a document."""
+
+Only = dict[Place, tuple[frozenset[int], str]]
+"""The versions to erase of each document, and the reason."""
+
+
+class PlanOutdated(Conflict):
+    """A plan from before a restore, whose keys may belong to other documents now."""
+
+
+def system_table(tables: Iterable[StoredTable], name: str) -> str | None:
+    """The id of a system table, if the ledger has it."""
+    return next((each.id for each in tables if each.system and each.id.partition("@")[0] == name), None)
+
+
+def has_version(ranges: Iterable[tuple[int, int]], version: int) -> bool:
+    return any(first <= version <= last for first, last in ranges)
 
 
 def versions_in(ranges: Iterable[tuple[int, int]]) -> Iterator[int]:
@@ -28,7 +49,10 @@ class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
 
     Each of `parts` becomes one erasure, which needs the signatures that `approval` demands. The versions in
     `kept` stay, and `why` explains `kept_by`. `erased` are gone already. `attachments` is the number of the
-    document's files, or None if it is unknown.
+    document's files, or None if it is unknown. `files` names the files that go, if the sender may read them.
+
+    `unmatched` are newer than the last version that meets the condition, so they may be another subject's.
+    They are erased too, unless the plan has `keep_newer`.
     """
 
     table: str
@@ -42,6 +66,8 @@ class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     why: str | None = None
     erased: Ranges = ()
     attachments: int | None = None
+    files: tuple[str, ...] = ()
+    unmatched: Ranges = ()
 
     @property
     def place(self) -> Place:
@@ -63,10 +89,18 @@ class Selection(msgspec.Struct, frozen=True):
     tables: tuple[str, ...] = ()
     shared_contexts: bool = False
     everything: bool = False
-    only: dict[Place, tuple[frozenset[int], str]] | None = None
+    only: Only | None = None
+    keep_newer: bool = False
 
 
-class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class LastBlock(msgspec.Struct, frozen=True):
+    """The last block that wrote a document of a plan. A journal with this block has the same documents."""
+
+    seq: Count
+    hash: str
+
+
+class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The preview of an erasure, as of block `read_seq`.
 
     `contexts` are those of the blocks that wrote `documents`. Approvals of the plan are valid until
@@ -84,6 +118,8 @@ class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     contexts: tuple[PlannedDocument, ...]
     warnings: tuple[str, ...] = ()
     selection: Any = None
+    keep_newer: bool = False
+    last_block: LastBlock | None = None
 
     @property
     def erasable(self) -> list[PlannedDocument]:
@@ -97,14 +133,22 @@ class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )
 
     def encode(self) -> bytes:
-        """The plan as JSON, without the condition and its values: for approvers, and to resume."""
-        return msgspec.json.encode(replace(self, selection=None, warnings=())) + b"\n"
+        """The plan as JSON, without the condition, its values and file names: to approve and to resume."""
+        # Clients of 0.2.0 ignore `selection` and refuse unknown members, as they should with `keep_newer`.
+        documents = tuple(
+            replace(each, files=(), unmatched=each.unmatched if self.keep_newer else ())
+            for each in self.documents
+        )
+        stored = replace(self, documents=documents, warnings=(), selection=self.last_block, last_block=None)
+        return msgspec.json.encode(stored) + b"\n"
 
     @classmethod
     def decode(cls, text: bytes) -> ErasurePlan:
         """Read what `encode` wrote. Raises Invalid."""
         try:
-            return replace(msgspec.json.decode(text, type=cls), selection=None)
+            stored = msgspec.json.decode(text, type=cls)
+            last_block = None if stored.selection is None else msgspec.convert(stored.selection, LastBlock)
+            return replace(stored, selection=None, last_block=last_block)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Invalid(f"this is not an erasure plan: {error}") from error
 

@@ -1,27 +1,27 @@
-"""Survey a subject: its documents, their contexts, and the rules that keep them."""
+"""Survey a subject: its documents, their files, and the rules that keep them."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from msgspec.structs import replace
 
 from stele.client.approvals import Approvals
-from stele.client.attachments import Attachments
-from stele.client.erasure_plans import Place, PlannedDocument, Selection, versions_in
-from stele.client.errors import Forbidden, Invalid, NotFound
+from stele.client.erasure_effects import Effects, hidden_files_warning, write_once_warning
+from stele.client.erasure_plans import Place, PlannedDocument, Selection, has_version, system_table
+from stele.client.errors import Forbidden, Gone, Invalid, NotFound
 from stele.client.inventory import Inventories, concurrently
 from stele.client.models import Approval
 from stele.client.retention import Retentions
 from stele.format.erasure import version_ranges
 from stele.format.hold import Hold
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
 from stele.rules.table import Retention
-from stele.verify.erasure_list import Ranges
+from stele.verify.erasure_list import KeptBy, Ranges
 from stele.wire.inventory import Inventory, StoredRevision, StoredTable
 
 PLAN_DOCUMENTS_MAX = 100_000
@@ -40,7 +40,7 @@ _NAMED_MAX = 20
 Stored = dict[Place, list[StoredRevision]]
 
 
-class Surveyed(Attachments, Inventories, Retentions, Approvals):
+class Surveyed(Effects, Inventories, Retentions, Approvals):
     """The calls of a ledger that a survey uses."""
 
 
@@ -48,11 +48,12 @@ class Survey:
     """The documents of a selection, as of the block of one inventory."""
 
     def __init__(self, ledger: Surveyed, selection: Selection, inventory: Inventory) -> None:
-        self._ledger = ledger
-        self._selection = selection
+        self.ledger = ledger
+        self.selection = selection
         self._now_us = _us(inventory.at)
         self._protections: dict[str, Protection] = {}
-        self._of_users = {each.id for each in inventory.tables if not each.system}
+        self._last_matches: dict[Place, int] = {}
+        self._unmatched: Stored = {}
         self.read_seq = inventory.read_seq
         self.tables = {each.id: each for each in inventory.tables}
         self.stored: Stored = {}
@@ -60,17 +61,22 @@ class Survey:
 
     def system_table(self, name: str) -> str | None:
         """The id of a system table, if the ledger has it."""
-        return next(
-            (each.id for each in self.tables.values() if each.system and _name(each.id) == name), None
+        return system_table(self.tables.values(), name)
+
+    @property
+    def last_seq(self) -> int:
+        """The last block that wrote a revision of the documents."""
+        return max(
+            (each[-1].seq for each in (*self.stored.values(), *self._unmatched.values()) if each), default=0
         )
 
-    async def documents(self, known: Iterable[Place], from_seq: int = 0) -> list[PlannedDocument]:
+    async def documents(self, known: Collection[PlannedDocument], from_seq: int = 0) -> list[PlannedDocument]:
         """Find the documents. The `known` ones belong to them, though their contents may no longer match.
 
         A condition is evaluated only on revisions from block `from_seq` on.
         """
-        selection = self._selection
-        wanted = set(known) if selection.only is None else set(selection.only)
+        selection = self.selection
+        wanted = {each.place for each in known} if selection.only is None else set(selection.only)
         tables = self._chosen() if selection.only is None else []
         for table in tables:
             if selection.where is None:
@@ -78,29 +84,69 @@ class Survey:
             else:
                 wanted |= await self._match(table.id, selection.where, from_seq)
             _check_size(max(len(wanted), len(self.stored)))
-        wanted |= await self._uploads({each.id for each in tables}, wanted | self.stored.keys())
+        await self._load(wanted)
+        if selection.where is not None:
+            earlier = {each.place: each for each in known if each.kept_by != "request"}
+            for place in self.stored:
+                self._find_unmatched(place, earlier.get(place), from_seq)
+        await self._load(await self._uploads({each.id for each in tables}, wanted | self.stored.keys()))
+        judged = [await self.judge(place) for place in sorted(self.stored)]
+        return judged + await self._requests(tables, judged)
+
+    async def _load(self, wanted: set[Place]) -> None:
+        selection = self.selection
         places = sorted(each for each in wanted - self.stored.keys() if each[0] in self.tables)
-        found = await concurrently(lambda place: self._ledger._stored(*place, self.read_seq), places)
+        found = await concurrently(lambda place: self.ledger._stored(*place, self.read_seq), places)
         for place, revisions in zip(places, found, strict=True):
             only = None if selection.only is None else selection.only[place][0]
             if chosen := [each for each in revisions if only is None or each.version in only]:
                 self.stored[place] = chosen
-        judged = [await self.judge(place) for place in sorted(self.stored)]
-        return judged + await self._requests(tables, judged)
+
+    def _find_unmatched(self, place: Place, earlier: PlannedDocument | None, from_seq: int) -> None:
+        """Find the revisions after a document's last match. With `keep_newer`, leave them out."""
+        if self.tables[place[0]].system:
+            return
+        revisions, keeps = self.stored[place], self.selection.keep_newer
+        last = self._last_matches.get(place, -1)
+        promised = earlier.unmatched if earlier is not None and keeps else ()
+        versions: set[int] = set()
+        for each in revisions:
+            # Before `from_seq`, the earlier plan has decided. A delete belongs to the content that it ended.
+            is_newer = each.version > last and each.seq >= from_seq and each.erased is None
+            if has_version(promised, each.version) or (
+                is_newer and (not each.is_delete or each.version - 1 in versions)
+            ):
+                versions.add(each.version)
+        if versions:
+            self._unmatched[place] = [each for each in revisions if each.version in versions]
+        if keeps:
+            self.stored[place] = [each for each in revisions if each.version not in versions]
+
+    def _is_reassigned(self, place: Place, seq: int) -> bool:
+        """Whether `keep_newer` keeps the version that a document had at block `seq`."""
+        if not self.selection.keep_newer:
+            return False
+        others, own = (
+            max((each.version for each in stored.get(place, ()) if each.seq <= seq), default=-1)
+            for stored in (self._unmatched, self.stored)
+        )
+        return others > own
 
     async def _uploads(self, tables: set[str], selected: set[Place]) -> set[Place]:
         """The records of the subject's unfinished uploads, whose erasure ends them."""
-        files, selection = self.system_table(ATTACHMENTS_TABLE), self._selection
+        files, selection = self.system_table(ATTACHMENTS_TABLE), self.selection
         if files is None or not tables:
             return set()
         found: set[Place] = set()
         unsearched: list[str] = []
-        for each in await self._ledger._unfinished_uploads():
+        for each in await self.ledger._unfinished_uploads():
             if each.table not in tables or not each.key.startswith(selection.prefix):
                 continue
             if selection.where is None or (each.table, each.key) in selected:
-                found.add((files, each.record))
-            elif not any(one.size_bytes for one in await self._ledger._stored(each.table, each.key)):
+                (record,) = await self.ledger._stored(files, each.record)
+                if not self._is_reassigned((each.table, each.key), record.seq):
+                    found.add((files, each.record))
+            elif not any(one.size_bytes for one in await self.ledger._stored(each.table, each.key)):
                 unsearched.append(repr(each.key))
         if unsearched:
             self.warnings.append(
@@ -114,16 +160,13 @@ class Survey:
     ) -> list[PlannedDocument]:
         """Waiting requests to write the subject's contents, unless their document's erasure ends them."""
         for table in tables:
-            if (
-                not table.may_read
-                and (await self._ledger.approval_rules(_name(table.id), verify=False)).rules
-            ):
+            if not table.may_read and (await self.ledger.approval_rules(_name(table.id), verify=False)).rules:
                 self.warnings.append(
                     f"without the role reader, requests to write {table.id} are not searched"
                 )
         ids, ending = {each.id for each in tables}, {each.place for each in judged if each.parts}
         found = []
-        for request in await self._ledger.approvals() if tables else ():
+        for request in await self.ledger.approvals() if tables else ():
             place, version = (request.table_id, request.key or ""), request.version or 0
             if (
                 request.op == "put"
@@ -138,28 +181,29 @@ class Survey:
 
     async def _is_for(self, request: Approval) -> bool:
         """Whether a request to put a document belongs to the subject."""
-        selection, key = self._selection, request.key or ""
-        if selection.where is None or (request.table_id, key) in self.stored:
+        selection, key = self.selection, request.key or ""
+        place = request.table_id, key
+        if selection.where is None or (
+            place in self.stored and not self._is_reassigned(place, self.read_seq)
+        ):
             return key.startswith(selection.prefix)
         # A long list leaves out the contents.
-        data = (await self._ledger.approval(request.id)).data if request.data is None else request.data
-        is_matched = await self._ledger._matches_data(data, selection.where, selection.parameters)
+        data = (await self.ledger.approval(request.id)).data if request.data is None else request.data
+        is_matched = await self.ledger._matches_data(data, selection.where, selection.parameters)
         return is_matched and key.startswith(selection.prefix)
 
     def _chosen(self) -> list[StoredTable]:
         """The tables to search. Raises NotFound, Invalid and Forbidden."""
-        named, tables = self._selection.tables, list(self.tables.values())
+        named, tables = self.selection.tables, list(self.tables.values())
         for name in named:
             if not any(name in (each.id, _name(each.id)) for each in tables):
-                raise NotFound(f"ledger {self._ledger.name!r} has no table {name!r}")
+                raise NotFound(f"ledger {self.ledger.name!r} has no table {name!r}")
         chosen = [
             each for each in tables if {each.id, _name(each.id)} & {*named} or not (named or each.system)
         ]
         if any(each.id == self.system_table(ATTACHMENTS_TABLE) for each in chosen):
             raise Invalid("attachments are erased with their documents: select those")
-        if self._selection.where is not None and (
-            hidden := [each.id for each in chosen if not each.may_read]
-        ):
+        if self.selection.where is not None and (hidden := [each.id for each in chosen if not each.may_read]):
             raise Forbidden(
                 f"the condition cannot be evaluated without the role reader on {', '.join(hidden)}: ask for "
                 "it, or name the tables to search"
@@ -167,30 +211,29 @@ class Survey:
         return chosen
 
     async def _list(self, table: str) -> None:
-        async for page in self._ledger._stored_pages(
-            table, self.read_seq, {"prefix": self._selection.prefix}
-        ):
+        async for page in self.ledger._stored_pages(table, self.read_seq, {"prefix": self.selection.prefix}):
             for each in page:
                 self.stored.setdefault((table, each.key), []).append(each)
             _check_size(len(self.stored))
 
     async def _match(self, table: str, condition: str, from_seq: int) -> set[Place]:
-        prefix, parameters = self._selection.prefix, self._selection.parameters
+        prefix, parameters = self.selection.prefix, self.selection.parameters
         query = {"prefix": prefix, "from_seq": str(from_seq)}
-        found = await self._ledger._matches(table, condition, parameters, self.read_seq, query)
+        found = await self.ledger._matches(table, condition, parameters, self.read_seq, query)
         self.warnings += [f"the condition may miss documents of {table}: {each}" for each in found.warnings]
         if len(found.keys) == found.searched >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq):
             fact = f"the condition matches all {found.searched} documents of {table}"
-            if found.searched >= WHOLE_TABLE_REFUSED_DOCUMENTS and not self._selection.everything:
+            if found.searched >= WHOLE_TABLE_REFUSED_DOCUMENTS and not self.selection.everything:
                 raise Invalid(f"{fact}; if you mean that, add `everything`")
             self.warnings.append(fact)
+        self._last_matches |= {(table, key): version for key, version in found.keys.items()}
         return {(table, key) for key in found.keys}
 
     async def judge(self, place: Place) -> PlannedDocument:
         """Divide the stored revisions of a document into erased, kept and erasable ones."""
         (table, key), revisions = place, self.stored[place]
-        protection, only = await self._protection(table), self._selection.only
-        planned = PlannedDocument(table, key, self._selection.reason if only is None else only[place][1])
+        protection, only = await self.protection(table), self.selection.only
+        planned = PlannedDocument(table, key, self.selection.reason if only is None else only[place][1])
         going: list[StoredRevision] = []
         kept: list[StoredRevision] = []
         refusal: RuleBroken | None = None
@@ -222,13 +265,22 @@ class Survey:
             approval = protection.rule
         parts = _parts(going, PART_VERSIONS_MAX if approval is None else SIGNED_PART_VERSIONS_MAX)
         erased = _ranges(each for each in revisions if each.erased is not None)
-        return replace(planned, parts=parts, approval=approval, erased=erased)
+        unmatched = _ranges(self._unmatched.get(place, ()))
+        return replace(planned, parts=parts, approval=approval, erased=erased, unmatched=unmatched)
 
-    async def _protection(self, table: str) -> Protection:
+    async def keeping(self, table: str, key: str, written: datetime) -> KeptBy | None:
+        """The kind of rule that keeps a revision, which need not be selected."""
+        try:
+            (await self.protection(table)).check_not_kept(key, _us(written), self._now_us)
+        except RuleBroken as error:
+            return "hold" if error.code == "held" else "retention"
+        return None
+
+    async def protection(self, table: str) -> Protection:
         """The rules as the server states them. It enforces them, and the list proves those that keep."""
         if table not in self._protections:
-            rules = await self._ledger.retention(table, verify=False)
-            approvals = await self._ledger.approval_rules(_name(table), verify=False)
+            rules = await self.ledger.retention(table, verify=False)
+            approvals = await self.ledger.approval_rules(_name(table), verify=False)
             holds = [
                 Hold(each.id, each.by, each.reason, each.key, each.prefix)
                 for each in rules.holds
@@ -243,58 +295,38 @@ class Survey:
             )
         return self._protections[table]
 
-    async def contexts(self, going: Collection[PlannedDocument]) -> list[PlannedDocument]:
-        """The contexts of the blocks that wrote revisions which are erased, or which `going` will erase."""
-        table = self.system_table(CONTEXTS_TABLE)
-        if table is None or self._selection.only is not None:
-            return []
-        gone = {(*each.place, version) for each in going for version in versions_in(each.versions)}
-        seqs = {
-            each.seq
-            for place, revisions in self.stored.items()
-            for each in revisions
-            if each.has_context and (each.erased is not None or (*place, each.version) in gone)
-        }
-        await self._protection(table)
-        found = await concurrently(lambda seq: self._context(table, seq, gone), sorted(seqs))
-        return [each for each in found if each is not None]
+    async def with_effects(self, documents: list[PlannedDocument]) -> list[PlannedDocument]:
+        """Add the files of the documents, and warn of what their erasure also changes."""
+        documents = await concurrently(self._with_files, documents)
+        going = [each for each in documents if each.parts and not self.tables[each.table].system]
+        for table in sorted({each.table for each in going}):
+            if await self.ledger._is_write_once(table):
+                self.warnings.append(write_once_warning(table))
+        self.warnings += map(
+            hidden_files_warning, sorted({each.table for each in going if each.attachments is None})
+        )
+        changed = [f"{each.key!r} in {each.table}" for each in documents if each.unmatched]
+        if changed and not self.selection.keep_newer:
+            self.warnings.append(
+                f"the newest version of {len(changed)} documents no longer matches, and may be another "
+                f"subject's; it goes too, unless you add --keep-newer: {', '.join(changed[:_NAMED_MAX])}"
+            )
+        return documents
 
-    async def _context(self, table: str, seq: int, gone: set[tuple[str, str, int]]) -> PlannedDocument | None:
-        block = await self._ledger._get(f"/blocks/{seq}", dict[str, Any])
-        place = table, block["header"]["tx"]
-        if place in self.stored:
-            return None  # The selection names the table of contexts.
-        staying, erased_by = 0, None
-        for each in block["revisions"]:
-            leaf = each["leaf"]
-            if (leaf["table"], leaf["key"]) == place:
-                erased_by = each.get("erased")
-            elif leaf["op"] == "put" and "erased" not in each and leaf["table"] in self._of_users:
-                staying += (leaf["table"], leaf["key"], leaf["version"]) not in gone
-        at = datetime.fromisoformat(block["header"]["at"])
-        self.stored[place] = [StoredRevision(place[1], 0, seq, at, size_bytes=0, erased=erased_by)]
-        planned = await self.judge(place)
-        if not (staying and planned.parts) or self._selection.shared_contexts:
-            return planned
-        why = f"block {seq} also wrote {staying} revisions that stay"
-        return replace(planned, parts=(), approval=None, kept=planned.versions, kept_by="shared", why=why)
-
-    async def with_attachments(self, document: PlannedDocument) -> PlannedDocument:
-        """Count the files of a document, where the sender may list them."""
-        table = self.tables[document.table]
-        if (
-            self.system_table(ATTACHMENTS_TABLE) is None
-            or table.system
-            or not (document.parts or document.kept)
-        ):
+    async def _with_files(self, document: PlannedDocument) -> PlannedDocument:
+        table, files = self.tables[document.table], self.system_table(ATTACHMENTS_TABLE)
+        if table.id == files and table.may_read and document.parts:
+            with suppress(Gone):  # The upload has ended meanwhile.
+                record = (await self.ledger.get(ATTACHMENTS_TABLE, document.key, verify=False)).data
+                document = replace(document, files=(record["name"],) if "name" in record else ())
+        if files is None or table.system or not (document.parts or document.kept):
             return replace(document, attachments=0)
-        if not table.may_read:
+        found = await self.ledger._files_of(*document.place) if table.may_read else None
+        if found is None:
             return document
-        try:
-            found = await self._ledger.attachments(*document.place, superseded=True, verify=False)
-        except NotFound:
-            return document
-        return replace(document, attachments=len(found))
+        going = document.versions
+        names = tuple(each.name for each in found if has_version(going, each.version))
+        return replace(document, attachments=len(found), files=names)
 
 
 def _parts(revisions: list[StoredRevision], versions_max: int) -> tuple[Ranges, ...]:

@@ -33,7 +33,8 @@ _position = re.compile(r"^line \d+, column \d+: ")
 # The line breaks end a comment in the condition. The outer names have spaces, so that they hide no field.
 _MATCHES = "EXISTS (SELECT 1 FROM << {document} >> AS doc WHERE (\n{condition}\n))"
 _KEYS = (
-    'SELECT DISTINCT VALUE "its key" FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
+    'SELECT VALUE ["its key", "a revision".metadata.version] '
+    'FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
     'WHERE "its key" >= ? AND "its key" <= ? AND "a revision".data IS NOT MISSING AND {matches}'
 )
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
@@ -79,9 +80,12 @@ def check_condition(condition: str, parameters: Sequence[object]) -> None:
 
 
 class Matches(NamedTuple):
-    """The keys in a table that a condition matches, of `searched` documents with contents."""
+    """The keys in a table that a condition matches, of `searched` documents with contents.
 
-    keys: set[str]
+    Each key has the last version that matches.
+    """
+
+    keys: dict[str, int]
     searched: int
     warnings: list[str]
 
@@ -146,7 +150,7 @@ class Inventories(Queries):
         if not _is_table_id(table):
             raise ServerFailed(f"the server names a table {table!r}")
         matches = _MATCHES.format(document='"a revision".data', condition=condition)
-        keys: set[str] = set()
+        keys: dict[str, int] = {}
         warnings: dict[str, None] = {}
         searched, last_key = 0, None
         async for page in self._stored_pages(table, read_seq, query):
@@ -154,14 +158,16 @@ class Inventories(Queries):
             listed = {each.key for each in page}
             searched += len(listed - {last_key})
             last_key = page[-1].key if page else last_key
-            for span in _spans([each for each in page if each.key not in keys]):
+            for span in _spans(page):
                 seqs = [each.seq for each in span]
                 # A history begins with the last revision of its first block, so it starts one block earlier.
                 statement = _KEYS.format(table=table, start=min(seqs) - 1, end=max(seqs), matches=matches)
                 values = span[0].key, span[-1].key, *parameters
                 view = {"as_of_seq": str(read_seq)}
                 found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
-                keys.update(listed.intersection(found.rows))
+                for key, version in found.rows:
+                    if key in listed:
+                        keys[key] = max(version, keys.get(key, 0))
                 warnings.update(dict.fromkeys(_position.sub("", each) for each in found.warnings))
         return Matches(keys, searched, list(warnings))
 

@@ -7,28 +7,34 @@ import hashlib
 import secrets
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
+from typing import Literal
 
 from msgspec.structs import replace
 
 from stele.client.approvals import VALIDITY_MAX
 from stele.client.encoding import encode_json
-from stele.client.erasure_lists import ErasureLists
+from stele.client.erasure_contexts import Contexts
 from stele.client.erasure_plans import (
+    REASON_LENGTH_MAX,
     ApprovedPart,
     ErasurePlan,
+    LastBlock,
     Place,
     PlanApproval,
     PlannedDocument,
+    PlanOutdated,
     Selection,
     SubjectErasure,
     versions_in,
 )
+from stele.client.erasure_repeats import Repeats
 from stele.client.erasure_survey import Survey, Surveyed
 from stele.client.erasures import Erasures
 from stele.client.errors import (
     Conflict,
     Forbidden,
     Invalid,
+    NotFound,
     OutcomeUnknown,
     SteleError,
     Unavailable,
@@ -36,7 +42,6 @@ from stele.client.errors import (
 )
 from stele.client.inventory import check_condition, concurrently
 from stele.client.ledger_base import idempotency_key_of
-from stele.client.proved import checked
 from stele.client.times import time_text
 from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidName, InvalidSignedWrite
@@ -46,12 +51,11 @@ from stele.format.signed_write import Signature, Signed, SignerKey, lacking, sig
 from stele.format.signing import sign_statement
 from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.observer import LOGGING, Observer
-from stele.verify.checkpoint import Trust
-from stele.verify.erasure_list import Erased, Kept, Ranges, verify_erasure_list
+from stele.verify.checkpoint import Trust, policy_of
+from stele.verify.erasure_list import Erased, Kept, Ranges
+from stele.wire.inventory import Inventory, StoredTable
 
 APPROVALS_VALID = timedelta(days=7)
-REASON_LENGTH_MAX = 1_000
-"""The server's limit (docs/reference/limits.md)."""
 
 CLEARED_WAIT_S = 120.0
 CLEARED_POLL_S = 0.2
@@ -62,7 +66,7 @@ _SALT_SIZE_BYTES = 16
 _Approved = dict[Place, list[tuple[Ranges, Signed]]]
 
 
-class Subjects(Surveyed, ErasureLists, Erasures):
+class Subjects(Surveyed, Repeats, Erasures):
     """Planning, approving and carrying out the erasure of many documents."""
 
     async def plan_erasure(
@@ -75,6 +79,7 @@ class Subjects(Surveyed, ErasureLists, Erasures):
         tables: Sequence[str] = (),
         shared_contexts: bool = False,
         everything: bool = False,
+        keep_newer: bool = False,
         resume: ErasurePlan | None = None,
     ) -> ErasurePlan:
         """Preview the erasure of a subject. Changes nothing; `erase_subject` carries the plan out.
@@ -83,26 +88,34 @@ class Subjects(Surveyed, ErasureLists, Erasures):
         the PartiQL condition `where`, such as "patient = ?". `tables` are names or ids; by default all but
         system tables. Deleted documents and dropped tables count. `reason` is stored in the journal.
 
-        `shared_contexts`: also erase the contexts of blocks that wrote other contents, which stay.
+        `shared_contexts`: also erase the contexts of blocks that wrote other contents, which stay, unless a
+        hold or retention keeps those.
+        `keep_newer`: keep the versions after the last one that meets `where`, as of a reassigned document.
         `everything`: accept an empty prefix, or a condition that is true of a document without fields, or
         of a whole large table.
         `resume`: an earlier plan of the same selection. Erased documents no longer meet a condition, so store
-        `plan.encode()` before erasing, and pass it after an interruption.
+        `plan.encode()` before erasing, and pass it after an interruption. Its `keep_newer` still applies.
 
-        Read the plan's `warnings`. Raises Invalid, NotFound, Conflict for the plan of another selection, and
-        Forbidden if a table cannot be searched.
+        Read the plan's `warnings`. Raises Invalid, NotFound, Conflict for the plan of another selection or
+        of documents that a restore has lost, and Forbidden if a table cannot be searched.
         """
         if isinstance(tables, str) or isinstance(parameters, str | bytes):
             raise Invalid("tables and parameters are lists, not texts")
-        if not isinstance(reason, str) or not 0 < len(reason) <= REASON_LENGTH_MAX:
-            raise Invalid(f"a reason has 1 to {REASON_LENGTH_MAX} characters")
+        _check_reason(reason)
         selection = Selection(
-            reason, prefix or "", where, tuple(parameters), tuple(tables), shared_contexts, everything
+            reason,
+            prefix or "",
+            where,
+            tuple(parameters),
+            tuple(tables),
+            shared_contexts,
+            everything,
+            keep_newer=keep_newer or (where is not None and resume is not None and resume.keep_newer),
         )
         await self._check_selection(selection, has_prefix=prefix is not None)
         is_named = any(isinstance(each, str) and len(each) > 2 and each in reason for each in parameters)
         warnings = ["the reason contains a parameter, and stays in the journal for ever"] if is_named else []
-        return await self._plan(selection, resume, warnings)
+        return await self._plan(selection, await self._inventory(), resume, warnings)
 
     async def _check_selection(self, selection: Selection, *, has_prefix: bool) -> None:
         if not has_prefix and selection.where is None:
@@ -116,6 +129,10 @@ class Subjects(Surveyed, ErasureLists, Erasures):
         if selection.where is None:
             if selection.parameters:
                 raise Invalid("parameters belong to a condition")
+            if selection.keep_newer:
+                raise Invalid(
+                    "keeping newer versions needs a condition: all versions of a key have its prefix"
+                )
             return
         check_condition(selection.where, selection.parameters)
         is_wide = await self._matches_empty(selection.where, selection.parameters)
@@ -125,54 +142,63 @@ class Subjects(Surveyed, ErasureLists, Erasures):
                 "you mean that, add `everything`"
             )
 
-    async def plan_repeat(self, lists: Sequence[bytes], *, trust: Trust | None = None) -> ErasurePlan:
+    async def plan_repeat(
+        self,
+        lists: Sequence[bytes],
+        *,
+        trust: Trust | Sequence[Trust] | None = None,
+        names: Sequence[str] = (),
+    ) -> ErasurePlan:
         """Preview the repetition of the erasures in `lists`, after a restore; `erase_subject` carries it out.
 
-        The lists are verified under `trust`, the policy of the cluster that made them; by default this
-        client's. A version is erased only if the block that wrote it is the same in both journals. Raises
+        `trust` is the policy of the cluster that made the lists, or its policies of several times; by default
+        this client's. Key changes that this cluster proves are followed. Errors call the lists by `names`.
+
+        A version is erased only if the block that wrote it is the same in both journals. Raises
         VerificationFailed, NotTrusted without any policy, and Conflict for a list of another ledger.
         """
         if not all(isinstance(each, bytes) for each in lists):
             raise Invalid("lists is a list with the bytes of each file")
-        policy = trust or (await self.guard_of_the_past()).policy
-        reports = [checked("the list", "", lambda: verify_erasure_list(text, policy)) for text in lists]  # noqa: B023
-        ledger_id, inventory = await self.ledger_id(), await self._inventory()
-        claims: dict[Place, list[tuple[Erased, int]]] = {}
-        for report in reports:
-            if report.ledger_id != ledger_id:
-                raise Conflict(
-                    f"a list is of ledger {report.ledger} with id {report.ledger_id}, not of this one"
-                )
-            common = await self._last_common(report.hashes)
-            for erased in report.erased:
-                claims.setdefault((erased.table, erased.key), []).append((erased, common))
-        tables = {
-            each.id for each in inventory.tables if not (each.system and _is(each.id, ATTACHMENTS_TABLE))
-        }
-        places = sorted(each for each in claims if each[0] in tables)
-        only: dict[Place, tuple[frozenset[int], str]] = {}
-        reused = 0
-        for place, revisions in zip(
-            places, await concurrently(lambda each: self._stored(*each), places), strict=True
-        ):
-            versions = set()
-            for each in revisions:
-                commons = [
-                    common for erased, common in claims[place] if _names(erased.versions, each.version)
-                ]
-                if commons and each.seq <= max(commons):
-                    versions.add(each.version)
-                elif commons and each.erased is None:
-                    reused += 1
-            if versions:
-                only[place] = frozenset(versions), claims[place][-1][0].reason
-        warnings = (
-            [f"{reused} listed versions stay: their numbers were reused for other contents"] if reused else []
-        )
-        return await self._plan(Selection(only=only), None, warnings)
+        names = names or [f"list {number + 1}" for number in range(len(lists))]
+        if isinstance(names, str) or len(names) != len(lists):
+            raise Invalid("names is a list with one name for each list")
+        if not trust:
+            guard = await self.guard()
+            trust = guard.policy, guard.given
+        policies = [policy_of(each) for each in (trust if isinstance(trust, Sequence) else [trust])]
+        reports = await self._verified_lists(zip(names, lists, strict=True), policies)
+        only, warnings = await self._to_repeat(reports)
+        return await self._plan(Selection(only=only), await self._inventory(), None, warnings)
+
+    async def plan_versions(
+        self, table: str, key: str, versions: Sequence[int] | Literal["all"], *, reason: str
+    ) -> ErasurePlan:
+        """Preview `erase`: the versions and files that go, and the rules that keep them. Changes nothing.
+
+        Raises Forbidden, Invalid, and NotFound for a table, document or version that does not exist.
+        """
+        _check_reason(reason)
+        try:
+            check_document_key(key)
+        except InvalidName as error:
+            raise Invalid(str(error)) from error
+        info = await self.table(table.partition("@")[0])
+        table = table if "@" in table else info.id
+        stored = frozenset(each.version for each in await self._stored(table, key, info.read_seq))
+        wanted = stored if versions == "all" else frozenset(versions)
+        if not wanted or not wanted <= stored:
+            raise NotFound(f"there is no document {key!r} in {table}, or it lacks some of these versions")
+        try:
+            inventory = await self._inventory()
+        except Forbidden:
+            # A role on one table suffices for `erase`. The server still refuses what the sender may not do.
+            own = StoredTable(table, system=False, may_read=True, may_erase=True)
+            files = StoredTable(ATTACHMENTS_TABLE, system=True, may_read=False, may_erase=False)
+            inventory = Inventory([own, files], info.read_seq, datetime.now(UTC))
+        return await self._plan(Selection(only={(table, key): (wanted, reason)}), inventory, None, [])
 
     async def _plan(
-        self, selection: Selection, resume: ErasurePlan | None, warnings: list[str]
+        self, selection: Selection, inventory: Inventory, resume: ErasurePlan | None, warnings: list[str]
     ) -> ErasurePlan:
         ledger_id, copy_id = await self.copy()
         salt = secrets.token_hex(_SALT_SIZE_BYTES) if resume is None else resume.fingerprint.partition(":")[0]
@@ -180,21 +206,28 @@ class Subjects(Surveyed, ErasureLists, Erasures):
         if resume is not None and (resume.ledger_id, resume.fingerprint) != (ledger_id, fingerprint):
             raise Conflict("the plan to resume has another selection or ledger")
         if resume is not None and resume.copy_id != copy_id:
-            raise Conflict("the plan to resume is from before a restore, so its keys may be others' now")
+            last = resume.last_block
+            if last is None or last.seq > inventory.read_seq or last != await self._last_block(last.seq):
+                raise PlanOutdated(
+                    "the plan to resume is from before a restore, and this journal is not known to have its "
+                    "documents, so its keys may be others' now"
+                )
         expires = time_text(datetime.now(UTC) + APPROVALS_VALID)
-        survey = Survey(self, selection, await self._inventory())
-        documents = await survey.documents(
-            () if resume is None else [each.place for each in resume.documents]
-        )
-        contexts = await survey.contexts(documents)
-        documents = await concurrently(survey.with_attachments, documents)
+        survey = Survey(self, selection, inventory)
+        documents = await survey.documents(() if resume is None else resume.documents)
+        judge = Contexts(survey, documents)
+        documents, contexts = await survey.with_effects(await judge.among(documents)), await judge.following()
+        last_block = await self._last_block(survey.last_seq) if selection.only is None else None
         warnings = [*warnings, *survey.warnings]
         if denied := _denied([*documents, *contexts], survey):
             warnings.append(denied)
         return ErasurePlan(
             1, self.name, ledger_id, copy_id, survey.read_seq, expires, fingerprint,
-            tuple(documents), tuple(contexts), tuple(warnings), selection,
+            tuple(documents), tuple(contexts), tuple(warnings), selection, selection.keep_newer, last_block,
         )  # fmt: skip
+
+    async def _last_block(self, seq: int) -> LastBlock:
+        return LastBlock(seq, (await self._included(seq, seq + 1)).hash)
 
     async def approve_plan(self, plan: ErasurePlan, key: SigningKey) -> PlanApproval:
         """Sign all erasures of a plan whose approval rules name this key. Sends no signature.
@@ -256,28 +289,29 @@ class Subjects(Surveyed, ErasureLists, Erasures):
             raise Invalid("a decoded plan lacks its selection: pass it to plan_erasure as `resume`")
         await self._check_copy(plan)
         erasures, written = await self._blocks_of(extend)
-        if denied := _denied(plan.erasable, Survey(self, plan.selection, await self._inventory())):
+        survey = Survey(self, plan.selection, await self._inventory())
+        if denied := _denied(plan.erasable, survey):
             raise Forbidden(f"nothing was erased: {denied}")
         approved = _approved(plan, approvals, observer)
-        await self._erase_all(plan.documents, approved, observer)
+        contexts = survey.system_table(CONTEXTS_TABLE)
+        await self._erase_all([each for each in plan.documents if each.table != contexts], approved, observer)
 
         survey = Survey(self, plan.selection, await self._inventory())
-        documents = await survey.documents([each.place for each in plan.documents], plan.read_seq + 1)
+        documents = await survey.documents(plan.documents, plan.read_seq + 1)
         # Only now is it known which contents stay, and so which contexts do.
-        contexts = await survey.contexts(())
-        confirmed = {each.place for each in plan.contexts if each.parts}
-        going = [each for each in contexts if each.parts and each.place in confirmed]
+        judge = Contexts(survey, ())
+        documents = [*await judge.among(documents), *await judge.following()]
+        confirmed = {each.place for each in plan.erasable if each.table == contexts}
+        going = [each for each in documents if each.parts and each.place in confirmed]
         for each, seq in zip(going, await self._erase_all(going, approved, observer), strict=True):
             (stored,) = survey.stored[each.place]
             found = [replace(stored, erased=seq)] if seq is not None else await self._stored(*each.place)
             survey.stored[each.place] = found
-        contexts = [await survey.judge(each.place) if each.parts else each for each in contexts]
+        documents = [await survey.judge(each.place) if each.parts else each for each in documents]
 
         gone = [each for revisions in survey.stored.values() for each in revisions if each.erased is not None]
         erasures |= {each.erased for each in gone if each.erased is not None}
-        result = await self._listed(
-            erasures, written | {each.seq for each in gone}, _kept([*documents, *contexts])
-        )
+        result = await self._listed(erasures, written | {each.seq for each in gone}, _kept(documents))
         _check_accounted(plan, result)
         if result.missed:
             observer.warn(f"{len(result.missed)} documents have contents that the preview lacked, which stay")
@@ -352,6 +386,11 @@ class Subjects(Surveyed, ErasureLists, Erasures):
             await concurrently(
                 wait, [each.seq for each in result.erased if not _is(each.table, CONTEXTS_TABLE)]
             )
+
+
+def _check_reason(reason: str) -> None:
+    if not isinstance(reason, str) or not 0 < len(reason) <= REASON_LENGTH_MAX:
+        raise Invalid(f"a reason has 1 to {REASON_LENGTH_MAX} characters")
 
 
 def to_approve(plan: ErasurePlan, key: SigningKey) -> list[PlannedDocument]:
@@ -438,10 +477,6 @@ def _fingerprint(selection: Selection, salt: str) -> str:
     chosen = [selection.prefix, selection.where, selection.parameters, sorted(selection.tables)]
     text = encode_json(chosen)
     return f"{salt}:{hashlib.scrypt(text, salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()}"
-
-
-def _names(ranges: Ranges, version: int) -> bool:
-    return any(first <= version <= last for first, last in ranges)
 
 
 def _is(table: str, name: str) -> bool:
