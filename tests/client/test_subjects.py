@@ -267,8 +267,8 @@ def test_a_stored_plan_resumes_after_an_interruption(books, monkeypatch):
     plan = books.plan_erasure(**ERIKA)
     send = Erasures._send_erasure
 
-    async def failing(self, table, key, *arguments):
-        made = await send(self, table, key, *arguments)
+    async def failing(self, table, key, *arguments, **options):
+        made = await send(self, table, key, *arguments, **options)
         if key == "k00":
             raise Unavailable("the answer is lost")
         return made

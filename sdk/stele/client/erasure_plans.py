@@ -80,7 +80,7 @@ class PlannedDocument(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
 
 
 class Selection(msgspec.Struct, frozen=True):
-    """The documents of a subject. `only` has the versions and the reason of each, to repeat erasures."""
+    """The documents of a subject. `is_listed`: the versions in `only` are from verified lists."""
 
     reason: str = ""
     prefix: str = ""
@@ -91,6 +91,7 @@ class Selection(msgspec.Struct, frozen=True):
     everything: bool = False
     only: Only | None = None
     keep_newer: bool = False
+    is_listed: bool = False
 
 
 class LastBlock(msgspec.Struct, frozen=True):

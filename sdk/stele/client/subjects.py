@@ -25,6 +25,7 @@ from stele.client.erasure_plans import (
     PlanOutdated,
     Selection,
     SubjectErasure,
+    system_table,
     versions_in,
 )
 from stele.client.erasure_repeats import Repeats
@@ -168,7 +169,7 @@ class Subjects(Surveyed, Repeats, Erasures):
         policies = [policy_of(each) for each in (trust if isinstance(trust, Sequence) else [trust])]
         reports = await self._verified_lists(zip(names, lists, strict=True), policies)
         only, warnings = await self._to_repeat(reports)
-        return await self._plan(Selection(only=only), await self._inventory(), None, warnings)
+        return await self._plan(Selection(only=only, is_listed=True), await self._inventory(), None, warnings)
 
     async def plan_versions(
         self, table: str, key: str, versions: Sequence[int] | Literal["all"], *, reason: str
@@ -294,7 +295,9 @@ class Subjects(Surveyed, Repeats, Erasures):
             raise Forbidden(f"nothing was erased: {denied}")
         approved = _approved(plan, approvals, observer)
         contexts = survey.system_table(CONTEXTS_TABLE)
-        await self._erase_all([each for each in plan.documents if each.table != contexts], approved, observer)
+        await self._erase_all(
+            plan.selection, [each for each in plan.documents if each.table != contexts], approved, observer
+        )
 
         survey = Survey(self, plan.selection, await self._inventory())
         documents = await survey.documents(plan.documents, plan.read_seq + 1)
@@ -303,7 +306,9 @@ class Subjects(Surveyed, Repeats, Erasures):
         documents = [*await judge.among(documents), *await judge.following()]
         confirmed = {each.place for each in plan.erasable if each.table == contexts}
         going = [each for each in documents if each.parts and each.place in confirmed]
-        for each, seq in zip(going, await self._erase_all(going, approved, observer), strict=True):
+        for each, seq in zip(
+            going, await self._erase_all(plan.selection, going, approved, observer), strict=True
+        ):
             (stored,) = survey.stored[each.place]
             found = [replace(stored, erased=seq)] if seq is not None else await self._stored(*each.place)
             survey.stored[each.place] = found
@@ -320,7 +325,11 @@ class Subjects(Surveyed, Repeats, Erasures):
         return result
 
     async def _erase_all(
-        self, documents: Sequence[PlannedDocument], approved: _Approved, observer: Observer
+        self,
+        selection: Selection,
+        documents: Sequence[PlannedDocument],
+        approved: _Approved,
+        observer: Observer,
     ) -> list[int | None]:
         """Erase the parts of each document. Returns the block of its last erasure, if this call made it."""
         done = 0
@@ -333,7 +342,7 @@ class Subjects(Surveyed, Repeats, Erasures):
                 for part, signed in (
                     unsigned if document.approval is None else approved.get(document.place, ())
                 ):
-                    seq = await self._erase_part(document, list(versions_in(part)), signed)
+                    seq = await self._erase_part(selection, document, list(versions_in(part)), signed)
                 done += 1
                 meter.update(done, completed=done)
                 return seq
@@ -341,12 +350,18 @@ class Subjects(Surveyed, Repeats, Erasures):
             return await concurrently(erase, documents)
 
     async def _erase_part(
-        self, document: PlannedDocument, versions: list[int], signed: Signed | None
+        self, selection: Selection, document: PlannedDocument, versions: list[int], signed: Signed | None
     ) -> int | None:
         table, key = document.place
         try:
             made = await self._send_erasure(
-                table, key, versions, document.reason, idempotency_key_of(None), signed
+                table,
+                key,
+                versions,
+                document.reason,
+                idempotency_key_of(None),
+                signed,
+                is_listed=selection.is_listed,
             )
         except OutcomeUnknown as error:
             error.idempotency_key = None  # The next attempt finds the erasure without it.
@@ -354,8 +369,8 @@ class Subjects(Surveyed, Repeats, Erasures):
             raise
         except SteleError as error:
             if error.slug == "erasure-too-large" and signed is None and len(versions) > 1:
-                await self._erase_part(document, versions[: len(versions) // 2], None)
-                return await self._erase_part(document, versions[len(versions) // 2 :], None)
+                await self._erase_part(selection, document, versions[: len(versions) // 2], None)
+                return await self._erase_part(selection, document, versions[len(versions) // 2 :], None)
             if error.slug == "already-erased" or error.slug in _KEEPING:
                 return None  # The survey that follows finds the erasure or the rule.
             raise
@@ -382,10 +397,10 @@ class Subjects(Surveyed, Repeats, Erasures):
             return
         # Nodes clear erasures in order. Only attachments can delay an earlier one.
         await wait(max(each.seq for each in result.erased))
-        if any(each.system and _is(each.id, ATTACHMENTS_TABLE) for each in (await self._inventory()).tables):
-            await concurrently(
-                wait, [each.seq for each in result.erased if not _is(each.table, CONTEXTS_TABLE)]
-            )
+        tables = (await self._inventory()).tables
+        if system_table(tables, ATTACHMENTS_TABLE):
+            contexts = system_table(tables, CONTEXTS_TABLE)
+            await concurrently(wait, [each.seq for each in result.erased if each.table != contexts])
 
 
 def _check_reason(reason: str) -> None:
@@ -477,7 +492,3 @@ def _fingerprint(selection: Selection, salt: str) -> str:
     chosen = [selection.prefix, selection.where, selection.parameters, sorted(selection.tables)]
     text = encode_json(chosen)
     return f"{salt}:{hashlib.scrypt(text, salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()}"
-
-
-def _is(table: str, name: str) -> bool:
-    return table.partition("@")[0] == name
