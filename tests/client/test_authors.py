@@ -73,6 +73,24 @@ async def test_an_erased_context_leaves_the_revision_proved(ledger):
     assert (revision.data, revision.context, revision.context_erased) == ({"n": 1}, None, erasure.seq)
 
 
+async def test_a_filtered_stream_has_the_erasures_of_its_contexts_and_no_others(node, ledger):
+    await ledger.create_table("others")
+    writer = ledger.with_context(WHY)
+    txs = [(await writer.put(table, key, {})).tx for table in ("people", "others") for key in "ab"]
+    for table, tx in (("people", txs[0]), ("others", txs[2])):
+        await ledger.erase(CONTEXTS_TABLE, tx, "all", reason="asked for")
+        await ledger.erase(table, "b", "all", reason="asked for")
+    last, erased = await ledger.put("people", "last", {}), []
+    token = node.token("follower", "reader", ledger=ledger.name, table="people")
+    async with (
+        Client(node.url, token=token) as client,
+        aclosing(client.ledger(ledger.name).changes("people", from_seq=0)) as changes,
+    ):
+        while (change := await anext(changes)).seq < last.seq:
+            erased += [(change.erasure.table, change.erasure.key)] if change.erasure else []
+    assert erased == [(CONTEXTS_TABLE, txs[0]), ("people", "b"), (CONTEXTS_TABLE, txs[1])]
+
+
 async def test_a_role_on_one_table_suffices_and_shows_no_statements(node, ledger):
     token = node.token("nurse", "reader", "writer", ledger=ledger.name, table="people")
     async with Client(node.url, token=token, trust=TrustPolicy.on_first_use()) as client:
