@@ -550,10 +550,6 @@ def test_contents_that_were_erased_need_the_erasure(
     exported = blocks(stele, ledger)
     erasure = next(json.loads(each)["header"]["seq"] for each in exported if '"kind":"erasure"' in each)
     monkeypatch.setenv("STELE_ENDPOINTS", other.url)
-    refused = stele("import", export, "--until-seq", 4)
-    assert refused.code == 4
-    assert f"block {erasure} has erased contents of earlier ones" in refused.err
-    assert other.ask("GET", f"/v1/ledgers/{ledger}").status == 404
     first = "\n".join(exported[:5]).encode()
     unfinished = other.ask("POST", f"/v1/ledgers/{ledger}/import?finish=true", first)
     assert f"block {erasure} has erased contents of earlier ones" in unfinished.json["detail"]

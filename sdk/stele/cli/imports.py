@@ -34,8 +34,8 @@ def import_journal(
 
     The ledger keeps its ids, times, hashes and receipts. The file is verified first, against --policy or
     --verifier-key if given, and the cluster verifies each block again. Repeat an interrupted import to resume
-    it. --until-seq and --until-time restore the ledger as of a block or time. If the ledger has other blocks
-    than seals after the imported ones, the exit code is 4.
+    it. --until-seq and --until-time restore the ledger as of a block or time, and append the later erasures
+    of its contents. If the ledger has other blocks than seals after the imported ones, the exit code is 4.
 
     Parameters
     ----------

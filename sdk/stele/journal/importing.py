@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import msgspec
@@ -22,12 +22,16 @@ from stele.client.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust import name_of
 from stele.errors import InputError, UsageError
+from stele.format.attachment import FileKeys
 from stele.format.errors import InvalidTime
 from stele.format.system_tables import is_roots_name
 from stele.format.times import parse_time
+from stele.journal.early_end import EarlyEnd
 from stele.journal.verifying import VerifiedExport
 from stele.load.sources import opened
 from stele.observer import LOGGING, Observer
+
+Uploads = Collection[tuple[str, FileKeys]]
 
 _POLL_S = 0.1
 _STALLED_S = 300.0
@@ -61,6 +65,8 @@ class ImportedLedger(msgspec.Struct, frozen=True):
     ledger_id: str
     size: int
     proved: bool
+    later_erasures: int = 0
+    """The erasures from after an early end that were appended, because the file lacks their contents."""
 
 
 class Until:
@@ -89,25 +95,7 @@ def import_export(
 
     Raises InputError, Conflict, Unavailable, VerificationFailed.
     """
-    file, report = export.path, export.report
-    until_seq, until_us = (None, None) if until is None else (until.seq, until.at_us)
-    withheld, end_seq = report.withheld, report.first_seq + report.blocks - 1
-    if until_seq is not None and until_seq > end_seq:
-        raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until_seq}: export again")
-    if until_us is not None and report.last_at and until_us > parse_time(report.last_at):
-        observer.warn(
-            f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time"
-        )
-    is_whole = until_seq is None and until_us is None
-    if withheld and is_whole:
-        raise InputError(
-            f"{file} lacks the contents of {withheld} revisions: export again to a file, with the permission "
-            "to read all tables. Nothing was imported"
-        )
-    with opened(file) as source:
-        if not source.rewindable:
-            raise InputError("an export is read twice: give a file")
-        last_seq = None if is_whole else _last_seq(export.reread(source), until_seq, until_us)
+    file, end = export.path, _early_end(export, until or Until(), observer)
     with opened(file) as source:
         lines = export.reread(source)
         head = ExportHead.parse(next(lines))
@@ -115,20 +103,21 @@ def import_export(
         try:
             info = ledger.info()
         except NotFound:
-            size = 0
+            size, is_resumed = 0, False
         else:
-            size = info.size
+            size, is_resumed = info.size, info.importing
             _check_not_original(info, head)
         if head.from_seq > size:
             raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
+        lines = _resumable(ledger, lines if end is None else end.lines(lines), size if is_resumed else 0)
         last_line = b""
         with observer.progress(f"Importing {head.name}", "blocks", total=source.size_bytes) as bar:
-            for chunk, seq in chunks(lines, size, last_seq):
+            for chunk, seq in chunks(lines, size, None):
                 ledger.import_blocks(chunk)
                 last_line = chunk.rpartition(b"\n")[2]
                 bar.update(seq, completed=source.position_bytes())
             if not last_line:
-                raise InputError(f"{file} has no block from before that end")
+                raise InputError(f"{file} has no blocks")
         if _has_provable_indexes(ledger):
             # The cluster finishes an import only after it has recomputed the roots.
             ledger.import_blocks(b"", index=True)
@@ -136,12 +125,62 @@ def import_export(
         # The last block once more: the cluster finishes the ledger only if it ends with this block.
         size = ledger.import_blocks(last_line, finish=True)
         last = msgspec.json.decode(last_line)["header"]
+        for warning in () if end is None else end.warnings:
+            observer.warn(warning)
+        uploads = () if end is None else end.uploads
         if ledger.verifies:
-            _prove_result(ledger, last)
+            _prove_result(ledger, last, uploads)
         else:
-            _check_only_seals(ledger, last["seq"], size)
+            _check_only_seals(ledger, last["seq"], size, uploads)
         wait_for_indexes(ledger, observer)
-    return ImportedLedger(head.name, head.ledger, size, ledger.verifies)
+    return ImportedLedger(head.name, head.ledger, size, ledger.verifies, 0 if end is None else end.erasures)
+
+
+def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> EarlyEnd | None:
+    """None for the whole file. Raises InputError and Conflict unless it can be imported that far."""
+    file, report = export.path, export.report
+    end_seq = report.first_seq + report.blocks - 1
+    if until.seq is not None and until.seq > end_seq:
+        raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until.seq}: export again")
+    if until.at_us is not None and report.last_at and until.at_us > parse_time(report.last_at):
+        observer.warn(
+            f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time"
+        )
+    with opened(file) as source:
+        if not source.rewindable:
+            raise InputError("an export is read twice: give a file")
+        last_seq = until.seq if until.at_us is None else _seq_at(export.reread(source), until.at_us)
+    places = report.withheld_places
+    withheld = sum(
+        last_seq is None or seq <= last_seq for table in places.tables for seq, _ in places.of(table)
+    )
+    if withheld:
+        raise InputError(
+            f"{file} lacks the contents of {withheld} revisions: export again to a file, with the permission "
+            "to read all tables. Nothing was imported"
+        )
+    if last_seq is not None and last_seq < report.first_seq:
+        raise InputError(f"{file} has no block from before that end")
+    return None if last_seq is None else EarlyEnd(export, last_seq, observer)
+
+
+def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:
+    """The lines. Raises Conflict if the cluster's `size` blocks await their erasures in other blocks."""
+    for line in lines:
+        block = _decode(line)
+        if block.header.seq >= size:
+            yield line
+            break
+        if any(each.erased >= size for each in block.revisions):
+            stored = ledger.block(block.header.seq, verify=False)["revisions"]
+            pairs = zip(stored, block.revisions, strict=False)
+            if any(there.get("erased", here.erased) != here.erased for there, here in pairs):
+                raise Conflict(
+                    f"ledger {ledger.name!r} has blocks of an interrupted import with another end: repeat "
+                    "that import, or use another cluster"
+                )
+        yield line
+    yield from lines
 
 
 def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
@@ -158,7 +197,7 @@ def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
         )
 
 
-def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
+def _prove_result(ledger: BlockingLedger, last: dict[str, Any], uploads: Uploads) -> None:
     """Prove that the ledger has the block with the header `last`, and only seals after it.
 
     A header has the hash of the block before it, so this covers the whole file. Replicas cosign only
@@ -169,7 +208,7 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
     try:
         if ledger.block(seq)["header"] != last:
             raise VerificationFailed(f"the cluster has another block {seq} than the file")
-        _check_only_seals(ledger, seq, None)
+        _check_only_seals(ledger, seq, None, uploads)
     except (VerificationFailed, NotFound) as error:
         raise VerificationFailed(
             f"the import is not proved: {error}. {advice}. If --target-policy is of this cluster, the node "
@@ -182,7 +221,7 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
         ) from error
 
 
-def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
+def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None, uploads: Uploads) -> None:
     """Raise Conflict unless only seals of the present follow `last_seq`, among `size` or all blocks.
 
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
@@ -197,13 +236,21 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -
         # Other information could pose as a block of QLDB, or use up an idempotency key.
         is_of_seal = header["kind"] == "seal" or _has_only_roots(ledger, block)
         is_plain_seal = is_of_seal and block["info"].keys() == {"by"}
-        if header["seq"] > last_seq and (not is_plain_seal or is_ahead):
+        is_expected = is_plain_seal or _ends_upload(block["info"], uploads)
+        if header["seq"] > last_seq and (not is_expected or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
                 f"be removed: see `stele block list {ledger.name} --from {header['seq']}`. Unless you expect "
                 "them, keep the original ledger, and import into another cluster"
             )
         last_us = at_us
+
+
+def _ends_upload(information: dict[str, Any], uploads: Uploads) -> bool:
+    """Whether a block erases a part of an upload that an early end has left unfinished, as nodes do."""
+    if information.keys() != {"by", "erasure"}:
+        return False
+    return (information["erasure"]["table"], FileKeys.of(information["erasure"]["key"])) in uploads
 
 
 def _has_only_roots(ledger: BlockingLedger, block: dict[str, Any]) -> bool:
@@ -258,28 +305,16 @@ def _building(indexes: list[IndexInfo]) -> list[IndexInfo]:
     return [each for each in indexes if each.state == "building"]
 
 
-def _last_seq(lines: Iterator[bytes], until_seq: int | None, until_us: int | None) -> int:
-    """The last block to import; -1 if there is none. `until_us` is in microseconds since the epoch.
-
-    Raises Conflict if a later block has erased contents before it: the file lacks them.
-    """
+def _seq_at(lines: Iterator[bytes], until_us: int) -> int:
+    """The last block up to a time in microseconds since the epoch; -1 if there is none."""
     next(lines)
-    last_seq, erased_by, needed_seq, is_within = -1, -1, -1, True
+    last_seq, is_within = -1, True
     for block in map(_decode, lines):
         header = block.header
-        if until_seq is not None and header.seq > until_seq:
-            break
-        erased_by = max([erased_by, *(each.erased for each in block.revisions)])
         # Blocks that a wrong clock has dated later count as committed at the time of their correction.
-        is_in_time = until_us is None or parse_time(header.at) <= until_us
-        is_within = is_in_time and (is_within or header.kind == "correction")
+        is_within = parse_time(header.at) <= until_us and (is_within or header.kind == "correction")
         if is_within:
-            last_seq, needed_seq = header.seq, erased_by
-    if needed_seq > last_seq:
-        raise Conflict(
-            f"block {needed_seq} has erased contents of earlier ones: import at least up to it. Nothing was "
-            "imported"
-        )
+            last_seq = header.seq
     return last_seq
 
 

@@ -1,0 +1,190 @@
+"""End an exported journal at an earlier block.
+
+The file lacks the contents that later blocks have erased, so these erasures are appended, with their
+principals, reasons and times. They are ordinary blocks, which nodes and verifiers check against all rules.
+They depend only on the file and the end, so an interrupted import can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import sha256
+from itertools import islice
+
+import msgspec
+from msgspec import UNSET, Raw
+from msgspec.structs import replace
+
+from stele.client import Conflict
+from stele.errors import InputError
+from stele.format.block import commitment
+from stele.format.hold import Hold
+from stele.format.limits import SALT_SIZE_BYTES
+from stele.format.merkle import leaf_hash, root_of_leaves
+from stele.format.times import format_time, parse_time
+from stele.journal.outline import Change, Outline, decode_block
+from stele.journal.verifying import VerifiedExport
+from stele.load.sources import opened
+from stele.observer import Observer
+from stele.rules.errors import ApprovalsMissing
+from stele.rules.table import Table, TableEntry
+from stele.spilled_puts import SpilledPuts
+from stele.spilled_rows import SpilledRows
+from stele.verify import shape
+from stele.verify.chain import Chain
+from stele.verify.errors import VerificationError
+
+_encode = msgspec.json.Encoder(order="sorted").encode
+
+
+class EarlyEnd:
+    """The blocks of an export up to `end_seq`, followed by the erasures that they need."""
+
+    def __init__(self, export: VerifiedExport, end_seq: int, observer: Observer) -> None:
+        """Raises InputError, and Conflict if the rules as of `end_seq` forbid one of the erasures."""
+        self._export = export
+        self._end_seq = end_seq
+        self._count = end_seq + 1 - export.report.first_seq
+        self._outline = outline = Outline(self._read(), end_seq)
+        self._last = decode_block(next(islice(self._read(), self._count - 1, None))).header
+        self._appended: list[bytes] = []
+        self._new_seqs: dict[int, int] = {}
+        """For each appended erasure, by its block in the file."""
+        self._changed: dict[str, Change] = {}
+        self.uploads = outline.uploads
+        self.warnings = [
+            f"warning: hold {seq} on table {name} was placed after block {end_seq}, so the ledger lacks it: "
+            "place it again"
+            for name, seq in outline.later_holds(end_seq)
+        ]
+        needed = {seq for seq, erased in outline.erased.items() if erased.revisions[0].seq <= end_seq}
+        if not needed:
+            return
+        if export.report.first_seq or not needed <= outline.records.keys():
+            raise InputError(
+                f"{export.path} is only a part of the journal, and block {max(needed)} has erased contents "
+                "of it: export the whole ledger. Nothing was imported"
+            )
+        self._append_erasures(needed)
+        self._verify(observer)
+
+    @property
+    def erasures(self) -> int:
+        """The number of appended erasures."""
+        return len(self._new_seqs)
+
+    def lines(self, blocks: Iterator[bytes]) -> Iterator[bytes]:
+        """The blocks to import, given those of the file."""
+        for line in islice(blocks, self._count):
+            block = decode_block(line)
+            for each in block.revisions:
+                if each.erased is not UNSET:  # No hash covers this member.
+                    each.erased = self._new_seqs.get(each.erased, each.erased)
+            yield _encode(block)
+        yield from self._appended
+
+    def _read(self) -> Iterator[bytes]:
+        with opened(self._export.path) as source:
+            yield from islice(self._export.reread(source), 1, None)
+
+    def _append_erasures(self, needed: set[int]) -> None:
+        outline = self._outline
+        releases = {each[0].seq: each for seq in needed for each in outline.releases(seq, self._end_seq)}
+        for seq in sorted({*outline.records, *releases}):
+            if seq in releases:
+                self._release(*releases[seq])
+                continue
+            block = outline.records[seq]
+            if seq in needed:
+                self._append(block.header, self._information(seq), [])
+                self._new_seqs[seq] = self._last.seq
+            elif block.info.correction is not UNSET and block.header.at <= self._last.at:
+                correction = replace(block.info.correction, previous_at=self._last.at)
+                self._append(block.header, replace(block.info, correction=correction), [])
+        for _, (release, hold) in sorted(releases.items()):
+            self._place_again(release.table.entry.name, hold)
+
+    def _information(self, seq: int) -> shape.Information:
+        try:
+            return self._outline.information(seq, self._end_seq)
+        except ApprovalsMissing as error:
+            table, key = self._outline.erased[seq].document
+            before, after = Outline(self._read(), -1).nearest_ends(self._end_seq)
+            raise Conflict(
+                f"the import cannot end with block {self._end_seq}: block {seq} has erased contents of "
+                f"{key!r} in {table}, and was approved for other versions or under other rules than the "
+                f"ledger had then. The nearest ends are --until-seq {before} and --until-seq {after}. "
+                "Nothing was imported"
+            ) from error
+
+    def _release(self, release: Change, hold: Hold) -> None:
+        signed = release.table.entry
+        entry = self._newest(signed.name).table.entry
+        holds = tuple(each for each in entry.holds if each.id != hold.id)
+        entry = replace(entry, holds=holds, released_by=signed.released_by, released_in=signed.released_in)
+        self._change(release.block.header, release.block.info, entry)
+
+    def _place_again(self, name: str, hold: Hold) -> None:
+        """The hold was in force at the end, and may cover other contents than the erased ones."""
+        entry, seq = self._newest(name).table.entry, self._last.seq + 1
+        entry = replace(entry, holds=(*entry.holds, replace(hold, id=seq)), released_by=(), released_in=None)
+        tx = sha256(shape.canonical(self._last)).hexdigest()[: len(self._last.tx)]
+        self._change(
+            replace(self._last, kind="tx", tx=tx), self._outline.change_at(name, hold.id).block.info, entry
+        )
+        self.warnings.append(
+            f"warning: hold {hold.id} on table {name} was released after block {self._end_seq}, and contents "
+            f"that it covered were erased. It is in force again as hold {seq}"
+        )
+
+    def _newest(self, name: str) -> Change:
+        return self._changed.get(name) or self._outline.change_at(name, self._end_seq)
+
+    def _change(self, like: shape.Header, information: shape.Information, entry: TableEntry) -> None:
+        """Append a revision of the catalogue."""
+        before = self._newest(entry.name)
+        entry = replace(entry, created_seq=int(before.table.id.partition("@")[2]), indexes=entry.live_indexes)
+        # Every reader gets the catalogue, so its salts need not be secret.
+        salt, payload = sha256(shape.canonical(self._last)).digest()[:SALT_SIZE_BYTES], entry.encode()
+        leaf = before.block.revisions[0].leaf
+        leaf = replace(
+            leaf, commitment=commitment(salt, payload).hex(), prev_seq=before.seq, version=leaf.version + 1
+        )
+        block = self._append(like, information, [shape.Revision(leaf, salt.hex(), Raw(payload))])
+        self._changed[entry.name] = Change(block.header.seq, Table(before.table.id, entry), block)
+
+    def _append(
+        self, like: shape.Header, information: shape.Information, revisions: list[shape.Revision]
+    ) -> shape.Block:
+        """Append a block with the kind, id and time of `like`. A retention may have ended only by then."""
+        information = replace(information, idempotency_key=UNSET)
+        at = (
+            like.at if like.kind == "correction" else max(like.at, format_time(parse_time(self._last.at) + 1))
+        )
+        self._last = replace(
+            like,
+            at=at,
+            info=sha256(shape.canonical(information)).hexdigest(),
+            prev=leaf_hash(shape.canonical(self._last)).hex(),
+            revision_count=len(revisions),
+            revision_root=root_of_leaves([leaf_hash(shape.canonical(each.leaf)) for each in revisions]).hex(),
+            seq=self._last.seq + 1,
+        )
+        block = shape.Block(self._last, information, revisions)
+        self._appended.append(_encode(block))
+        return block
+
+    def _verify(self, observer: Observer) -> None:
+        """A cluster that refused an appended block would be left with an import that cannot finish."""
+        report = self._export.report
+        chain = Chain(report.ledger, report.name, replaced=SpilledPuts(), new_rows=SpilledRows)
+        with observer.progress("verifying the end", "blocks", total=self._last.seq) as bar:
+            for seq, line in enumerate(self.lines(self._read())):
+                try:
+                    chain.append(line)
+                except VerificationError as error:
+                    raise Conflict(
+                        f"the import cannot end with block {self._end_seq}, because a later erasure would "
+                        f"break a rule ({error}): choose another end. Nothing was imported"
+                    ) from error
+                bar.update(seq, completed=seq)

@@ -1,0 +1,176 @@
+"""The erasures and rules in a verified export, and the blocks at which its import can end."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import NamedTuple, cast
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from stele.format.attachment import FileKeys
+from stele.format.erasure import version_ranges
+from stele.format.errors import InvalidSignedWrite
+from stele.format.hold import Hold
+from stele.format.signed_write import SignerKey
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.format.times import parse_time
+from stele.rules.erasure import Protection
+from stele.rules.errors import ApprovalsMissing
+from stele.rules.table import Table
+from stele.rules.writes import check_names
+from stele.verify import shape
+from stele.verify.catalogue import parse_table
+from stele.verify.history import CATALOGUE
+
+decode_block = msgspec.json.Decoder(shape.Block).decode
+
+Document = tuple[str, str]
+"""The id of a table, and a key."""
+
+
+class Change(NamedTuple):
+    """A revision of the catalogue."""
+
+    seq: int
+    table: Table
+    block: shape.Block
+
+
+class _Written(NamedTuple):
+    seq: int
+    version: int
+    at_us: int
+
+
+@dataclass(slots=True)
+class Erased:
+    """The revisions that one block has erased."""
+
+    document: Document
+    covered: list[Document]
+    """A hold on any of these documents forbids the erasure."""
+    revisions: list[_Written] = field(default_factory=list)
+
+
+class Outline:
+    """Keeps the catalogue and the erasures after block `after_seq` in memory, but no contents."""
+
+    def __init__(self, lines: Iterable[bytes], after_seq: int) -> None:
+        self.changes: dict[str, list[Change]] = {}
+        """By the table's name."""
+        self.erased: dict[int, Erased] = {}
+        """By the block of the erasure."""
+        self.records: dict[int, shape.Block] = {}
+        """Erasures and corrections of the time."""
+        self.uploads: set[tuple[str, FileKeys]] = set()
+        """The uploads that are not committed up to `after_seq`, with the id of the table of files."""
+        self._after_seq = after_seq
+        self._written: dict[Document, list[_Written]] = {}
+        for block in map(decode_block, lines):
+            if block.header.seq > after_seq and block.header.kind in ("erasure", "correction"):
+                self.records[block.header.seq] = block
+            for revision in block.revisions:
+                self._take(block, revision)
+
+    def _take(self, block: shape.Block, revision: shape.Revision) -> None:
+        seq, leaf = block.header.seq, revision.leaf
+        document = leaf.table, leaf.key
+        if leaf.table == CATALOGUE and revision.data is not UNSET:
+            table = parse_table(leaf.key, bytes(revision.data), seq, leaf.prev_seq)
+            self.changes.setdefault(leaf.key, []).append(Change(seq, table, block))
+        is_part = seq <= self._after_seq and self._is_system(leaf.table, ATTACHMENTS_TABLE)
+        if is_part and (file := FileKeys.of(leaf.key)):
+            (self.uploads.discard if leaf.key == file.manifest else self.uploads.add)((leaf.table, file))
+        erased_by = -1 if revision.erased is UNSET else revision.erased
+        if erased_by <= self._after_seq and document not in self._written:
+            return
+        written = _Written(seq, leaf.version, parse_time(block.header.at))
+        self._written.setdefault(document, []).append(written)
+        if erased_by > self._after_seq:
+            others = block.revisions if self._is_system(leaf.table, CONTEXTS_TABLE) else [revision]
+            covered = [(each.leaf.table, each.leaf.key) for each in others]
+            self.erased.setdefault(erased_by, Erased(document, covered)).revisions.append(written)
+
+    def _is_system(self, table_id: str, name: str) -> bool:
+        return any(
+            each.table.id == table_id and each.table.entry.system for each in self.changes.get(name, [])[-1:]
+        )
+
+    def change_at(self, table: str, seq: int) -> Change:
+        """The newest entry as of block `seq` with the name of `table`, which may be an id."""
+        changes = self.changes[table.partition("@")[0]]
+        return changes[bisect_right(changes, seq, key=lambda each: each.seq) - 1]
+
+    def releases(self, seq: int, end_seq: int) -> list[tuple[Change, Hold]]:
+        """The holds as of `end_seq` that had to be released for the erasure in block `seq`."""
+        found = []
+        for table_id, key in self.erased[seq].covered:
+            table = self.change_at(table_id, end_seq).table
+            for hold in Protection.of(table_id, table, None).holds:
+                if hold.covers(key):
+                    between = (each for each in self.changes[table.entry.name] if end_seq < each.seq < seq)
+                    ended = (each for each in between if hold.id not in _hold_ids(each.table))
+                    if (release := next(ended, None)) is not None:
+                        found.append((release, hold))
+        return found
+
+    def later_holds(self, end_seq: int) -> list[tuple[str, int]]:
+        """Table and id of the holds that were placed after `end_seq`, and never released."""
+        newest = [changes[-1].table for changes in self.changes.values()]
+        return [(table.entry.name, seq) for table in newest for seq in _hold_ids(table) if seq > end_seq]
+
+    def information(self, seq: int, end_seq: int) -> shape.Information:
+        """The erasure in block `seq`, for a journal that ends with `end_seq`. Raises ApprovalsMissing."""
+        block, (table_id, key) = self.records[seq], self.erased[seq].document
+        table, signed = self.change_at(table_id, end_seq).table, block.info.signed
+        erasure = cast("shape.Erasure", block.info.erasure)
+        versions = [
+            *version_ranges(each.version for each in self.erased[seq].revisions if each.seq <= end_seq)
+        ]
+        # Signatures cover the versions, and a journal cannot name versions that it lacks.
+        signatures = () if signed is UNSET or versions != erasure.versions else signed.signatures
+        signers = [SignerKey.parse(each.key) for each in signatures]
+        try:
+            check_names(table.entry, signers)
+        except InvalidSignedWrite:
+            signers = []  # The earlier rules know these keys by other names.
+        changed = [each for each in self._written[table_id, key] if each.seq <= end_seq][-1]
+        Protection.of(table_id, table, None).check_approved(
+            key, signers, changed.at_us, parse_time(block.header.at)
+        )
+        erasure = replace(erasure, versions=versions)
+        return replace(block.info, erasure=erasure, signed=signed if signers else UNSET)
+
+    def nearest_ends(self, end_seq: int) -> tuple[int, int]:
+        """The blocks before and after `end_seq` at which all later erasures have their approvals."""
+        refused = []
+        for seq in self.erased.keys() & self.records.keys():
+            erased = self.erased[seq]
+            changes = self.changes[erased.document[0].partition("@")[0]]
+            steps = {
+                seq,
+                *(each.seq for each in changes),
+                *(each.seq for each in self._written[erased.document]),
+            }
+            for first, stop in pairwise(
+                sorted(each for each in steps if erased.revisions[0].seq <= each <= seq)
+            ):
+                try:
+                    self.information(seq, first)
+                except ApprovalsMissing:
+                    refused.append(range(first, stop))
+        before = after = end_seq
+        for ends in sorted(refused, key=lambda each: -each.stop):
+            before = ends.start - 1 if before in ends else before
+        for ends in sorted(refused, key=lambda each: each.start):
+            after = ends.stop if after in ends else after
+        return before, after
+
+
+def _hold_ids(table: Table) -> list[int]:
+    return [each.id for each in table.entry.holds]
