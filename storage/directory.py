@@ -28,11 +28,11 @@ from stele.files import owned_by_other
 from storage import limits
 from storage.errors import (
     DiskSpaceShort,
-    FilesRemain,
     FormatUnknown,
     NotAStore,
     OwnedByOther,
     RestoreUnfinished,
+    RewriteDeferred,
     StoreInUse,
 )
 
@@ -134,10 +134,10 @@ class DirectoryLock:
             raise StoreInUse(f"{path} is in use by another process") from error
 
     def check_no_copies(self) -> None:
-        """Raises FilesRemain while there is another database than the one in use, or a part of one."""
+        """Raises RewriteDeferred while there is another database than the one in use, or a part of one."""
         found = [name for name in COPIES if (self._path / name).exists()]
         if found:
-            raise FilesRemain(f"there is a copy of a database in {', '.join(found)}")
+            raise RewriteDeferred(f"there is a copy of a database in {', '.join(found)}")
 
     def release(self) -> None:
         self._file.close()

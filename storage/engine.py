@@ -38,7 +38,7 @@ from rocksdict import (
 )
 
 from storage import disk, keys, limits
-from storage.errors import FilesRemain, StoreDamaged, StoreInUse
+from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
 from storage.failures import failure, opening_failure
 from storage.log_records import check_log_records, newest_log_named
 
@@ -240,7 +240,7 @@ class Engine:
         files = [path for path in self._path.iterdir() if path.suffix in (".log", ".sst")]
         old_files = [path for path in files if _status_of(path).size_bytes]
         if any(_status_of(path).links > 1 for path in old_files):
-            raise FilesRemain("a copy of the database shares its files")
+            raise RewriteDeferred("a copy of the database shares its files")
         self.flush()
         self._compact(ranges)
         self._check_rewritten(old_files, ranges)
@@ -250,7 +250,9 @@ class Engine:
             if time.monotonic() > deadline:
                 raise FilesRemain(f"files that are not needed any more stay: {', '.join(left)}")
             if self._is_closing.wait(_FILES_POLL_S):
-                raise FilesRemain(f"the store is being closed before these files are gone: {', '.join(left)}")
+                raise RewriteDeferred(
+                    f"the store is being closed before these files are gone: {', '.join(left)}"
+                )
             if any(name.endswith(".log") for name in left):
                 # A row that came between the flushes of the two families keeps the write-ahead log.
                 self.flush()
@@ -295,7 +297,7 @@ class Engine:
     def _check_rewritten(self, old_files: list[Path], ranges: Sequence[tuple[bytes, bytes]]) -> None:
         """Raises FilesRemain if a compaction failed or was cancelled: rocksdict does not say so."""
         if self._is_closing.is_set():
-            raise FilesRemain("the store is being closed before its files are rewritten")
+            raise RewriteDeferred("the store is being closed before its files are rewritten")
         old = {path.name for path in old_files}
         for file in self._database.live_files():
             name, first, last = file["name"].lstrip("/"), file["start_key"], file["end_key"]

@@ -29,6 +29,10 @@ class FilesRemain(StorageError):
     """RocksDB has not removed files that it no longer needs; something else may use them."""
 
 
+class RewriteDeferred(FilesRemain):
+    """Files cannot be rewritten now: a snapshot or backup uses them, or the store is being closed."""
+
+
 class StoreInUse(StorageError):
     """Another process has the data directory open."""
 

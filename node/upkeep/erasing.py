@@ -21,7 +21,7 @@ from consensus.errors import ConsensusError
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from storage.clearing import Pending, PendingDeletion, PendingErasure
-from storage.errors import FilesRemain
+from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
 
 ERASURE_POLL_S = 0.25
@@ -34,6 +34,9 @@ REWRITING_SHARE_MAX = 0.2
 
 ERASURE_RETRY_S = 10.0
 """The pause after RocksDB has kept files that it no longer needs."""
+
+DEFERRED_S_MAX = 3600.0
+"""A snapshot or backup may delay an erasure this long before the node logs an error."""
 
 Waiting = Literal["log", "files"]
 """What a node still has to clear: first its Raft log, then its files."""
@@ -59,6 +62,7 @@ class Erasing:
         self._committer = committer
         self._stamps = stamps
         self._rewriting: asyncio.Future[None] | None = None
+        self._retries = 0
 
     async def close(self) -> None:
         """Wait for the thread that rewrites files.
@@ -104,8 +108,13 @@ class Erasing:
         try:
             await asyncio.shield(self._rewriting)
         except FilesRemain as error:
-            _log.error("could not erase all files; retrying", reason=str(error))
+            self._retries += 1
+            if isinstance(error, RewriteDeferred) and self._retries * ERASURE_RETRY_S <= DEFERRED_S_MAX:
+                _log.info("erased contents stay in this node's files for now; retrying", reason=str(error))
+            else:
+                _log.error("could not erase all files; retrying", reason=str(error))
             return ERASURE_RETRY_S
+        self._retries = 0
         took_s = loop.time() - began_s
         clearing.complete(pending, self._stamps.now_us())
         for each in pending:
