@@ -420,6 +420,7 @@ function ledgerOf(origin) {
 }
 
 // src/verify/policy.ts
+var OTHER_KEYS = "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster";
 var NO_QUORUM = "none";
 var POLICY_LENGTH_MAX = 1 << 18;
 var POLICY_ENTRIES_MAX = 256;
@@ -488,7 +489,11 @@ var TrustPolicy = class _TrustPolicy {
     if (exact.length) return exact;
     const [cluster, ledger] = [clusterOf(origin), ledgerOf(origin)];
     const keys = this.logs.filter((key) => clusterOf(key.name) === cluster);
-    ensure(cluster && ledger && keys.length, "unsigned", `no log of the policy covers ${brief(origin)}`);
+    ensure(
+      cluster && ledger && keys.length,
+      "unsigned",
+      `no log of the policy covers ${brief(origin)}. ${OTHER_KEYS}`
+    );
     ensure(
       keys.every((key) => ledgerOf(key.name) !== ledger),
       "mismatch",
@@ -506,7 +511,7 @@ var TrustPolicy = class _TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}`
+      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`
     );
     return names;
   }
@@ -768,7 +773,7 @@ async function verifyCheckpoint(note, policy, origin) {
   ensure(
     log,
     "unsigned",
-    `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint; an older one needs the policy of its time`
+    `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint. ${OTHER_KEYS}`
   );
   return Object.freeze({ ...head, note, log: labelOf(log), cosigners: policy.checkQuorum(signers) });
 }

@@ -96,7 +96,9 @@ def update_policy(old: Path, /, *, file: File = None, connection: Connection = C
     policy = read_policy(old)
     late_s = monotonic() + FOLLOW_KEYS_TIMEOUT_S
     with connection.open() as client:
-        while not _is_met(present := client.follow_policy(policy), client.keys(of=ledger_of(policy))):
+        while not _is_met(
+            present := client.follow_policy(policy, usable=True), client.keys(of=ledger_of(policy))
+        ):
             if monotonic() > late_s:
                 _check_met(replace(connection, policy=old, verifier_key=None), policy)
                 raise Unavailable(

@@ -216,12 +216,13 @@ class Client(AccessControl):
         request = Request("GET", "/v1/cluster/keys", headers=routed_to(of))
         return (await self._transport.call(request)).decode(ClusterKeys)
 
-    async def follow_policy(self, policy: Policy) -> Policy:
+    async def follow_policy(self, policy: Policy, *, usable: bool = False) -> Policy:
         """Update a trust policy to the cluster's present keys, and remember the result.
 
-        Follows key changes only as far as the policy's own quorum proves them. Raises VerificationFailed.
+        Follows key changes only as far as the policy's own quorum proves them. Raises VerificationFailed,
+        with `usable` also if there is no change to follow, and a recovery has left too few of its replicas.
         """
-        return await follow_keys(self._transport, policy, self._memory)
+        return await follow_keys(self._transport, policy, self._memory, usable=usable)
 
     async def transfer_leadership(self, target: str | None = None) -> str:
         """Transfer leadership to `target`, by default the most up-to-date node.

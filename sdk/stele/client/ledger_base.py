@@ -454,7 +454,7 @@ class LedgerBase:
         before = guard.policy
         try:
             async with asyncio.timeout(FOLLOW_KEYS_TIMEOUT_S):
-                await follow_keys(self._transport, guard.given, self._memory)
+                await follow_keys(self._transport, guard.given, self._memory, usable=True)
         except VerificationFailed as error:
             self._advise(guard, error)
             raise
@@ -532,6 +532,7 @@ def _unconfirmed(error: VerificationFailed) -> VerificationFailed:
     """The same error with a warning of an impostor."""
     error.args = (
         f"{error}. Too few keys of the policy, or successors that they confirmed, have signed it. "
-        "Ask the operators before you trust other keys: an impostor would show keys of its own",
+        "Ask the operators before you trust other keys: an impostor would show keys of its own. "
+        "If they confirm a recovery or a move, write a new policy with `stele policy make`",
     )
     return error

@@ -37,11 +37,13 @@ def names_unknown_cosigners(error: SteleError) -> bool:
     return error.slug == COSIGNERS_UNKNOWN
 
 
-async def follow_keys(transport: Transport, policy: TrustPolicy, memory: CheckpointMemory) -> TrustPolicy:
+async def follow_keys(
+    transport: Transport, policy: TrustPolicy, memory: CheckpointMemory, *, usable: bool = False
+) -> TrustPolicy:
     """Update a policy to the present keys, as far as its own quorum proves them.
 
     The result is remembered. Raises VerificationFailed when the quorum has signed a different history of keys
-    than the server shows.
+    than the server shows, and with `usable` when the keys end at a recovery.
     """
     text = str(policy)
     known = memory.carried(text)
@@ -52,7 +54,14 @@ async def follow_keys(transport: Transport, policy: TrustPolicy, memory: Checkpo
     except VerificationError as error:
         raise VerificationFailed(f"the server shows another history of the keys: {error}") from error
     if found is None:
-        return policy if since is None else since.policy
+        last = policy if since is None else since.policy
+        if usable and (at := replay.recovery_without(last)) is not None:
+            raise VerificationFailed(
+                f"the cluster reports a recovery at {at}, which has left too few of the policy's replicas. "
+                "Ask the operators whether they ran `steled recover`, because an impostor could say so. "
+                "Then write a new policy with `stele policy make`, and keep this one for earlier proofs"
+            )
+        return last
     # Labels in a policy may be arbitrary bytes; the memory stores text.
     present = str(found.policy).encode("utf-8", "backslashreplace").decode()
     memory.carry(text, CarriedPolicy(present, list(map(str, found.logs)), found.size, found.root.hex()))

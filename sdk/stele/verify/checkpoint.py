@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from stele.verify.errors import Malformed, MalformedNote, Mismatch, Unsigned
+from stele.verify.errors import Malformed, MalformedNote, Mismatch, OtherKeys, Unsigned
 from stele.verify.limits import CHECKPOINT_SIZE_MAX
 from stele.verify.merkle import verify_consistency
 from stele.verify.note import VerifierKey, decode_base64, open_note
@@ -43,13 +43,16 @@ def parse_checkpoint(note: str, trust: Trust, origin: str | None = None) -> Chec
     Raises MalformedNote, InvalidSignature, Unsigned (log or too few cosigners), Mismatch (other log).
     """
     policy = policy_of(trust)
-    opened = open_note(note, policy.keys)
+    try:
+        opened = open_note(note, policy.keys)
+    except Unsigned as error:
+        raise OtherKeys(error.what, expected=error.expected, found=error.found) from None
     signers = {signature.key for signature in opened.signatures}
     checkpoint = parse_checkpoint_text(opened.text)
     logs = [key for key in policy.logs if key in signers]
     if not logs:
-        raise Unsigned(
-            "the log's trusted key did not sign the checkpoint; an older one needs the policy of its time",
+        raise OtherKeys(
+            "the log's trusted key did not sign the checkpoint",
             expected=", ".join(f"{key.name}+{key.key_id.hex()}" for key in policy.logs),
         )
     expected = [key.name for key in logs] if origin is None else [origin]

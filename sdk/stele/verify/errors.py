@@ -69,6 +69,16 @@ class Unsigned(VerificationError):
     """A note that lacks required signatures of trusted keys."""
 
 
+class OtherKeys(Unsigned):
+    """A checkpoint that the keys of a policy have not signed. It may be genuine."""
+
+    def __str__(self) -> str:
+        return (
+            f"{super().__str__()}. A key rotation, a recovery or a move between the policy and the "
+            "checkpoint has this effect: use the policy of the checkpoint's time and cluster"
+        )
+
+
 class Unapproved(VerificationError):
     """A revision without signatures that its table's rules, or the reader, demand."""
 

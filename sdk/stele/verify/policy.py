@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, Mismatch, Unsigned
+from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, Mismatch, OtherKeys
 from stele.verify.limits import POLICY_ENTRIES_MAX, POLICY_SIZE_BYTES_MAX
 from stele.verify.note import COSIGNATURE_TYPES, ED25519, VerifierKey
 from stele.verify.origin import Origin
@@ -115,7 +115,7 @@ class TrustPolicy:
         keys = self.log_keys(origin)
         if not keys:
             names = ", ".join(key.name for key in self.logs)
-            raise Unsigned("log of the policy", expected=names, found=origin)
+            raise OtherKeys("log of the policy", expected=names, found=origin)
         named = [key.name for key in self.logs if Origin.parse(key.name).has_name_of(Origin.parse(origin))]
         if named and keys[0] not in self.logs:
             raise Mismatch("ledger; one was deleted, and one created again", expected=named[0], found=origin)
@@ -133,7 +133,7 @@ class TrustPolicy:
         signed = set(signers)
         found = sorted(name for name, witness in self.witnesses.items() if witness.key in signed)
         if not self._is_met_by(found):
-            raise Unsigned("cosignatures of the checkpoint", expected=self.demand(), found=", ".join(found))
+            raise OtherKeys("cosignatures of the checkpoint", expected=self.demand(), found=", ".join(found))
 
     def trusts_one_of_many(self) -> bool:
         """Whether the log's key suffices, which every node has, or the keys of one of several cosigners."""

@@ -36,6 +36,10 @@ class _Checkpoint(msgspec.Struct):
     checkpoint: str
 
 
+class _Recovery(msgspec.Struct):
+    lost: list[str]
+
+
 @dataclass(frozen=True, slots=True)
 class Standing:
     """The keys of a cluster as of a size of its ledger of keys, and the root.
@@ -81,6 +85,8 @@ class KeyReplay:
         self._history = KeyHistory()
         self.standings: dict[int, Standing] = {}
         self.notes: list[str] = []
+        self._lost: dict[str, str] = {}
+        """By node id, the time of the recovery that left the node out."""
 
     def feed(self, line: bytes) -> None:
         """Check the next block, JSON text as served. Raises VerificationError."""
@@ -93,6 +99,10 @@ class KeyReplay:
             self._take(block.header.seq, revision.leaf, document)
             if revision.leaf.table.startswith("checkpoints@") and document is not None:
                 self._take_checkpoint(document)
+            if revision.leaf.table.startswith("recoveries@") and document is not None:
+                with suppress(msgspec.DecodeError):  # The record only explains a failure.
+                    lost = msgspec.json.decode(document, type=_Recovery).lost
+                    self._lost |= dict.fromkeys(lost, block.header.at)
         # Statements take effect once a seal covers them, because checkpoints are made only of seals.
         if block.header.kind == "seal":
             self._note_standing()
@@ -111,6 +121,17 @@ class KeyReplay:
         except Unsigned:
             return False
         return True
+
+    def recovery_without(self, policy: TrustPolicy) -> str | None:
+        """The time of a recovery that has left too few of the policy's replicas. It is not proved."""
+        clusters = {key.name.rpartition("/")[0] for key in policy.logs}
+        lost = {f"{cluster}/{node_id}": at for cluster in clusters for node_id, at in self._lost.items()}
+        cosigners = [each.key for each in policy.witnesses.values()]
+        try:
+            policy.check_quorum([key for key in cosigners if key.name not in lost])
+        except Unsigned:
+            return max((lost[key.name] for key in cosigners if key.name in lost), default=None)
+        return None
 
     def _latest(self, key: VerifierKey) -> VerifierKey:
         while key in self._history.successors:  # Ends, because no key can be set again.

@@ -100,7 +100,10 @@ export class Prover {
         const isUnsigned = error instanceof VerificationError && error.code === "unsigned";
         if (!(isUnknown || hasCode(error, "not-cosigned") || (isUnsigned && isFirst))) throw error;
         const refusal = isUnknown
-          ? new VerificationError("unsigned", `the policy's keys do not sign here: ${error}`)
+          ? new VerificationError(
+              "unsigned",
+              `the policy's keys do not sign here: ${error}. If the operators confirm a recovery or a move, write a new policy with "stele policy make"`,
+            )
           : error;
         const patienceMs = Math.min(
           transport.timeoutMs(options),

@@ -4,7 +4,7 @@ import { fromHex, HASH_SIZE_BYTES, toHex } from "../format/bytes.js";
 import { ensure, expect } from "./errors.js";
 import { checkConsistency, type Tree } from "./merkle.js";
 import { labelOf, noteSigners, splitNote } from "./note.js";
-import { checkPolicy, type TrustPolicy } from "./policy.js";
+import { checkPolicy, OTHER_KEYS, type TrustPolicy } from "./policy.js";
 import { PATH_LENGTH_MAX } from "./proof-shape.js";
 import * as shape from "./shape.js";
 
@@ -52,7 +52,7 @@ export async function verifyCheckpoint(
   ensure(
     log,
     "unsigned",
-    `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint; an older one needs the policy of its time`,
+    `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint. ${OTHER_KEYS}`,
   );
   return Object.freeze({ ...head, note, log: labelOf(log), cosigners: policy.checkQuorum(signers) });
 }

@@ -13,6 +13,10 @@ import {
 } from "./note.js";
 import { clusterOf, ledgerOf } from "./origin.js";
 
+/** Why a genuine checkpoint may lack the signatures of a policy. */
+export const OTHER_KEYS =
+  "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the policy of the checkpoint's time and cluster";
+
 export const NO_QUORUM = "none";
 
 const POLICY_LENGTH_MAX = 1 << 18;
@@ -93,7 +97,11 @@ export class TrustPolicy {
     if (exact.length) return exact;
     const [cluster, ledger] = [clusterOf(origin), ledgerOf(origin)];
     const keys = this.logs.filter((key) => clusterOf(key.name) === cluster);
-    ensure(cluster && ledger && keys.length, "unsigned", `no log of the policy covers ${brief(origin)}`);
+    ensure(
+      cluster && ledger && keys.length,
+      "unsigned",
+      `no log of the policy covers ${brief(origin)}. ${OTHER_KEYS}`,
+    );
     // A server could otherwise delete a ledger, and create it again with other contents.
     ensure(
       keys.every((key) => ledgerOf(key.name) !== ledger),
@@ -114,7 +122,7 @@ export class TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}`,
+      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`,
     );
     return names;
   }
