@@ -11,6 +11,7 @@ import msgspec
 
 from stele.format.canonical import canonicalize
 from stele.format.hold import Hold
+from stele.rules.holds import is_replaced
 from stele.rules.index_layout import IndexInvalid
 from stele.rules.table import TableEntry
 from storage import limits
@@ -46,7 +47,7 @@ def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legac
         detail = f"ledger {state.name!r} has {limits.TABLES_PER_LEDGER_MAX} tables, the most it can have"
         return Refused("table-limit", f"{detail}: use the name of a dropped one, or another ledger")
     most = limits.HOLDS_PER_TABLE_MAX + (0 if legacy.reserves_no_holds else limits.HOLDS_RESERVED)
-    if len(entry.holds) > most:
+    if sum(not is_replaced(each, entry.holds[-1:]) for each in entry.holds) > most:
         return Refused("rule-refused", f"the table has {most} holds, the most it can have: release one first")
     if len(entry.indexes) > limits.INDEXES_PER_TABLE_MAX:
         detail = f"table {entry.name!r} has {limits.INDEXES_PER_TABLE_MAX} indexes, the most it can have"

@@ -15,6 +15,7 @@ from storage.commands import (
     ChangeApprovals,
     CloseTime,
     Command,
+    ConcealHold,
     Condition,
     CorrectTime,
     CreateDeclaredTable,
@@ -95,6 +96,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
     UndropWithIndexes: 12,
     Updating: 12,
     MoveLedger: 12,
+    ConcealHold: 13,
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
@@ -113,10 +115,11 @@ def least_version(command: Command) -> int:
 def _version_of_fields(command: Command) -> int:
     """The first version that knows all fields in use that a command has got since it was added."""
     match command:
-        case Import() if command.index:
-            return 12
         case Import():
-            return max([6 if command.copy_nonce else 0, *map(version_of_block, command.blocks)])
+            of_fields = 12 if command.index else 6 if command.copy_nonce else 0
+            return max([of_fields, *map(version_of_block, command.blocks)])
+        case PlaceHold():
+            return 13 if command.terms_salt else 0
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
         case Transact() if command.system:

@@ -229,7 +229,7 @@ class SetRetention(msgspec.Struct, array_like=True, frozen=True, tag="set-retent
 
 
 class PlaceHold(msgspec.Struct, array_like=True, frozen=True, tag="place-hold"):
-    """Keep contents of a table until the hold is released (stele.rules)."""
+    """Keep contents of a table until the hold is released. With `terms_salt`, the hold is concealed."""
 
     ledger: str
     table: str
@@ -244,6 +244,22 @@ class PlaceHold(msgspec.Struct, array_like=True, frozen=True, tag="place-hold"):
     salt: bytes
     ledger_id: bytes = b""
     table_id: str = ""
+    terms_salt: bytes = b""
+
+
+class ConcealHold(msgspec.Struct, array_like=True, frozen=True, tag="conceal-hold"):
+    """Replace a plain hold: one block places a concealed copy, and the next one removes the original."""
+
+    ledger: str
+    table: str
+    hold: int
+    tx: bytes
+    at: int
+    by: str
+    salt: bytes
+    ledger_id: bytes = b""
+    table_id: str = ""
+    terms_salt: bytes = b""
 
 
 class PlaceHoldById(PlaceHold, array_like=True, frozen=True, tag="place-hold-by-id"):
@@ -583,6 +599,7 @@ Command = (
     | SetRetention
     | PlaceHold
     | PlaceHoldById
+    | ConcealHold
     | ReleaseHold
     | SignedRelease
     | SetApprovals

@@ -47,6 +47,7 @@ class CatalogueEntry(TableEntry, frozen=True, forbid_unknown_fields=True, kw_onl
 
     indexes: tuple[_Index, ...]
     retention: _Retention | None = None
+    concealed_holds: bool = False
 
 
 def decode_entry(payload: bytes) -> TableEntry:

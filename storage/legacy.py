@@ -30,6 +30,7 @@ _IMPORTED_BEFORE = {
     Waiver.SOONER_EXPIRY: SHARED_RULES_VERSION,
     Waiver.HOLD_ON_UNKNOWN_TABLE: SHARED_RULES_VERSION,
     Waiver.EARLY_ERASURE: SHARED_RULES_VERSION,
+    Waiver.SYSTEM_DOCUMENTS: WHOLE_RECORD_VERSION,
 }
 """The version from which on imports refuse each violation."""
 
@@ -69,6 +70,8 @@ class Legacy:
         self.quota_ignores_blocks = version < SHARED_RULES_VERSION
         self.omits_qldb_definitions = version < SHARED_RULES_VERSION
         self.freezes_moved_ledgers = version < WHOLE_RECORD_VERSION
+        self.erases_kept_contexts = version < WHOLE_RECORD_VERSION
+        self.reserves_no_names = version < WHOLE_RECORD_VERSION
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:
@@ -99,9 +102,9 @@ class Legacy:
 legacy_at = cache(Legacy)
 
 
-def legacy_of_missed(received_version: int) -> Legacy:
+def legacy_of_missed(received_version: int, own_version: int = 0) -> Legacy:
     """The behaviour for a snapshot's blocks, which may have been imported before the shared rules applied."""
-    return legacy_at(min(received_version, SHARED_RULES_VERSION - 1))
+    return legacy_at(max(own_version, min(received_version, SHARED_RULES_VERSION - 1)))
 
 
 def is_twin(command: Command) -> bool:
@@ -122,13 +125,15 @@ def version_of_block(block: ImportedBlock) -> int:
     """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
 
     Also 6 if it lacks contents: earlier versions do not check that a later block has erased them. 12 for a
-    system table, or one with a declaration.
+    system table, or one with a declaration. 13 for a table with concealed holds.
     """
     nonce, found = b'"nonce":', 0
     if nonce in block.information:
         found = 5
     for each in block.revisions:
         is_entry = b'"table":"$tables@0"' in each.leaf
+        if is_entry and b'"concealed_holds":' in each.payload:
+            return WHOLE_RECORD_VERSION
         if is_entry and any(member in each.payload for member in _MEMBERS_OF_SHARED_RULES):
             return SHARED_RULES_VERSION
         if each.erased_by is not None or (is_entry and b'"released_in":' in each.payload):

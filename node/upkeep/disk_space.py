@@ -22,6 +22,7 @@ from stele.format.names import OWN_LEDGERS
 from storage.commands import (
     BuildIndex,
     Command,
+    ConcealHold,
     CorrectTime,
     CreateIndex,
     CreateTable,
@@ -46,7 +47,14 @@ _log = structlog.get_logger("node.disk_space")
 _ADDING = CreateTable | CreateIndex | BuildIndex | Transact | Import | Replay
 # Each change of a table writes all of its holds and rules again, up to 1 MiB.
 _CHANGING_RULES = (
-    SetRetention | DeclareTable | PlaceHold | SetApprovals | DropTable | UndropTable | CorrectTime
+    SetRetention
+    | DeclareTable
+    | PlaceHold
+    | ConcealHold
+    | SetApprovals
+    | DropTable
+    | UndropTable
+    | CorrectTime
 )
 _FREEING = Erase | ReleaseHold | DropIndex
 

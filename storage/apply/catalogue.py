@@ -15,9 +15,11 @@ from msgspec.structs import replace
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_release, release_key
 from stele.format.signed_write import Signature, SignerKey
-from stele.rules.changes import check_change, is_former
+from stele.rules.changes import check_change, check_concealed, is_former
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
+from stele.rules.holds import conceal, is_concealed, is_replaced, opening_of
+from stele.rules.system import check_not_reserved
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
 from storage.apply.approved import changed_rules, misnamed, rules_replaced
@@ -29,6 +31,7 @@ from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
 from storage.commands import (
     BuildIndex,
+    ConcealHold,
     CreateDeclaredTable,
     CreateIndex,
     CreateProvableIndex,
@@ -47,13 +50,15 @@ from storage.commands import (
     UndropWithIndexes,
 )
 from storage.errors import TableDropped
+from storage.holds import opened_holds
 from storage.index.change_log import NO_LOG
 from storage.index.definition import BEGUN, RESTORING, Index, Progress
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, table_id
 from storage.legacy import is_twin, waived_for
 from storage.outcomes import LedgerChanged, Outcome, Refused
 
-_OfRules = SetRetention | PlaceHold | ReleaseHold | SetApprovals | DeclareTable
+_OfKeeping = SetRetention | PlaceHold | ConcealHold | ReleaseHold
+_OfRules = _OfKeeping | SetApprovals | DeclareTable
 _OfTable = DropTable | UndropTable | CreateIndex | DropIndex | _OfRules
 CatalogueChange = CreateTable | _OfTable
 _UNCHANGED = LedgerChanged(created=False)
@@ -70,6 +75,9 @@ def change_catalogue(
         for each in command.indexes:
             if not transition.has_committed(state, each.tx):
                 _change(state, transition, each, RESTORING if each.unique else BEGUN)
+    if isinstance(command, ConcealHold) and not isinstance(outcome, Refused):
+        tx, salt = derived_id(state, command.tx), sha256(command.salt).digest()
+        _change(state, transition, replace(command, tx=tx, salt=salt))
     return outcome
 
 
@@ -82,26 +90,44 @@ def _change(
         entry = _next_entry(state, transition, table, command)
         if not isinstance(entry, TableEntry):
             return entry
+        placed, opening = entry.holds[-1:], b""
+        if isinstance(command, PlaceHold | ConcealHold):
+            entry, opening = _concealed(entry, command, state.size)
         before = None if table is None else table.definition
         after = Table(table_id(entry.name, entry.created_seq or state.size), entry)
         at_us = state.next_at(transition.at)
         if entry.declaration is not None:
             rules_of(entry.declaration)
         check_change(state.row.id.hex(), before, after, state.size, at_us, waived_for(command))
+        check_concealed(entry, state.size, opening)
+        is_of_user = entry.is_creation and not entry.system and state.phase == "live"
+        if is_of_user and not transition.legacy.reserves_no_names:
+            check_not_reserved(entry.name)
     except RuleBroken as error:
         return Refused(error.code, str(error))
     except InvalidSignedWrite as error:
         return Refused("rule-refused", str(error))
     refused = table_refusal(state, entry, state.size, transition.legacy)
     if isinstance(command, PlaceHold) and not transition.legacy.reserves_no_holds:
-        refused = refused or hold_refusal(entry.holds)
+        present = opened_holds(entry.holds[:-1], partial(transition.block, state))
+        refused = refused or hold_refusal([*present, *placed])
     if isinstance(command, SetApprovals) and command.signed is not None:
         signers = [SignerKey.parse(each.key) for each in command.signed.signatures]
         refused = refused or misnamed(transition, table, signers)
     if not refused and isinstance(command, CreateProvableIndex) and state.roots_table is None:
         # The index then gets the next block, so its entry must be made again.
         return _create_roots(state, transition, command) or _change(state, transition, command, begun)
-    return refused or _write(state, transition, command, entry, begun)
+    return refused or _write(state, transition, command, entry, begun, opening)
+
+
+def _concealed(entry: TableEntry, command: PlaceHold | ConcealHold, seq: int) -> tuple[TableEntry, bytes]:
+    """The entry with a stand-in for the hold that block `seq` places, and the opening of that hold."""
+    *present, placed = entry.holds
+    if placed.id != seq or not command.terms_salt:
+        return entry, b""
+    salt = command.terms_salt.hex()
+    stand_in = conceal(placed, salt, command.hold if isinstance(command, ConcealHold) else None)
+    return replace(entry, holds=(*present, stand_in)), opening_of(placed, salt)
 
 
 def _create_roots(state: LedgerState, transition: Transition, cause: CreateProvableIndex) -> Refused | None:
@@ -149,6 +175,8 @@ def _next_entry(
             return _UNCHANGED if wanted == entry.retention else replace(entry, retention=wanted)
         case PlaceHold():
             return _with_hold(state, transition, Table(table.id, entry), command)
+        case ConcealHold():
+            return _with_copy(entry, command, state.size)
         case ReleaseHold():
             return _without_hold(state, Table(table.id, entry), command)
         case SetApprovals():
@@ -170,7 +198,7 @@ def _wrong_table(table: TableState, command: _OfTable) -> Refused | None:
         return Refused("table-exists", f"table {table.id!r} was not dropped") if table.active else None
     if command.table_id not in ("", table.id) and not isinstance(command, PlaceHoldById):
         return Refused("table-dropped", str(TableDropped(table.name, replaced=True)))
-    if not table.active and not isinstance(command, SetRetention | PlaceHold | ReleaseHold):
+    if not table.active and not isinstance(command, _OfKeeping):
         return Refused("table-dropped", f"table {command.table!r} was dropped before")
     return None
 
@@ -215,6 +243,16 @@ def _with_hold(
     return replace(table.entry, holds=(*table.entry.holds, hold))
 
 
+def _with_copy(entry: TableEntry, command: ConcealHold, seq: int) -> TableEntry | Refused:
+    """The entry with a copy of a plain hold or, once it has the copy, without the original."""
+    hold = next((each for each in entry.holds if each.id == command.hold), None)
+    if hold is None or is_concealed(hold):
+        return Refused("hold-unknown", f"table {entry.name!r} has no plain hold {command.hold}")
+    if is_replaced(hold, entry.holds):
+        return replace(entry, holds=tuple([each for each in entry.holds if each is not hold]))
+    return replace(entry, holds=(*entry.holds, replace(hold, id=seq)))
+
+
 def _without_hold(state: LedgerState, table: Table, command: ReleaseHold) -> TableEntry | Refused:
     hold = next((each for each in table.entry.holds if each.id == command.hold), None)
     if hold is None:
@@ -232,7 +270,12 @@ def _without_hold(state: LedgerState, table: Table, command: ReleaseHold) -> Tab
 
 
 def _write(
-    state: LedgerState, transition: Transition, command: CatalogueChange, entry: TableEntry, begun: Progress
+    state: LedgerState,
+    transition: Transition,
+    command: CatalogueChange,
+    entry: TableEntry,
+    begun: Progress,
+    opening: bytes,
 ) -> Outcome:
     """Commits a checked entry, and begins or ends indexes as it says."""
     before = state.tables.get(entry.name)
@@ -248,7 +291,7 @@ def _write(
         )
         return Refused("rule-refused", detail)
     operation = Operation("put", CATALOGUE_TABLE, entry.name, payload, command.salt)
-    outcome = append_block(state, transition, command.tx, command.by, None, [operation])
+    outcome = append_block(state, transition, command.tx, command.by, None, [operation], opening)
     transition.record_commit(state, outcome)
     table = transition.take_entry(state, outcome.seq, entry)
     end_indexes(state, transition, table, indexes)

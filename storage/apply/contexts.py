@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from stele.format.system_tables import CONTEXTS_TABLE
-from storage import keys, rows
+from stele.rules.system import kind_of_id
+from storage import rows
 from storage.apply.retained import contents_kept
+from storage.apply.system_facts import Row as Row
+from storage.apply.system_facts import revision_row
 from storage.apply.transition import Transition
-from storage.errors import InvariantBroken
-from storage.journal.blocks import decode_leaf, table_number
+from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState
-
-Row = tuple[bytes, bytes]
 
 
 def ended_contexts(
     state: LedgerState, transition: Transition, chosen: Sequence[Row]
 ) -> Iterator[tuple[str, Row]]:
-    """The keys and rows of the contexts that go if these revisions are erased, unless their table keeps them.
+    """The keys and rows of the contexts that go if these revisions are erased, unless a rule keeps them.
 
     It ends early if the entry has read too much, so check that afterwards.
     """
@@ -30,11 +30,11 @@ def ended_contexts(
         current = transition.current(table, table.current_prefix + key.encode())
         if current is None or current.op == rows.CURRENT_ERASED:
             continue
-        row_key, row = _row(state, transition, table.id, key, current.seq, current.leaf_index)
+        row_key, row = revision_row(state, transition, table.id, key, current.seq, current.leaf_index)
         if row_key in going or _has_other_contents(state, transition, current.seq, going):
             continue
         if not contents_kept(
-            state, transition, key, table.id, table.number, [rows.decode_revision(row)], None
+            state, transition, key, table.id, table.number, [rows.decode_revision(row)], None, going
         ):
             yield key, (row_key, row)
 
@@ -42,21 +42,12 @@ def ended_contexts(
 def _has_other_contents(state: LedgerState, transition: Transition, seq: int, going: set[bytes]) -> bool:
     for index, leaf in enumerate(map(decode_leaf, transition.block(state, seq).leaves)):
         table = state.tables[leaf.table.partition("@")[0]]
-        if leaf.op != "put" or (table.entry.system and table.id == leaf.table):
+        if leaf.op != "put" or kind_of_id(leaf.table, table.definition):
             continue
-        row_key, row = _row(state, transition, leaf.table, leaf.key, seq, index)
+        row_key, row = revision_row(state, transition, leaf.table, leaf.key, seq, index)
         if row_key not in going:  # The erasure has counted its own rows.
             transition.erasure_rows_left -= 1
             transition.erasure_size_bytes_left -= len(row)
             if transition.erasure_rows_left < 0 or rows.decode_revision(row).erased_by is None:
                 return True
     return False
-
-
-def _row(state: LedgerState, transition: Transition, table_id: str, key: str, seq: int, index: int) -> Row:
-    stem = keys.revisions_of_table(state.number, table_number(table_id)) + key.encode() + b"\0"
-    row_key = stem + keys.revision_suffix(seq, index)
-    row = transition.revision(row_key)
-    if row is None:
-        raise InvariantBroken(f"ledger {state.number}: revision {index} of block {seq} is missing")
-    return row_key, row

@@ -32,7 +32,7 @@ from storage.apply.imported_indexes import (
     take_entry,
 )
 from storage.apply.index_writes import write_changes
-from storage.apply.retained import protection_of
+from storage.apply.retained import check_imported_erasure
 from storage.apply.revision_checks import INVALID, BlockInvalid, check_revision, checked_leaf, described
 from storage.apply.seal import update_map
 from storage.apply.transact import extend_journal, write_revisions
@@ -235,8 +235,8 @@ def _erasure(
         if each.op == rows.OP_NUMBERS["put"]:
             put_times.append(each.at)
     try:
-        protection_of(state, transition, erasure.table).check_not_kept(
-            erasure.key, max(put_times, default=None), header.at_us, transition.legacy.waived_in_imports
+        check_imported_erasure(
+            state, transition, erasure.table, erasure.key, max(put_times, default=None), header.at_us
         )
     except RuleBroken as error:
         raise BlockInvalid(f"block {header.seq}: {error.fact}") from error
@@ -311,7 +311,7 @@ def _checked(
             raise BlockInvalid(
                 f"{described(header, leaf)}: version {leaf.version} does not follow the one before"
             )
-        check_revision(state, header, table, leaf, revision, transition.legacy, spend)
+        check_revision(state, header, table, leaf, revision, transition.legacy, spend, block.information)
         newest[leaf.table, leaf.key] = leaf
         found.append((table, leaf, revision))
     return found

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
+from functools import partial
 
 from stele.format.times import format_time
 from stele.rules.changes import UNREQUIRE
 from stele.rules.erasure import Protection
-from stele.rules.errors import RuleBroken
+from stele.rules.errors import RuleBroken, Waiver
+from stele.rules.system import check_context_free, check_file_ended
 from storage import keys, rows
-from storage.apply.attached import file_kept
+from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
 from storage.commands import Expiry
 from storage.errors import InvariantBroken
+from storage.holds import opened_holds
 from storage.journal.blocks import table_number
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, last_change, table_changed
 from storage.outcomes import Refused
@@ -27,10 +30,11 @@ def contents_kept(
     number: int,
     revisions: Sequence[rows.RevisionRow],
     expiry: Expiry | None,
+    going: Container[bytes] = (),
 ) -> Refused | None:
     """The refusal to erase the contents of these revisions of a document, if a rule protects any of them.
 
-    Also if they are erased because of an `expiry` that is outdated.
+    Also if they are erased because of an `expiry` that is outdated. `going` as in `StoredFacts`.
     """
     protection = protection_of(state, transition, table_id)
     if expiry is not None:
@@ -40,17 +44,41 @@ def contents_kept(
         if (expiry.days, expiry.version) != (days, rows.decode_revision(newest).version):
             detail = f"document {key!r} or the retention of {table_id!r} has changed: it is not erased yet"
             return Refused("retained", detail)
+    facts = StoredFacts(state, transition, state.size, partial(protection_of, state, transition), going)
+    written_us = max((each.at for each in revisions), default=None)
+    is_older = transition.legacy.erases_kept_contexts
     try:
-        if protection.check_not_kept(key, max((each.at for each in revisions), default=None), transition.at):
+        check_file_ended(table_id, key, facts)
+        if max(
+            protection.check_not_kept(key, written_us, transition.at),
+            check_context_free(table_id, key, facts, transition.at, may_be_older=is_older),
+        ):
             # A replica whose own clock disagrees stops here, before it erases anything.
             transition.check_time(transition.at)
     except RuleBroken as error:
         return Refused(error.code, str(error))
-    return file_kept(state, transition, number, key)
+    return None
+
+
+def check_imported_erasure(
+    state: LedgerState, transition: Transition, table_id: str, key: str, written_us: int | None, at_us: int
+) -> None:
+    """As `contents_kept`, for the next block of an import. Raises RuleBroken."""
+    waived = transition.legacy.waived_in_imports
+    facts = StoredFacts(state, transition, state.size, partial(protection_of, state, transition))
+    facts.protection(table_id).check_not_kept(key, written_us, at_us, waived)
+    check_context_free(table_id, key, facts, at_us, may_be_older=True)
+    if Waiver.SYSTEM_DOCUMENTS not in waived:
+        check_file_ended(table_id, key, facts)
 
 
 def protection_of(state: LedgerState, transition: Transition, table_id: str) -> Protection:
     """The protection of a table, which may have been dropped and its name reused."""
+    found = _recorded_protection(state, transition, table_id)
+    return found._replace(holds=tuple(opened_holds(found.holds, partial(transition.block, state))))
+
+
+def _recorded_protection(state: LedgerState, transition: Transition, table_id: str) -> Protection:
     name, number = table_id.partition("@")[0], table_number(table_id)
     table = state.tables[name]
     if table.number == number:
@@ -80,7 +108,7 @@ def tables_kept(state: LedgerState) -> Refused | None:
             return Refused("approval-required", f"{detail}: {UNREQUIRE}")
         if table.entry.holds:
             hold = table.entry.holds[0]
-            detail = f"table {table.name!r} has holds, such as {hold.id} ({hold.reason}): release them first"
+            detail = f"table {table.name!r} has holds, such as {hold.id}: release them first"
             return Refused("held", detail)
     return None
 

@@ -15,10 +15,10 @@ from stele.format.block import Header, leaf_bytes
 from stele.format.errors import FormatError
 from stele.format.names import check_document_key, check_table_name
 from stele.format.signed_write import Signature, SignerKey, encode_signed, signers_of, write_statement
-from stele.format.system_tables import is_roots_name
 from stele.rules import writes
-from stele.rules.changes import check_change, differences, table_of
-from stele.rules.errors import ApprovalsMissing, RuleBroken
+from stele.rules.changes import check_change, check_concealed, differences, table_of
+from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
+from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 from storage import rows
 from storage.capacity import table_refusal
@@ -67,6 +67,7 @@ def check_revision(
     revision: ImportedRevision,
     legacy: Legacy,
     spend: Spend,
+    information: bytes = b"",
 ) -> None:
     """Check a revision's content against its table's rules, and the change if it is of the catalogue.
 
@@ -88,6 +89,7 @@ def check_revision(
         spend(entry.released_by)
         try:
             _check_entry(state, header, leaf, entry, legacy)
+            check_concealed(entry, header.seq, information)
         except RuleBroken as error:
             raise BlockInvalid(f"{what}: it is not a valid change of the table: {error.fact}") from error
     signers: tuple[SignerKey, ...] = ()
@@ -97,7 +99,10 @@ def check_revision(
         signers = signers_of(statement, signed, header.at_us)
     try:
         writes.check_write(table.entry, leaf.op, leaf.key, signers)
-        writes.check_revision(table.entry, leaf.op, leaf.key, revision.payload, is_first=leaf.version == 0)
+        if not (table.entry.system and Waiver.SYSTEM_DOCUMENTS in legacy.waived_in_imports):
+            writes.check_revision(
+                table.entry, leaf.op, leaf.key, revision.payload, is_first=leaf.version == 0
+            )
     except ApprovalsMissing as error:
         raise BlockInvalid(f"{what}: it lacks approvals that its table required at that time") from error
     except RuleBroken as error:
@@ -119,7 +124,7 @@ def _check_entry(state: LedgerState, header: Header, leaf: Leaf, entry: TableEnt
     if refused := table_refusal(state, entry, header.seq, legacy):
         raise RuleBroken("rule-refused", refused.detail)
     roots_id = None if state.roots_table is None else state.roots_table.id
-    is_other_roots = entry.system and is_roots_name(entry.name) and entry.name != state.roots_name
+    is_other_roots = system_kind(entry.name, entry.system) == "roots" and entry.name != state.roots_name
     if is_other_roots or any(each.roots not in (None, roots_id) for each in entry.indexes):
         raise RuleBroken("malformed", f"the roots of provable indexes belong in table {state.roots_name!r}")
     if header.revision_count != 1:

@@ -28,6 +28,7 @@ from storage.commands import (
     BuildIndex,
     CloseTime,
     Command,
+    ConcealHold,
     CorrectTime,
     CreateLedger,
     CreateSystemTable,
@@ -38,6 +39,7 @@ from storage.commands import (
     Import,
     Load,
     Operation,
+    PlaceHold,
     Replay,
     RequestApproval,
     Seal,
@@ -86,7 +88,10 @@ def _check(command: Command) -> None:
     elif isinstance(command, CatalogueChange):
         _check_ids(command.tx)
         check_table_name(command.table)
-        if len(command.salt) != SALT_SIZE_BYTES:
+        salts = [command.salt]
+        if isinstance(command, ConcealHold) or (isinstance(command, PlaceHold) and command.terms_salt):
+            salts.append(command.terms_salt)
+        if any(len(each) != SALT_SIZE_BYTES for each in salts):
             raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
         if isinstance(command, CreateSystemTable) and command.table not in SYSTEM_TABLES:
             raise _Malformed(f"there is no system table {command.table!r}")

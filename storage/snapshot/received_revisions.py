@@ -50,6 +50,8 @@ def _check_block(
         key = table.revisions_prefix + leaf.key.encode() + b"\0" + keys.revision_suffix(header.seq, index)
         row = rows.decode_revision(received.get(key) or b"")
         revision = ImportedRevision(encoded, row.salt, row.payload, row.erased_by)
-        check_revision(state, header, table, leaf, revision, legacy, lambda signatures: None)
+        check_revision(
+            state, header, table, leaf, revision, legacy, lambda signatures: None, block.information
+        )
         if table.name == CATALOGUE_TABLE:
             state.take_entry(header.seq, decode_entry(row.payload))

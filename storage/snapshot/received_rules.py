@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 import msgspec
 
@@ -19,14 +20,20 @@ from stele.format.signed_write import signers_of
 from stele.rules.changes import differences
 from stele.rules.erasure import END_OF_TIME_US, Protection
 from stele.rules.errors import ApprovalsMissing, RuleBroken
+from stele.rules.system import check_context_free, check_file_ended
 from stele.rules.table import Table, TableEntry
 from storage import keys, limits, rows
+from storage.apply.current_rows import CurrentRows
+from storage.apply.system_facts import StoredFacts
+from storage.apply.transition import Transition
 from storage.apply.well_formed import malformed
 from storage.approval_requests import decode_request
+from storage.attachments import files_table
 from storage.check.findings import Progress
 from storage.commands import RequestApprovalOnce
 from storage.engine import Engine
 from storage.errors import BlockBackdated, RulesViolated, SnapshotFault
+from storage.holds import opened_holds
 from storage.journal.blocks import decode_leaf, table_number
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
@@ -148,7 +155,9 @@ def _check_ledger(
         # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
         if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
             raise _lacking("import", "the origin of the import", found)
-        check_missed_revisions(received, own, found, legacy_of_missed(_required_version(received)), progress)
+        # A ledger that was live here has since taken only commands, under this node's version or a later one.
+        legacy = legacy_of_missed(_required_version(received), 0 if own is None else store.required_version)
+        check_missed_revisions(received, own, found, legacy, progress)
     else:
         check_index_roots(received, found, progress)  # Its cosignature vouches for them.
     _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
@@ -156,7 +165,7 @@ def _check_ledger(
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
     if not store.legacy.has_unmarked_requests and not is_foreign:
         check_signatures(received, own, found, store.required_version)
-    if has_rules and not is_foreign:
+    if (has_rules or files_table(found)) and not is_foreign:
         for seq in _new_erasures(received, own, found):
             _check_erasure(store, received, found, seq)
 
@@ -286,7 +295,9 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     """
     information = stored_block(received, found.number, seq).information
     erasure, signed = parse_erasure(information), signatures_of_erasure(information)
-    protection = _protection_before(received, found, erasure.table, seq)
+    rules = partial(_protection_before, received, found, before_seq=seq)
+    facts = StoredFacts(found, Transition(received, CurrentRows(received), 0), seq, rules)
+    protection, is_older = rules(erasure.table), store.legacy.erases_kept_contexts
     stem = keys.revisions_of_table(found.number, table_number(erasure.table)) + erasure.key.encode() + b"\0"
     revisions = (rows.decode_revision(row) for _, row in received.scan(stem, keys.end_of(stem)))
     erased = [each for each in revisions if each.erased_by == seq]
@@ -295,7 +306,11 @@ def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int)
     what = f"version {erasure.versions[0][0]} of document {erasure.key!r} in {erasure.table!r}"
     try:
         # The leader has chosen the block's time, so only this node's clock counts.
-        kept_us = protection.check_not_kept(erasure.key, put_at, END_OF_TIME_US)
+        kept_us = max(
+            protection.check_not_kept(erasure.key, put_at, END_OF_TIME_US),
+            check_context_free(erasure.table, erasure.key, facts, END_OF_TIME_US, may_be_older=is_older),
+        )
+        check_file_ended(erasure.table, erasure.key, facts)
         signers = () if signed is None else signers_of(erasure.statement(found.row.id.hex(), signed), signed)
         expired_us = protection.check_approved(erasure.key, signers, changed_at, END_OF_TIME_US)
     except (ApprovalsMissing, FormatError) as error:
@@ -317,5 +332,7 @@ def _protection_before(received: Engine, found: LedgerState, table: str, before_
         changed = f"{name}@{entry.number(keys.place_of(key[len(stem) :])[0], revision.prev_seq)}"
         newest = newest or Table(changed, entry)
         if changed == table:
-            return Protection.of(table, newest, entry.retention)
+            recorded = Protection.of(table, newest, entry.retention)
+            holds = opened_holds(recorded.holds, partial(stored_block, received, found.number))
+            return recorded._replace(holds=tuple(holds))
     raise _lacking("table-change", f"table {table!r}", found)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
+import msgspec
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
@@ -24,7 +26,7 @@ from stele.rules.changes import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX, RETENT
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
 from stele.wire import retention as wire
-from storage.commands import PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
+from storage.commands import ConcealHold, PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
 from storage.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
@@ -120,7 +122,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal.
     """
     ledger, table = call.names
-    wanted, _ = await bodies.parse(call, HoldBody)
+    wanted, sent = await bodies.parse(call, HoldBody)
     _check_key("key", wanted.key)
     if wanted.prefix not in (".", ".."):  # No keys, but other keys begin with them.
         _check_key("prefix", wanted.prefix)
@@ -132,22 +134,40 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     origin = origin_of(call, query, writer)
     table_id = "" if query.table_id is UNSET else query.table_id
     place = PlaceHoldById if table_id else PlaceHold
-    outcome = await writer.commit(
-        place(
-            ledger,
-            table,
-            wanted.key,
-            wanted.prefix,
-            wanted.reason,
-            wanted.release_keys,
-            wanted.release_quorum,
-            *origin,
-            table_id,
-        )
-    )
+    terms = wanted.key, wanted.prefix, wanted.reason, wanted.release_keys, wanted.release_quorum
+    plain = place(ledger, table, *terms, *origin, table_id)
+    salt = b"" if _is_of_older_client(call, sent) else writer.stamps.salt()
+    try:
+        outcome = await writer.commit(replace(plain, terms_salt=salt))
+    except UpgradeIncomplete:  # A hold must not wait for the end of an upgrade.
+        outcome = await writer.commit(plain)
     rules = writer.store.table_rules(*call.names)
     (placed,) = [each for each in rules.holds if each.id == outcome.seq]
     return answer_struct(_described(rules, placed), status=201)
+
+
+def _is_of_older_client(call: Call, body: bytes) -> bool:
+    """Whether the Python client of 0.2.0 or earlier sent this, which would call a concealed hold forged.
+
+    Those clients have aiohttp's user agent, and always send both members.
+    """
+    is_unnamed = " aiohttp/" in (call.header("User-Agent") or "")
+    return is_unnamed and {"release_keys", "release_quorum"} <= msgspec.json.decode(body).keys()
+
+
+@ROUTES(
+    "POST",
+    "/holds/{hold}/conceal",
+    "The rules, with a concealed hold in place of this one.",
+    permission="define",
+    problems=("hold-unknown", "rule-refused"),
+)
+async def conceal_hold(call: Call, query: LedgerQuery, writer: Writer) -> WholeAnswer[wire.TableRules]:
+    """Replace a hold that receipts show by a concealed one, with the same terms and a new id."""
+    ledger, table, hold = call.names
+    origin = origin_of(call, query, writer)
+    await writer.submit(ConcealHold(ledger, table, int(hold), *origin, terms_salt=writer.stamps.salt()))
+    return answer_struct(_rules(call, writer.store.table_rules(ledger, table)))
 
 
 @ROUTES(
@@ -229,6 +249,7 @@ def _described(rules: TableRules, hold: Hold) -> wire.Hold:
         release_keys=list(hold.release_keys),
         release_quorum=hold.release_quorum,
         release_text=_release_text(rules, hold),
+        salt=rules.salts.get(hold),
     )
 
 

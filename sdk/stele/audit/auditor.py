@@ -40,7 +40,8 @@ class AuditReport:
     `checkpoints` counts the signed ones compared since the auditor started. `withheld` revisions have no
     content in the copy, and name no erasure in it: this principal may not read it, or it was erased while it
     was copied, by a block that the copy has not reached yet.
-    `last_at`, `unsigned_releases`, `early_erasures` and `index_roots` as in `stele.verify.ExportReport`.
+    `last_at`, `unsigned_releases`, `early_erasures`, `index_roots` and `unkept_contexts` as in
+    `stele.verify.ExportReport`.
     """
 
     ledger: str
@@ -57,6 +58,7 @@ class AuditReport:
     checkpoints: int
     new_blocks: int
     index_roots: RootCounts = NO_ROOTS
+    unkept_contexts: int = 0
 
 
 class Auditor:
@@ -187,6 +189,7 @@ class Auditor:
             last_at=self._chain.last_at,
             revisions=self._chain.revisions,
             withheld=self._chain.withheld + self._chain.erasures.awaited - erased_late,
+            unkept_contexts=self._chain.lifetimes.unkept_contexts,
             unsigned_releases=self._chain.approvals.unsigned_releases,
             early_erasures=self._chain.early_erasures,
             keys=0 if self._chain.history is None else self._chain.history.keys,

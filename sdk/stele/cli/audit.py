@@ -13,7 +13,12 @@ from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.root_counts import root_counts_item
-from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_future_blocks
+from stele.cli.verification import (
+    except_withheld,
+    warn_of_early_erasures,
+    warn_of_future_blocks,
+    warn_of_unkept_contexts,
+)
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
@@ -112,6 +117,8 @@ async def _follow(auditor: Auditor, output: Output, warned: set[int], *, once: b
     warned.update(report.early_erasures)
     if is_first or report.new_blocks:
         warn_of_future_blocks(report.last_at)
+    if is_first:
+        warn_of_unkept_contexts(report.unkept_contexts)
     if once or report.new_blocks:
         output.printer().item(_item(report))
     return True

@@ -104,6 +104,17 @@ def show_hold(ledger: str, table: str, hold: int, /, *, session: Session = SESSI
     session.printer(signed=True).item(shown)
 
 
+@hold_app.command(name="conceal")
+def conceal_holds(ledger: str, table: str, /, *, session: Session = SESSION) -> None:
+    """Keep the holds that earlier versions have placed on a table out of its receipts.
+
+    Each gets a new id, and stays in force throughout. Prints all holds of the table.
+    """
+    with session.open() as client:
+        holds = client.ledger(ledger).conceal_holds(table)
+    session.printer().items(holds, HOLD_COLUMNS)
+
+
 @hold_app.command(name="sign")
 def sign_release(
     ledger: str,

@@ -20,7 +20,7 @@ from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.receipts import read_authorities
 from stele.cli.signing_keys import signing_key
-from stele.cli.verification import except_withheld, warn_of_early_erasures
+from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_unkept_contexts
 from stele.client import (
     BlockingClient,
     Forbidden,
@@ -133,6 +133,7 @@ def create_report(
     if report.unlisted:
         complain(f"{report.unlisted} erasures or changes are not listed: make reports of shorter periods")
     warn_of_early_erasures(report.journal.early_erasures)
+    warn_of_unkept_contexts(report.journal.unkept_contexts)
     if report.is_verified:
         if report.journal.withheld:
             complain(f"{except_withheld('verified', report.journal.withheld)}: see the report")

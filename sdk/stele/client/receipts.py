@@ -26,6 +26,8 @@ from stele.client.proved import (
 )
 from stele.client.times import moment_of
 from stele.client.transport import Request
+from stele.observer import log_warning
+from stele.verify.disclosure import hold_warnings
 from stele.verify.document import with_data
 from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
@@ -262,6 +264,8 @@ class Receipts(ProvedReads):
 
         report = checked("the receipt does not hold", note, verify)
         await self.admit_covering(guard, note, report.checkpoint, floor)
+        for warning in hold_warnings(text):
+            log_warning(warning)
         return text + b"\n", report
 
 

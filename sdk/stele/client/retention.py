@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Sequence
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
+from stele import __version__
 from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
 from stele.client.ledger_base import name_and_id
@@ -17,7 +19,11 @@ from stele.format.hold import Hold as RecordedHold
 from stele.format.hold import release_text
 from stele.format.note import SigningKey, sign_note
 from stele.observer import log_warning
+from stele.rules.holds import is_concealed, replaced_id, stands_for
+from stele.verify.proof import Proven
 from stele.wire.retention import Hold, TableRules
+
+_OPEN_ATTEMPTS = 5
 
 
 class Retentions(SignedWrites):
@@ -34,7 +40,7 @@ class Retentions(SignedWrites):
         answer = await self._call(Request("GET", self._table_path(name) + "/retention", query))
         rules = answer.decode(TableRules)
         try:
-            proven = await self.proved_table(name) if self._verifies(verify) else None
+            proven = await self._proved_entry(name) if self._verifies(verify) else None
         except (Forbidden, Unavailable) as error:
             if verify:
                 raise
@@ -45,6 +51,25 @@ class Retentions(SignedWrites):
         if (kept := proven.retention) is None:
             return replace(rules, keep_days=None, erase_after_days=None)
         return replace(rules, keep_days=kept.keep_days, erase_after_days=kept.erase_after_days)
+
+    async def proved_table(self, table: str, key: str = "-") -> Proven:
+        """As `proved_state`, also of a dropped table. Its `holds` have their terms, even if concealed."""
+        for _ in range(_OPEN_ATTEMPTS):
+            proven = await self._proved_entry(table, key)
+            if not any(map(is_concealed, proven.holds)):
+                return proven
+            shown = {each.id: each for each in (await self.retention(table, verify=False)).holds}
+            if any(each.id not in shown for each in proven.holds):
+                continue  # Released meanwhile.
+            holds = {each: _recorded(shown[each.id], proven) for each in proven.holds}
+            if not all(stands_for(each, hold, shown[each.id].salt) for each, hold in holds.items()):
+                raise VerificationFailed(f"table {table!r} does not have its holds as the server shows them")
+            return dataclasses.replace(proven, holds=tuple(holds.values()))
+        raise Unavailable(f"the holds of table {table!r} keep changing: try again")
+
+    async def _proved_entry(self, table: str, key: str = "-") -> Proven:
+        """As `proved_table`, with the stand-ins of concealed holds."""
+        return await super().proved_table(table, key)
 
     async def set_retention(
         self, table: str, *, keep_days: int, erase_after_days: int | UnsetType | None = UNSET
@@ -61,14 +86,14 @@ class Retentions(SignedWrites):
         body = encode_json(wanted)
         if self._trust is not None and isinstance(erase_after_days, UnsetType):
             # The request omits this number, so the proof below must show that it has not changed.
-            present = (await self.proved_table(table)).retention
+            present = (await self._proved_entry(table)).retention
             wanted["erase_after_days"] = None if present is None else present.erase_after_days
         answer = await self._call(
             Request("PUT", self._table_path(table) + "/retention", body=body, once=True)
         )
         rules = answer.decode(TableRules)
         if self._trust is not None:
-            proven = (await self.proved_table(table)).retention
+            proven = (await self._proved_entry(table)).retention
             stated = {"keep_days": rules.keep_days, "erase_after_days": rules.erase_after_days}
             expected = (*wanted.items(), *stated.items())
             if proven is None or any(getattr(proven, name) != days for name, days in expected):
@@ -104,15 +129,18 @@ class Retentions(SignedWrites):
             "POST",
             self._table_path(name) + "/holds",
             query,
+            # Nodes do not conceal the holds of older clients, which cannot prove them.
+            headers={"User-Agent": f"stele-python/{__version__}"},
             body=encode_json({**body, **signers, "reason": reason}),
             repeat=False,
         )
         hold = (await self._call(request)).decode(Hold)
         if self._trust is not None:
-            proven = await self.proved_table(name)
+            proven = await self._proved_entry(name)
             former = None if table in (name, proven.table) else table
             wanted = reason, key, prefix, texts_of(release_keys), release_quorum, former
-            if not any(each.id == hold.id and astuple(each)[2:] == wanted for each in proven.holds):
+            sent = RecordedHold(hold.id, hold.by, *wanted)
+            if not any(stands_for(each, sent, hold.salt) for each in proven.holds):
                 raise VerificationFailed(
                     f"table {table!r} does not have hold {hold.id} as it was sent: compare its keys, and "
                     "find out who has changed it"
@@ -129,20 +157,28 @@ class Retentions(SignedWrites):
         if found is None:
             raise NotFound(f"table {table!r} has no hold {id}")
         if self._trust is not None:
-            proven = await self.proved_table(_name_of(table))
-            shown = RecordedHold(
-                found.id,
-                found.by,
-                found.reason,
-                found.key,
-                found.prefix,
-                tuple(found.release_keys),
-                found.release_quorum,
-                None if found.table_id == proven.table else found.table_id,
-            )
-            if shown not in proven.holds:
+            proven = await self._proved_entry(_name_of(table))
+            if not any(stands_for(each, _recorded(found, proven), found.salt) for each in proven.holds):
                 raise VerificationFailed(f"table {table!r} does not have hold {id} as the server shows it")
         return found
+
+    async def conceal_holds(self, table: str) -> list[Hold]:
+        """Conceal the plain holds of all tables that have had this name, and return all their holds.
+
+        Receipts show a hold that version 0.2.0 or an earlier one has placed. A concealed hold with the same
+        terms and a new id replaces each. With a policy, this is proved. Repeat it after an interruption.
+        Raises Conflict, NotFound, VerificationFailed.
+        """
+        name = _name_of(table)
+        rules = await self.retention(name, verify=False)
+        for plain in [each.id for each in rules.holds if each.salt is None]:
+            request = Request("POST", f"{self._table_path(name)}/holds/{plain}/conceal", repeat=False)
+            rules = (await self._call(request)).decode(TableRules)
+            if self._trust is not None and plain not in map(
+                replaced_id, (await self._proved_entry(name)).holds
+            ):
+                raise VerificationFailed(f"the server has not concealed hold {plain} of table {name!r}")
+        return rules.holds
 
     async def sign_release(self, table: str, hold: int | Hold, key: SigningKey) -> str:
         """A note for `release_hold`, in which `key` agrees to the release of a hold.
@@ -175,7 +211,7 @@ class Retentions(SignedWrites):
         request = Request("POST", path, body=encode_json({"notes": texts_of(notes)}), repeat=False)
         rules = (await self._call(request)).decode(TableRules)
         if self._trust is not None:
-            proven = await self.proved_table(_name_of(table))
+            proven = await self._proved_entry(_name_of(table))
             # A proof from before the hold lacks it, too.
             if proven.checkpoint.size <= hold or any(each.id == hold for each in proven.holds):
                 raise VerificationFailed(f"the server has not released hold {hold} of table {table!r}")
@@ -185,3 +221,10 @@ class Retentions(SignedWrites):
 def _name_of(table: str) -> str:
     """The name of a table, from its name or its id `name@number`."""
     return table.partition("@")[0]
+
+
+def _recorded(hold: Hold, proven: Proven) -> RecordedHold:
+    """A hold as the catalogue of this table would have it, if it were plain."""
+    former = None if hold.table_id == proven.table else hold.table_id
+    release = tuple(hold.release_keys), hold.release_quorum
+    return RecordedHold(hold.id, hold.by, hold.reason, hold.key, hold.prefix, *release, former)

@@ -6,13 +6,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from stele.format.canonical import parse_object
 from stele.format.hold import Hold
 from stele.format.names import OWN_LEDGERS
 from stele.format.signed_write import ApprovalRule
 from stele.query.syntax.declarations import definitions_of
+from stele.rules.changes import check_concealed
 from stele.rules.declaration import Declaration
+from stele.rules.holds import replaced_id
 from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
 from stele.verify.catalogue import parse_table
@@ -60,6 +63,9 @@ class Changes:
         """Whether it is one of the cluster's own ledgers, which have its keys, tokens and grants."""
         self._tables: dict[str, Table] = {}
         self._ids: list[str] = []
+        self._opened: dict[int, Hold] = {}
+        self._copies: dict[int, int] = {}
+        """For each plain hold that was concealed, the id of its copy."""
         self.system_tables: dict[str, str] = {}
         """By id, the names of the tables that only the cluster writes."""
         self._keys = KeyHistory()
@@ -91,7 +97,7 @@ class Changes:
             return f"system table {table_id}"
         return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
 
-    def describe(self, revision: shape.Revision, seq: int) -> list[Change]:
+    def describe(self, revision: shape.Revision, seq: int, info: shape.Information) -> list[Change]:
         """The changes that a revision of block `seq` makes to tables, keys or access.
 
         Raises msgspec.DecodeError for a malformed document of the cluster's own ledgers.
@@ -101,13 +107,22 @@ class Changes:
             table = parse_table(leaf.key, parse_object(bytes(data))[1], seq, leaf.prev_seq)
             if table.entry.system:
                 self.system_tables[table.id] = table.entry.name
-            changes = self._of_table(table)
+            changes = self._of_table(self._with_terms(table, seq, info))
             # The cluster creates its own tables once. Any later change of them is worth a line.
             is_routine = table.entry.is_creation if table.entry.system else self._is_own and leaf.version == 0
             return [] if is_routine else changes
         document = data if isinstance(data, msgspec.Raw) else None
         what = self._of_own(seq, leaf, document) if self._is_own else None
         return [] if what is None else [Change(what)]
+
+    def _with_terms(self, table: Table, seq: int, info: shape.Information) -> Table:
+        """A table whose concealed holds are opened."""
+        if placed := check_concealed(table.entry, seq, shape.canonical(info)):
+            self._opened[seq] = placed
+            if plain := replaced_id(table.entry.holds[-1]):
+                self._copies[plain] = seq
+        holds = tuple([self._opened.get(each.id, each) for each in table.entry.holds])
+        return Table(table.id, replace(table.entry, holds=holds))
 
     def _of_own(self, seq: int, leaf: shape.Leaf, data: msgspec.Raw | None) -> str | None:
         match leaf.table.partition("@")[0]:
@@ -191,7 +206,9 @@ class Changes:
             if hold not in now.holds:
                 signers = tuple(dict.fromkeys(each.key for each in now.released_by))
                 what = f"{self.named(hold.table_id or table.id)}: hold {hold.id} on {_covered(hold)} released"
-                if hold.release_quorum and not signers:
+                if hold.id in self._copies:
+                    what += f"; the concealed hold {self._copies[hold.id]} continues it"
+                elif hold.release_quorum and not signers:
                     what += "; the signatures were not recorded"
                 yield Change(what, hold.reason, signers)
 

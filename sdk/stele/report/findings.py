@@ -306,7 +306,7 @@ def examine(
                     shown_erased[revision.erased] += 1
                     if is_of_period:
                         erasing_period.add(revision.erased)
-                described = changes.describe(revision, block.header.seq)
+                described = changes.describe(revision, block.header.seq, block.info)
                 for change in described if is_of_period else ():
                     place = block.header.seq, block.header.at, block.info.by
                     found.changes.add(Event(*place, change.what, change.reason, listed(change.signers)))

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.signed_write import ApprovalRule, disagreeing
-from stele.format.system_tables import CONTEXTS_TABLE, SYSTEM_TABLES, is_roots_name
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
+from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
 from stele.rules.provable import check_redeclared, provable_of
+from stele.rules.system import system_kind
 from stele.rules.table import Table, TableEntry
 
 RETENTION_DAYS_MAX = 36_500
@@ -109,7 +110,22 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
 
 
 def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:
-    return [each for each in old.holds if each not in new.holds]
+    """The holds that have ended, and that no concealed copy continues."""
+    return [each for each in old.holds if each not in new.holds and not is_replaced(each, new.holds)]
+
+
+def check_concealed(entry: TableEntry, seq: int, information: bytes) -> Hold | None:
+    """Check the terms of the concealed hold that block `seq` places, if any, and return that hold."""
+    stand_in = next((each for each in entry.holds if each.id == seq and is_concealed(each)), None)
+    if stand_in is None:
+        return None
+    hold, _ = open_hold(stand_in, information)
+    if fault := _fault_of(hold):
+        raise RuleBroken("rule-refused", fault)
+    former = replaced_id(stand_in)
+    if is_concealed(hold) or (former is not None and replace(hold, id=former) not in entry.holds):
+        raise RuleBroken("malformed", f"hold {seq} must have the terms of the plain hold that it replaces")
+    return hold
 
 
 def rules_to_agree(
@@ -162,11 +178,11 @@ def _check_system(entry: TableEntry) -> None:
     if not entry.system:
         return
     bare = replace(entry, created_seq=None)
-    if entry.name == CONTEXTS_TABLE:
+    kind = system_kind(entry.name, entry.system)
+    if kind == "contexts":
         bare = replace(bare, retention=None, holds=(), released_by=(), released_in=None)
-    is_known = entry.name in SYSTEM_TABLES or is_roots_name(entry.name)
-    if not is_known or bare != TableEntry(entry.name, "active", system=True):
-        allowed = "takes only a retention and holds" if entry.name == CONTEXTS_TABLE else "cannot be changed"
+    if kind is None or bare != TableEntry(entry.name, "active", system=True):
+        allowed = "takes only a retention and holds" if kind == "contexts" else "cannot be changed"
         raise RuleBroken("rule-refused", f"the system table {entry.name!r} {allowed}")
 
 
@@ -176,7 +192,9 @@ def _check_holds(old: TableEntry, new: TableEntry, seq: int) -> None:
     # Signatures name the id: with an earlier one, those of an earlier release would be valid.
     if new.holds[: len(left)] != left or [each.id for each in placed] not in ([], [seq]):
         raise RuleBroken("malformed", "a new hold must come last, and have the number of its block as id")
-    if (new.released_by and left == old.holds) or (new.released_in is not None and not new.released_by):
+    if (new.released_by and not released_holds(old, new)) or (
+        new.released_in is not None and not new.released_by
+    ):
         raise RuleBroken("malformed", "signatures of a release belong to the revision that releases a hold")
     if placed and (fault := _fault_of(placed[0])):
         raise RuleBroken("rule-refused", fault)

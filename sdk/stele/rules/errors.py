@@ -81,3 +81,5 @@ class Waiver(Flag):
     DROP_ON_HOLD = auto()
     ERASURE_ON_HOLD = auto()
     EARLY_ERASURE = auto()
+    SYSTEM_DOCUMENTS = auto()
+    """A context or a part of a file is written twice, or a file is erased before its revision."""

@@ -10,6 +10,7 @@ from stele.format.canonical import canonicalize
 from stele.format.hold import Hold
 from stele.format.signed_write import ApprovalRule, Approvals, Signature
 from stele.rules.declaration import Declaration
+from stele.rules.holds import is_concealed
 
 
 class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -51,6 +52,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     retention: Retention | None = None
     approvals: Approvals | None = None
     holds: tuple[Hold, ...] = ()
+    """Concealed holds are stand-ins here (stele.rules.holds)."""
     released_by: tuple[Signature, ...] = ()
     """The signatures of the hold that this revision releases."""
     released_in: str | None = None
@@ -59,7 +61,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     write_once_seq: int | None = None
     """The block after which a key of the table gets no second revision."""
     system: bool = False
-    """Whether it is one of `stele.format.system_tables`."""
+    """Whether it is one of the tables in `stele.rules.system`."""
 
     @property
     def is_creation(self) -> bool:
@@ -110,7 +112,9 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def encode(self) -> bytes:
         """The canonical JSON, which always lists the indexes."""
-        return canonicalize({"indexes": [], **msgspec.to_builtins(self)})
+        # Older nodes refuse to import this member. They would not enforce such holds.
+        marked = {"concealed_holds": True} if any(map(is_concealed, self.holds)) else {}
+        return canonicalize({"indexes": [], **marked, **msgspec.to_builtins(self)})
 
 
 class Table(NamedTuple):

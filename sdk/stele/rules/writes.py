@@ -8,6 +8,7 @@ from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import SignerKey, lacking
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, ConstraintViolated, RuleBroken
+from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 
 
@@ -25,7 +26,13 @@ def check_write(entry: TableEntry, op: str, key: str, signers: Iterable[SignerKe
 
 def restricts_revisions(entry: TableEntry) -> bool:
     """Whether `check_revision` can refuse anything."""
-    return entry.declaration is not None or entry.write_once_seq is not None
+    return entry.declaration is not None or _is_write_once(entry)
+
+
+def _is_write_once(entry: TableEntry) -> bool:
+    if entry.system:
+        return system_kind(entry.name, entry.system) != "roots"
+    return entry.write_once_seq is not None
 
 
 def check_revision(entry: TableEntry, op: str, key: str, payload: bytes, *, is_first: bool) -> None:
@@ -33,7 +40,7 @@ def check_revision(entry: TableEntry, op: str, key: str, payload: bytes, *, is_f
 
     `is_first`: the key has no earlier revision. `payload` is empty if the content is erased or withheld.
     """
-    if entry.write_once_seq is not None and not (is_first and op == "put"):
+    if _is_write_once(entry) and not (is_first and op == "put"):
         what = "cannot be deleted" if op != "put" else "was written before"
         fact = f"table {entry.name!r} is write-once, and document {key!r} {what}"
         raise RuleBroken("write-once", fact, "write a correction under a new key")

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from msgspec import UnsetType
 
 from stele.format.errors import InvalidName, InvalidSignedWrite
+from stele.format.hold import Hold
 from stele.format.names import check_ledger_name, check_table_name
 from stele.format.signed_write import (
     ApprovalRule,
@@ -20,7 +21,7 @@ from stele.format.signed_write import (
     write_statement,
 )
 from stele.format.times import parse_time
-from stele.rules.changes import check_change, is_former, released_holds
+from stele.rules.changes import check_change, check_concealed, is_former, released_holds
 from stele.rules.erasure import Protection
 from stele.rules.errors import Waiver
 from stele.rules.table import Retention, Table
@@ -149,6 +150,8 @@ class ApprovalHistory:
         """By name. Tables whose entry was not seen are absent."""
         self.keep_days: dict[str, int] = {}
         """By id, for every table that was seen, also if another one has its name now."""
+        self.opened_holds: dict[int, Hold] = {}
+        """The concealed holds whose blocks were seen, with their terms."""
         self.ended_retentions = EndedRetentions()
         self.unsigned_releases = 0
         """How many holds ended without the signatures that they demand: earlier versions recorded none."""
@@ -202,17 +205,24 @@ class ApprovalHistory:
         self.tables[leaf.key] = after
         self.keep_days[after.id] = after.entry.keep_days
 
+    def open_hold(self, table: str, seq: int, information: bytes) -> None:
+        """Take the terms of a hold that the table's entry in block `seq` conceals. Raises as `append`."""
+        with rules_checked(f"block {seq}"):
+            if hold := check_concealed(self.tables[table].entry, seq, information):
+                self.opened_holds[seq] = hold
+
     def _may_exist(self, table_id: str) -> bool:
         return not self._is_whole or table_id in self.keep_days
 
-    def _protection(self, table_id: str) -> Protection:
+    def protection(self, table_id: str) -> Protection:
         newest = self.tables.get(table_id.partition("@")[0])
         retention = Retention(self.keep_days.get(table_id, 0))
-        return Protection(table_id) if newest is None else Protection.of(table_id, newest, retention)
+        found = Protection(table_id) if newest is None else Protection.of(table_id, newest, retention)
+        return found._replace(holds=tuple([self.opened_holds.get(each.id, each) for each in found.holds]))
 
     def check_not_retained(self, erasure: shape.Erasure, header: shape.Header, written_at_us: int) -> None:
         """Raise Unapproved if the block erases content of that time before its retention has ended."""
-        protection = self._protection(erasure.table)
+        protection = self.protection(erasure.table)
         with rules_checked(f"block {header.seq} at {header.at}"):
             if ended_us := protection.check_not_kept(erasure.key, written_at_us, parse_time(header.at)):
                 self.ended_retentions.add(header.seq, ended_us)
@@ -221,7 +231,7 @@ class ApprovalHistory:
         self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str], written_at_us: int | None
     ) -> None:
         """Raise Unapproved if the block lacks approvals, and contents of that time cannot have expired."""
-        protection, keys = self._protection(erasure.table), map(SignerKey.parse, signers)
+        protection, keys = self.protection(erasure.table), map(SignerKey.parse, signers)
         with rules_checked(f"signatures of the erasure of {erasure.key!r} in block {header.seq}"):
             protection.check_approved(erasure.key, keys, written_at_us or 0, parse_time(header.at))
 
@@ -230,4 +240,4 @@ class ApprovalHistory:
         if not self._may_exist(erasure.table):
             raise BrokenChain(f"block {seq} erases in table {erasure.table!r}, which was created by no block")
         with rules_checked(f"block {seq}"):
-            self._protection(erasure.table).check_not_kept(erasure.key, None, 0)
+            self.protection(erasure.table).check_not_kept(erasure.key, None, 0)

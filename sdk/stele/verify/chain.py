@@ -22,6 +22,7 @@ from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.history import CATALOGUE, History
 from stele.verify.index_replay import Content, NewRows
 from stele.verify.index_roots import NO_ROOTS, IndexRoots, RootCounts
+from stele.verify.lifetimes import Lifetimes
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
@@ -76,6 +77,8 @@ class Chain:
         self.history = History(first_seq, replaced) if history else None
         self.erasures = Erasures()
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
+        self.lifetimes = Lifetimes(self.approvals)
+        """Filled only with `history`."""
         self.state = StateReplay(ledger) if history and first_seq == 0 else None
         self.indexes = IndexRoots(self.history, new_rows) if self.history and self.state else None
         self._reread = reread
@@ -149,6 +152,7 @@ class Chain:
     def _check_erasure(self, erasure: shape.Erasure, header: shape.Header, signers: Sequence[str]) -> None:
         """Check an erasure against the holds, the retention and the approval rules of its table."""
         self.approvals.check_erasable(erasure, header.seq)
+        self.lifetimes.erase(erasure, header)
         marked_at = self.erasures.newest_put_at.pop(header.seq, None)
         if self.history is not None:
             # The marks are not hashed: a server can leave them out, and an auditor's copy predates them.
@@ -236,6 +240,8 @@ class Chain:
             if revision.leaf.table == CATALOGUE and len(block.revisions) > 1:
                 raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
             self.approvals.append(revision.leaf, seq, block.header.at, payload)
+            if revision.leaf.table == CATALOGUE:
+                self.approvals.open_hold(revision.leaf.key, seq, shape.canonical(block.info))
             hashes.append(leaf_hash(leaf))
             if self.indexes is not None:
                 if revision.leaf.table == CATALOGUE:
@@ -251,6 +257,8 @@ class Chain:
             # One for leaf, one for data.
             colons += 1 + opens + leaf.count(b":") + (payload.count(b":") + 1 if payload else 0)
         _expect(seq, "revision_root", block.header.revision_root, root_of(hashes).hex())
+        if self.history is not None:
+            self.lifetimes.append(block, at_us)
         return colons
 
 

@@ -12,10 +12,12 @@ from typing import Final, Literal
 import msgspec
 from msgspec import UnsetType
 
+from stele.format.hold import Hold
 from stele.format.limits import HASH_SIZE_BYTES
+from stele.rules.changes import check_concealed
 from stele.verify import shape
 from stele.verify.approvals import signers_of_erasure
-from stele.verify.catalogue import parse_table
+from stele.verify.catalogue import parse_table, rules_checked
 from stele.verify.checkpoint import Checkpoint, Trust, policy_of
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import CATALOGUE
@@ -163,6 +165,7 @@ class _Rules:
     def __init__(self, listed: ErasureList, checkpoint: Checkpoint, reports: list[ReceiptReport]) -> None:
         self._present = {}
         self._keep_days: dict[str, int] = {}
+        self._opened: dict[int, Hold | None] = {}
         for report in reports:
             receipt, proven = report.receipt, report.proven
             if (receipt.ledger, receipt.ledger_id) != (listed.ledger, listed.ledger_id):
@@ -177,7 +180,10 @@ class _Rules:
                 if block is not None and each.leaf.table == CATALOGUE and isinstance(each.data, dict):
                     payload = msgspec.json.encode(each.data)
                     table = parse_table(each.leaf.key, payload, block.header.seq, each.leaf.prev_seq)
-                    self._keep_days[table.id] = table.entry.keep_days
+                    self._keep_days[table.id] = max(table.entry.keep_days, self._keep_days.get(table.id, 0))
+                    seq = block.header.seq
+                    with rules_checked(f"block {seq}"):
+                        self._opened[seq] = check_concealed(table.entry, seq, shape.canonical(block.info))
 
     def describe(self, kept: Kept) -> str | None:
         """The rule that keeps a document. Raises RuleUnproved."""
@@ -189,7 +195,7 @@ class _Rules:
             return f"retention of {days} days"
         proven = self._present.get(kept.table.partition("@")[0])
         if proven is not None:
-            for hold in proven.holds:
+            for hold in (self._opened.get(each.id) or each for each in proven.holds):
                 if (
                     hold.id == kept.hold
                     and (hold.table_id or proven.table) == kept.table

@@ -56,7 +56,8 @@ class ExportReport:
     of its `seals`; `state_checked` says whether all were recomputed. Times are those of the blocks.
     `corrections` are the blocks that have set the time back. `early_erasures` are the erasure blocks that
     were inside a retention by the corrected time. `index_roots` counts the roots of provable indexes, which
-    are checked only with `state_checked`.
+    are checked only with `state_checked`. `unkept_contexts` counts contexts that were erased while a hold or
+    retention kept their transaction, as version 0.2.0 allowed.
     """
 
     ledger: str
@@ -82,6 +83,7 @@ class ExportReport:
     early_erasures: tuple[int, ...] = ()
     withheld_places: WithheldPlaces = field(default_factory=WithheldPlaces, compare=False, repr=False)
     index_roots: RootCounts = NO_ROOTS
+    unkept_contexts: int = 0
 
 
 def verify_export(
@@ -317,6 +319,7 @@ def _report(
         erased=chain.erasures.erased,
         erasures_beyond=chain.erasures.awaited,
         withheld=chain.withheld,
+        unkept_contexts=chain.lifetimes.unkept_contexts,
         unsigned_releases=chain.approvals.unsigned_releases,
         keys=None if chain.history is None else chain.history.keys,
         seals=chain.seals,

@@ -4,7 +4,7 @@ The state is that before the last block read, which is a seal. After restoring i
 the tree's root must then be the one in a signed checkpoint, the seal's state root must match the saved
 buckets, and every key's newest version its row in the map. The signed checkpoint thus authenticates the saved
 state, except the ids of tables, their approval rules and holds, the times of puts, the ended retentions,
-the erasures and the roots of indexes, which the journal does not summarize.
+the erasures, the owners of files and contexts, and the roots of indexes. The journal summarizes none of them.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ from typing import TypeVar
 
 import msgspec
 
+from stele.format.hold import Hold
 from stele.rules.table import Table
 from stele.verify.chain import Chain
 from stele.verify.contents import Reread
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.index_replay import NewRows
 from stele.verify.index_roots import SavedRoots
+from stele.verify.lifetimes import SavedRow
 from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
 from stele.verify.merkle import TreeBuilder
 from stele.verify.replaced_puts import ReplacedPut, ReplacedPuts
@@ -58,6 +60,8 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
     keep_days: dict[str, int]
     newest_put_at: dict[int, str]
     roots: SavedRoots
+    opened_holds: dict[int, Hold]
+    unkept_contexts: int
 
 
 class _Version(msgspec.Struct, frozen=True, array_like=True):
@@ -70,7 +74,7 @@ class OtherVersion(Malformed):
     """A replay saved by another version of this package. Replay the journal from its first block."""
 
 
-_VERSION = 10
+_VERSION = 11
 _Row = TypeVar("_Row")
 _Key = tuple[str, str, int, int, int | None]
 _encode = msgspec.msgpack.Encoder().encode
@@ -79,6 +83,7 @@ _decode_head = msgspec.msgpack.Decoder(_Head).decode
 _decode_keys = msgspec.msgpack.Decoder(list[_Key]).decode
 _decode_puts = msgspec.msgpack.Decoder(list[ReplacedPut]).decode
 _decode_ended = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
+_decode_lifetimes = msgspec.msgpack.Decoder(list[SavedRow]).decode
 _decode_buckets = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -124,10 +129,13 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
         chain.approvals.keep_days,
         erasures.newest_put_at,
         chain.indexes.saved(),
+        chain.approvals.opened_holds,
+        chain.lifetimes.unkept_contexts,
     )
     digest = hashlib.sha256()
     puts, ended = iter(chain.history.replaced), iter(chain.approvals.ended_retentions)
-    for frame in _frames(head, chain.history.newest(), chain.state.buckets(), puts, ended):
+    lifetimes = chain.lifetimes.saved()
+    for frame in _frames(head, chain.history.newest(), chain.state.buckets(), puts, ended, lifetimes):
         digest.update(frame)
         yield frame
     yield digest.digest()
@@ -183,6 +191,8 @@ def restored(
             history.replaced.add(put)
         for ended in _section(following, _decode_ended):
             chain.approvals.ended_retentions.add(*ended)
+        for row in _section(following, _decode_lifetimes):
+            chain.lifetimes.restore(row)
     except msgspec.MsgspecError as error:
         raise Malformed(f"the replay that was kept cannot be read: {error}") from None
     if next(waiting, b"") != digest.digest():
@@ -205,6 +215,8 @@ def _take_up(chain: Chain, head: _Head) -> None:
     chain.erasures.restore(head.erased, head.awaited)
     chain.approvals.tables, chain.approvals.keep_days = head.catalogue, head.keep_days
     chain.approvals.unsigned_releases = head.unsigned_releases
+    chain.approvals.opened_holds = head.opened_holds
+    chain.lifetimes.unkept_contexts = head.unkept_contexts
     chain.erasures.newest_put_at = head.newest_put_at
     if chain.indexes is not None:
         chain.indexes.restore(head.roots, head.catalogue.values(), at.size)

@@ -11,7 +11,7 @@ class Hold(Response, frozen=True):
     """A hold, which keeps contents until it is released.
 
     `id` is the block that placed it, `table_id` the table. The owners of `release_keys` release it by signing
-    `release_text`.
+    `release_text`. A concealed hold has the `salt` of its commitment; receipts show a hold without it.
     """
 
     id: Count
@@ -23,6 +23,7 @@ class Hold(Response, frozen=True):
     release_keys: Omitted[list[str]] = []
     release_quorum: Omitted[int] = 0
     table_id: Always[str] = ""
+    salt: Omitted[str | None] = None
 
 
 class TableRules(Response, frozen=True):

@@ -1,0 +1,89 @@
+"""Concealed holds, whose terms are not in the catalogue: receipts show a table's entry to outsiders.
+
+The entry has a stand-in with a salted commitment. The terms and the salt are in the information of the block
+that placed the hold. Both have forms that released verifiers accept (docs/reference/formats.md).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from hashlib import sha256
+
+import msgspec
+from msgspec.structs import replace
+
+from stele.format.canonical import canonicalize
+from stele.format.hold import Hold
+from stele.rules.errors import RuleBroken
+
+_NO_KEY = "/"
+"""No document has this key, so a released verifier does not refuse erasures because of a stand-in."""
+
+_parse_reason = re.compile("concealed [0-9a-f]{64}(?:, replaces ([1-9][0-9]{0,15}))?").fullmatch
+_VERB = "HOLD "
+
+
+class _Terms(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    by: str
+    reason: str
+    key: str | None = None
+    prefix: str | None = None
+
+
+class _Opening(msgspec.Struct):
+    salt: str = msgspec.field(name="digest")
+    text: str
+
+
+class _Information(msgspec.Struct):
+    statements: tuple[_Opening]
+
+
+def is_concealed(hold: Hold) -> bool:
+    """Whether a hold of the catalogue is a stand-in, which covers nothing until it is opened."""
+    return hold.key == _NO_KEY and _parse_reason(hold.reason) is not None
+
+
+def replaced_id(hold: Hold) -> int | None:
+    """The id of the plain hold that a stand-in replaces, if any."""
+    found = _parse_reason(hold.reason) if hold.key == _NO_KEY else None
+    return int(found[1]) if found and found[1] else None
+
+
+def is_replaced(hold: Hold, staying: Iterable[Hold]) -> bool:
+    """Whether a concealed copy takes the place of a hold, whose release then needs no signatures."""
+    return any(replaced_id(each) == hold.id for each in staying)
+
+
+def conceal(hold: Hold, salt: str, replaces: int | None = None) -> Hold:
+    """The stand-in of a hold. `salt` is in hex."""
+    commitment = sha256(opening_of(hold, salt)).hexdigest()
+    reason = f"concealed {commitment}" + ("" if replaces is None else f", replaces {replaces}")
+    return replace(hold, by="", reason=reason, key=_NO_KEY, prefix=None)
+
+
+def opening_of(hold: Hold, salt: str) -> bytes:
+    """The members that the information of a concealed hold's block has besides `by`."""
+    terms = canonicalize(msgspec.to_builtins(_Terms(hold.by, hold.reason, hold.key, hold.prefix)))
+    return canonicalize({"statements": [{"digest": salt, "text": _VERB + terms.decode()}]})
+
+
+def stands_for(recorded: Hold, hold: Hold, salt: str | None) -> bool:
+    """Whether a hold of the catalogue is `hold`, or its stand-in with this salt."""
+    if not is_concealed(recorded):
+        return recorded == hold
+    return salt is not None and recorded == conceal(hold, salt, replaced_id(recorded))
+
+
+def open_hold(stand_in: Hold, information: bytes) -> tuple[Hold, str]:
+    """A concealed hold and its salt, from the information of its block. Raises RuleBroken."""
+    try:
+        (opening,) = msgspec.json.decode(information, type=_Information).statements
+        terms = msgspec.json.decode(opening.text.removeprefix(_VERB), type=_Terms)
+    except msgspec.MsgspecError as error:
+        raise RuleBroken("malformed", f"the block of hold {stand_in.id} lacks its terms") from error
+    hold = replace(stand_in, by=terms.by, reason=terms.reason, key=terms.key, prefix=terms.prefix)
+    if not stands_for(stand_in, hold, opening.salt):
+        raise RuleBroken("malformed", f"the terms of hold {stand_in.id} do not match its commitment")
+    return hold, opening.salt

@@ -1,0 +1,125 @@
+"""System tables: their names, and how long files and contexts must stay.
+
+Nodes create these tables when they are first needed, and alone write to them. They hold ordinary documents,
+so every verifier can check them. A user's table from an earlier release can have the name of one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Literal, NamedTuple, Protocol
+
+from stele.format.attachment import FileKeys, owner_part
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE, SYSTEM_TABLES, is_roots_name
+from stele.rules.erasure import Protection
+from stele.rules.errors import RuleBroken
+from stele.rules.holds import is_concealed
+from stele.rules.table import Table
+
+SystemKind = Literal["contexts", "attachments", "roots"]
+_KINDS: dict[str, SystemKind] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "attachments"}
+
+
+def system_kind(table: str, is_marked: bool) -> SystemKind | None:
+    """What a system table holds; None for a user's table.
+
+    `table` is a name or an id, and `is_marked` the member `system` of its entry.
+    """
+    if not is_marked:
+        return None
+    name = table.partition("@")[0]
+    return "roots" if is_roots_name(name) else _KINDS.get(name)
+
+
+def kind_of_id(table_id: str, newest: Table | None) -> SystemKind | None:
+    """As `system_kind`, given the newest table with that name. A system table is never replaced."""
+    return system_kind(table_id, newest is not None and newest.entry.system and newest.id == table_id)
+
+
+def check_not_reserved(name: str) -> None:
+    """Raise RuleBroken if a new table of a user must not have this name. Queries ignore its case."""
+    if name.lower() in SYSTEM_TABLES:
+        raise RuleBroken(
+            "rule-refused", f"the name {name!r} is reserved for a system table", "choose another"
+        )
+
+
+class Owner(NamedTuple):
+    """A revision of a user's table, in the block of a context or a manifest."""
+
+    table_id: str
+    key: str
+    version: int
+    seq: int
+    leaf_index: int
+    at_us: int
+
+
+class Facts(Protocol):
+    """A journal just before an erasure."""
+
+    def owners(self, table_id: str, key: str) -> Iterable[Owner] | None:
+        """The owners of a context or manifest; None if it was never written."""
+
+    def is_live(self, table_id: str, key: str) -> bool:
+        """Whether an upload's record is written and not erased."""
+
+    def is_erased(self, owner: Owner) -> bool: ...
+
+    @property
+    def protection(self) -> Callable[[str], Protection]:
+        """Finds the protection of a table by its id, with opened holds."""
+
+    def newest(self, table_id: str) -> Table | None:
+        """The table that has the name of this one."""
+
+
+def check_file_ended(table_id: str, key: str, facts: Facts) -> None:
+    """Raise RuleBroken for a part of a file whose revision has content, or whose upload goes on."""
+    file = FileKeys.of(key) if kind_of_id(table_id, facts.newest(table_id)) == "attachments" else None
+    if file is None:
+        return
+    owners = facts.owners(table_id, file.manifest)
+    # A commit requires the record, so it cannot follow the erasure of a chunk.
+    if owners is None and key != file.record and facts.is_live(table_id, file.record):
+        fact = "the chunk belongs to an unfinished upload"
+        raise RuleBroken("retained", fact, f"erase {file.record!r} instead")
+    for each in owners or ():
+        is_named = file.owner == owner_part(int(each.table_id.partition("@")[2]), each.key)
+        if is_named and not facts.is_erased(each):
+            owner = f"version {each.version} of document {each.key!r} in table {each.table_id!r}"
+            advice = "erase that version, and the file is erased with it"
+            raise RuleBroken("retained", f"the file belongs to {owner}", advice)
+
+
+def check_context_free(table_id: str, key: str, facts: Facts, at_us: int, *, may_be_older: bool) -> int:
+    """Check that no hold or retention keeps a revision of a context's transaction (as in `erasure`).
+
+    `may_be_older`: version 0.2.0, which lacked this rule, may have erased the context. Only concealed holds
+    count then, because that version cannot have a ledger with them.
+    """
+    if kind_of_id(table_id, facts.newest(table_id)) != "contexts":
+        return 0
+
+    @cache
+    def protection(owning_id: str) -> Protection:
+        found, newest = facts.protection(owning_id), facts.newest(owning_id)
+        if not may_be_older or newest is None:
+            return found
+        concealed = {each.id for each in newest.entry.holds if is_concealed(each)}
+        return Protection(owning_id, holds=tuple([each for each in found.holds if each.id in concealed]))
+
+    until_us = 0
+    for each in facts.owners(table_id, key) or ():
+        kept = protection(each.table_id)
+        if not (kept.holds or kept.retention) or facts.is_erased(each):
+            continue
+        try:
+            until_us = max(until_us, kept.check_not_kept(each.key, each.at_us, at_us))
+        except RuleBroken as error:
+            # The eraser may have no role on the owner's table, so this names neither its key nor a reason.
+            rule = "hold" if error.code == "held" else "retention"
+            fact = f"context {key!r} belongs to a revision in block {each.seq} that a {rule} keeps"
+            raise RuleBroken(error.code, fact, f"erase it after the {rule} has ended") from None
+    return until_us
