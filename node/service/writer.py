@@ -218,8 +218,11 @@ class Writer:
         outcome = await self.define(CreateSystemTable(ledger, table, *origin), NODE, None)
         if not isinstance(outcome, Refused) or self._has_system_table(ledger, table):
             return
-        if outcome.reason == "table-exists":
-            raise Problem("rule-refused", f"the cluster needs the name {table!r}: drop the table that has it")
+        if outcome.reason in ("table-exists", "write-once"):
+            taken = self.store.view(ledger).table(table)
+            is_for_good = outcome.reason == "write-once" or (taken is not None and taken.write_once_seq)
+            advice = "it is write-once, so use another ledger" if is_for_good else "drop that table"
+            raise Problem("rule-refused", f"a user's table has the reserved name {table!r}: {advice}")
         raise refusal(outcome)
 
     async def context_puts(self, ledger: str, tx: bytes, context: bytes) -> tuple[Operation, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 
 import structlog
 
@@ -102,6 +103,9 @@ class Expiring:
         while end_seq is not None and start is not None and self._replica.is_leader:
             began_s = time.perf_counter()
             found, start = self._store.expired(table, start, end_seq)
+            # Apply would refuse these, after each search and for years.
+            is_kept = partial(self._store.machine.is_context_kept, table.ledger, table.id)
+            found = [each for each in found if not is_kept(each[0], self._stamps.now_us())]
             took_s = time.perf_counter() - began_s
             for key, newest in found:
                 await self._erase(table, key, newest)

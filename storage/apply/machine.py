@@ -28,7 +28,13 @@ from storage.apply.requested import (
     end_requests_to_write,
     is_outdated,
 )
-from storage.apply.retained import deletion_protected, ledger_kept, protection_of, tables_kept
+from storage.apply.retained import (
+    deletion_protected,
+    is_context_kept,
+    ledger_kept,
+    protection_of,
+    tables_kept,
+)
 from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
 from storage.apply.streams import load_lines
 from storage.apply.transact import extend_journal, refusal, transact
@@ -152,6 +158,11 @@ class LedgerMachine:
     def protection_of(self, state: LedgerState, table_id: str) -> Protection:
         """As `retained.protection_of`. Call between entries."""
         return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
+
+    def is_context_kept(self, ledger: str, table_id: str, key: str, at_us: int) -> bool:
+        """As `retained.is_context_kept`, at a time. Call between entries."""
+        transition = Transition(self.disk, self._current_rows, at_us)
+        return is_context_kept(self.ledgers[ledger], transition, table_id, key)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
         """As `Transition.line_runs`. Call between entries."""

@@ -44,7 +44,7 @@ def contents_kept(
         if (expiry.days, expiry.version) != (days, rows.decode_revision(newest).version):
             detail = f"document {key!r} or the retention of {table_id!r} has changed: it is not erased yet"
             return Refused("retained", detail)
-    facts = StoredFacts(state, transition, state.size, partial(protection_of, state, transition), going)
+    facts = _facts(state, transition, going)
     written_us = max((each.at for each in revisions), default=None)
     is_older = transition.legacy.erases_kept_contexts
     try:
@@ -60,12 +60,26 @@ def contents_kept(
     return None
 
 
+def is_context_kept(state: LedgerState, transition: Transition, table_id: str, key: str) -> bool:
+    """Whether a document is a context that the rules of its transaction keep."""
+    facts = _facts(state, transition)
+    try:
+        check_context_free(table_id, key, facts, transition.at, may_be_older=False)
+    except RuleBroken:
+        return True
+    return False
+
+
+def _facts(state: LedgerState, transition: Transition, going: Container[bytes] = ()) -> StoredFacts:
+    return StoredFacts(state, transition, state.size, partial(protection_of, state, transition), going)
+
+
 def check_imported_erasure(
     state: LedgerState, transition: Transition, table_id: str, key: str, written_us: int | None, at_us: int
 ) -> None:
     """As `contents_kept`, for the next block of an import. Raises RuleBroken."""
     waived = transition.legacy.waived_in_imports
-    facts = StoredFacts(state, transition, state.size, partial(protection_of, state, transition))
+    facts = _facts(state, transition)
     facts.protection(table_id).check_not_kept(key, written_us, at_us, waived)
     check_context_free(table_id, key, facts, at_us, may_be_older=True)
     if Waiver.SYSTEM_DOCUMENTS not in waived:

@@ -5,14 +5,22 @@ from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import astuple, replace
 
+from stele.format.attachment import FileKeys, owner_part
+from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.rules import holds
 from stele.rules.declaration import Check, Condition, Declaration, Field
 from stele.rules.erasure import DAY_US
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
+from storage import limits
 from storage.command_versions import LATEST_VERSION
 from storage.commands import (
+    ConcealHold,
     CreateLedger,
+    CreateSystemTable,
+    Erase,
     Import,
     PlaceHold,
     PlaceHoldById,
@@ -117,6 +125,42 @@ def delete(driver):
     return driver.one(driver.transact(driver.delete("cars", "a")))
 
 
+def concealed(key, prefix=None):
+    return lambda d: d.one(
+        PlaceHold(LEDGER, "cars", key, prefix, "case", (), 0, *stamps(d), terms_salt=d.random_bytes(32))
+    )
+
+
+def convert(driver):
+    plain = entry_of(driver).holds[0].id
+    return driver.one(ConcealHold(LEDGER, "cars", plain, *stamps(driver), terms_salt=driver.random_bytes(32)))
+
+
+def system(table, *keys, put=(), delete=()):
+    """Write system documents, in one block with revisions of cars."""
+
+    def step(d):
+        if table not in d.store.machine.ledgers[LEDGER].tables:
+            committed(d.one(CreateSystemTable(*astuple(d.create_table(table)))))
+        own = [*(d.put("cars", key, {}) for key in put), *(d.delete("cars", key) for key in delete)]
+        return d.one(replace(d.transact(*own), system=tuple(d.put(table, key, {}) for key in keys)))
+
+    return step
+
+
+def erasure(table, key, versions=None, *, after_days=0):
+    def step(driver):
+        driver.now += after_days * DAY_US
+        return driver.one(Erase(LEDGER, table, key, versions, "asked", *stamps(driver)[:3]))
+
+    return step
+
+
+FILE = FileKeys(owner_part(1, "a"), "ab" * 16)
+UPLOAD = system(ATTACHMENTS_TABLE, FILE.record, FILE.chunk(0))
+ATTACHED = [UPLOAD, system(ATTACHMENTS_TABLE, FILE.manifest, put="a")]
+ERASE_CHUNK = erasure(ATTACHMENTS_TABLE, FILE.chunk(0))
+CONTEXT, ERASE_CONTEXT = system(CONTEXTS_TABLE, "tx", put="ab"), erasure(CONTEXTS_TABLE, "tx")
 ONCE = declare(None, write_once=True)
 GUARDED = [retain(0, 100), require("erase")]
 CASES = {
@@ -166,12 +210,40 @@ CASES = {
     "write-once switched off": ([ONCE], declare(None), "write-once"),
     "write-once drop": ([ONCE], drop_table, None),
     "write-once name": ([ONCE, drop_table], create, "write-once"),
+    "concealed hold": ([], concealed("a"), None),
+    "concealed hold on key and prefix": ([], concealed("a", "b"), "rule-refused"),
+    "erasure on a concealed hold": ([concealed(None, "a")], erase, "held"),
+    "erasure beside a concealed hold": ([concealed("b")], erase, None),
+    "drop on a concealed hold": ([concealed("b")], drop_table, "held"),
+    "conversion of a signed hold": ([hold], convert, None),
+    "erasure after a conversion": ([hold, convert], erase, "held"),
+    "context": ([CONTEXT, concealed("c")], ERASE_CONTEXT, None),
+    "context twice": ([CONTEXT], CONTEXT, "write-once"),
+    "context on hold": ([CONTEXT, concealed("b")], ERASE_CONTEXT, "held"),
+    "context after a release": ([CONTEXT, concealed("b"), release], ERASE_CONTEXT, None),
+    "context of an erased revision": ([CONTEXT, erase, concealed("a")], ERASE_CONTEXT, None),
+    "context of a held delete": (
+        [system(CONTEXTS_TABLE, "tx", delete="a"), concealed("a")],
+        ERASE_CONTEXT,
+        "held",
+    ),
+    "context after keep_days": ([CONTEXT, retain(30)], erasure(CONTEXTS_TABLE, "tx", after_days=30), None),
+    "chunk twice": ([UPLOAD], UPLOAD, "write-once"),
+    "chunk of an upload": ([UPLOAD], ERASE_CHUNK, "retained"),
+    "chunk of an ended upload": ([UPLOAD, erasure(ATTACHMENTS_TABLE, FILE.record)], ERASE_CHUNK, None),
+    "chunk of a file": (ATTACHED, ERASE_CHUNK, "retained"),
+    "record of a file": (ATTACHED, erasure(ATTACHMENTS_TABLE, FILE.record), "retained"),
+    "manifest of a file": (ATTACHED, erasure(ATTACHMENTS_TABLE, FILE.manifest), "retained"),
+    "chunk after another version": ([*ATTACHED, erasure("cars", "a", (0,))], ERASE_CHUNK, "retained"),
+    "chunk after its version": ([*ATTACHED, erasure("cars", "a", (1,))], ERASE_CHUNK, None),
 }
 """Earlier steps, the step in question, and the reason for which apply refuses it."""
 
 CHECKS = (
     "catalogue.check_change",
     "catalogue.check_release",
+    "catalogue.check_concealed",
+    "transact._system_refusal",
     "approved.check_write",
     "declared.check_revision",
     "erasure.contents_kept",
@@ -235,7 +307,10 @@ def test_all_paths_agree(tmp_path, case):
     steps, act, reason = CASES[case]
     honest, lax = prepared(tmp_path, steps, act)
     check_import_and_verifier(tmp_path, lax, is_valid=reason is None)
+    check_snapshot_and_apply(honest, lax, act, reason)
 
+
+def check_snapshot_and_apply(honest, lax, act, reason):
     def check_time(at_us):
         if at_us > lax.now:
             raise ClockBehind
@@ -276,3 +351,55 @@ def test_a_dropped_table_keeps_its_name_during_its_retention(tmp_path):
         command = driver.create_table(name)
         assert driver.store.name_refusal(command, driver.now + 29 * DAY_US).reason == "retained"
         assert driver.store.name_refusal(command, driver.now + 30 * DAY_US) is None
+
+
+@pytest.mark.parametrize(("keep", "reason"), [(place("b"), "held"), (retain(30), "retained")])
+@pytest.mark.parametrize("version", [SHARED_RULES_VERSION, LATEST_VERSION])
+def test_a_kept_context_that_an_older_version_has_erased_is_counted(tmp_path, keep, reason, version):
+    honest, lax = prepared(tmp_path, [CONTEXT, keep], ERASE_CONTEXT, version)
+    assert check_import_and_verifier(tmp_path, lax, is_valid=True).lifetimes.unkept_contexts == 1
+    check_snapshot_and_apply(honest, lax, ERASE_CONTEXT, reason if version == LATEST_VERSION else None)
+
+
+@pytest.mark.parametrize("name", [CONTEXTS_TABLE, ATTACHMENTS_TABLE, CONTEXTS_TABLE.upper()])
+def test_a_reserved_name_is_refused_unless_an_older_version_has_given_it(tmp_path, name):
+    honest, old = prepared(tmp_path, [], lambda d: d.one(d.create_table(name)), SHARED_RULES_VERSION)
+    for driver in (honest, old):
+        driver.one(RequireVersion(LATEST_VERSION))
+    assert honest.one(honest.create_table(name)).reason == "rule-refused"
+    for _ in range(2):
+        committed(old.one(old.transact(old.put("cars", "a", {}), old.put(name, FILE.manifest, {}))))
+    committed(concealed("a")(old))
+    committed(erasure(name, FILE.manifest)(old))
+    check_import_and_verifier(tmp_path, old, is_valid=True)
+
+
+@pytest.mark.parametrize("patched", [("opening_of",), ("opening_of", "conceal")])
+def test_a_conversion_cannot_narrow_a_hold(tmp_path, patched):
+    def narrow(driver):
+        with pytest.MonkeyPatch.context() as patch:
+            for name in patched:
+                real = getattr(holds, name)
+                patch.setattr(
+                    f"storage.apply.catalogue.{name}",
+                    lambda hold, *rest, f=real: f(replace(hold, key="z", prefix=None), *rest),
+                )
+            return convert(driver)
+
+    honest, lax = prepared(tmp_path, [hold], narrow)
+    blocks, chain = blocks_of(lax), Chain(lax.store.id_of(LEDGER).hex(), LEDGER)
+    refused(Driver(tmp_path / "target").one(Import(LEDGER, blocks)))
+    with pytest.raises(Malformed):
+        list(map(chain.append, map(line_of, blocks)))
+    check_snapshot_and_apply(honest, lax, narrow, "malformed")
+
+
+def test_a_conversion_needs_no_free_place_and_keeps_the_signatures_required(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "HOLDS_PER_TABLE_MAX", 1)
+    monkeypatch.setattr(limits, "HOLDS_RESERVED", 0)
+    honest, converted = prepared(tmp_path, [hold], convert)
+    (before,), (after,) = (each.store.table_rules(LEDGER, "cars").holds for each in (honest, converted))
+    assert replace(after, id=before.id) == before != after
+    assert check_import_and_verifier(tmp_path, converted, is_valid=True).approvals.unsigned_releases == 0
+    assert release(converted).reason == "rule-refused"
+    assert convert(converted).reason == "hold-unknown"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated
 
-import msgspec
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
@@ -122,7 +122,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     A table takes 100 holds, and 50 more that cover the whole table, up to 5 of them by each principal.
     """
     ledger, table = call.names
-    wanted, sent = await bodies.parse(call, HoldBody)
+    wanted, _ = await bodies.parse(call, HoldBody)
     _check_key("key", wanted.key)
     if wanted.prefix not in (".", ".."):  # No keys, but other keys begin with them.
         _check_key("prefix", wanted.prefix)
@@ -136,7 +136,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     place = PlaceHoldById if table_id else PlaceHold
     terms = wanted.key, wanted.prefix, wanted.reason, wanted.release_keys, wanted.release_quorum
     plain = place(ledger, table, *terms, *origin, table_id)
-    salt = b"" if _is_of_older_client(call, sent) else writer.stamps.salt()
+    salt = b"" if _is_of_older_client(call) else writer.stamps.salt()
     try:
         outcome = await writer.commit(replace(plain, terms_salt=salt))
     except UpgradeIncomplete:  # A hold must not wait for the end of an upgrade.
@@ -146,13 +146,13 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     return answer_struct(_described(rules, placed), status=201)
 
 
-def _is_of_older_client(call: Call, body: bytes) -> bool:
+def _is_of_older_client(call: Call) -> bool:
     """Whether the Python client of 0.2.0 or earlier sent this, which would call a concealed hold forged.
 
-    Those clients have aiohttp's user agent, and always send both members.
+    Those clients have aiohttp's user agent, and send these members in this order.
     """
     is_unnamed = " aiohttp/" in (call.header("User-Agent") or "")
-    return is_unnamed and {"release_keys", "release_quorum"} <= msgspec.json.decode(body).keys()
+    return is_unnamed and re.search(rb'\],"release_quorum":[0-9]+,"reason":', call.body or b"") is not None
 
 
 @ROUTES(

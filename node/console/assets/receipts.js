@@ -1,5 +1,7 @@
 // Saves receipts of answers that the browser has verified.
 
+import { holdWarning } from "./verify.js";
+
 const KEEP_FILE_MS = 60_000;
 
 // Shows the button after a badge, if there is one. A click saves the receipt that `make` returns.
@@ -10,8 +12,10 @@ export function offer(badge, make) {
   place.hidden = false;
   place.querySelector("button").addEventListener("click", async () => {
     try {
-      save(await make());
-      state.textContent = "";
+      const receipt = await make();
+      save(receipt);
+      const warning = holdWarning(receipt);
+      state.textContent = warning ? `Warning: ${warning}.` : "";
     } catch (error) {
       state.textContent = error.message;
     }

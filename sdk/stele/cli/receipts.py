@@ -24,6 +24,7 @@ from stele.verify.approvals import RequiredSigners
 from stele.verify.attachment import files_in
 from stele.verify.checkpoint import parse_checkpoint
 from stele.verify.corrections import named_corrections
+from stele.verify.disclosure import hold_warnings
 from stele.verify.entry import Fact
 from stele.verify.errors import (
     InvalidSignature,
@@ -241,6 +242,8 @@ def verify_receipt_file(
     if before is not None and report.signed_at is None:
         _refuse_text_timestamp(report, policy, is_accepted=accept_text)
     _point_out_later_time(report)
+    for warning in hold_warnings(text):
+        complain(f"warning: {warning}")
     return _item(report, policy, claim) | _file_members(report, attachment)
 
 

@@ -16,6 +16,7 @@ from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.client import BlockingLedger, NotFound, SteleError
+from stele.format.system_tables import CONTEXTS_TABLE
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
 
@@ -200,6 +201,8 @@ def explain_retention(
         may = f"once the import is finished, {by}"
     else:
         may = f"now, {by}"
+    if name == CONTEXTS_TABLE and not held:
+        may += ", unless a hold or retention keeps a revision of its transaction"
     session.printer().item(
         {
             "document": key,

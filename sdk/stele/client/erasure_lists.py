@@ -173,6 +173,10 @@ class ErasureLists(Receipts, Inventories):
         ruled = {(each.table, each.by) for each in kept if each.by in PROVED_RULES}
         names = sorted({table.partition("@")[0] for table, _ in ruled})
         receipts = await concurrently(self._receipt_of_table, names)
+        # The terms of a concealed hold are in its block.
+        receipts += await concurrently(
+            self._receipt_of_block, sorted({each.hold for each in kept if each.hold})
+        )
         retained = sorted(table for table, by in ruled if by == "retention")
         tables = [each.id.split("@") for each in (await self._inventory()).tables] if retained else []
         for table in retained:

@@ -84,7 +84,7 @@ export class Client {
     if (typeof name !== "string" || !isLedgerName(name)) {
       throw invalid("a ledger name has 1 to 128 characters A-Z a-z 0-9 _ -, and does not begin with -");
     }
-    const warn = this.#options.onWarning ?? ((warning) => console.warn(`Stele query: ${warning}`));
+    const warn = this.#options.onWarning ?? ((warning) => console.warn(`Stele: ${warning}`));
     return new Channel(this.#transport, { name, writtenSeqs: this.#writtenSeqs, warn });
   }
 

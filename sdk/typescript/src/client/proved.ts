@@ -1,6 +1,7 @@
 /** Proved documents, histories and receipts. Results are built from the proof alone. */
 
 import type { JsonObject } from "../format/json.js";
+import { holdWarning } from "../verify/disclosure.js";
 import {
   documentReceipt,
   foundIn,
@@ -64,6 +65,7 @@ export async function receipt(
   table: string,
   key: string,
   options: ReceiptOptions,
+  warn: (warning: string) => void,
 ): Promise<string> {
   if ([options.version !== undefined, momentOf(options), options.history].filter(Boolean).length > 1) {
     throw invalid("version, asOf, asOfSeq and history exclude each other");
@@ -75,14 +77,16 @@ export async function receipt(
       throw invalid(
         `a receipt holds at most ${PAGE_SIZE_MAX} revisions and about 8 MiB: ask for single versions`,
       );
-    return receiptText(page.receipt());
+    return receiptText(page.receipt(), warn);
   }
   const found = await readDocument(prover, table, key, options);
   if (found.absence && options.version !== undefined && found.absence.code !== "erased") throw found.absence;
-  return receiptText(found.receipt());
+  return receiptText(found.receipt(), warn);
 }
 
-function receiptText(members: JsonObject): string {
+function receiptText(members: JsonObject, warn: (warning: string) => void): string {
+  const warning = holdWarning(members);
+  if (warning) warn(warning);
   return `${JSON.stringify(members, null, 1)}\n`;
 }
 

@@ -3,6 +3,7 @@
 export { concat, fromBase64, fromHex, sha256, startsWith, toBase64, toHex, utf8 } from "../format/bytes.js";
 export { canonical, parseJson } from "../format/json.js";
 export { verifyGrowth } from "./checkpoint.js";
+export { holdWarning } from "./disclosure.js";
 export { isRefusal, NewerFormat, VerificationError } from "./errors.js";
 export { verifyHistory } from "./history.js";
 export { makeKey } from "./note.js";
