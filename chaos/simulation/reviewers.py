@@ -1,4 +1,4 @@
-"""Reviewers: they look at a node first, then approve or refuse a pending request, or release a hold."""
+"""Reviewers: they look at a node first, then approve or refuse a pending request, or change a hold."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from stele.format.signing import sign_statement
 from storage import keys
 from storage.apply.machine import LedgerMachine
 from storage.approval_requests import decode_request
-from storage.commands import Command, EndApproval, SignApproval, SignedRelease
+from storage.commands import Command, ConcealHold, EndApproval, SignApproval, SignedRelease
 
 KEYS = tuple(
     [SigningKey(name, Ed25519PrivateKey.from_private_bytes(name.encode().ljust(32))) for name in "abcd"]
@@ -34,7 +34,10 @@ def review(machine: LedgerMachine, stamps: Stamps, ledger: str, rng: random.Rand
         table, hold = rng.choice(sorted(holds))
         at, by = stamps.now_us(), "simulation"
         tx = stamps.transaction_id(at)
-        return [SignedRelease(ledger, table, hold, (), tx, at, by, stamps.salt())]
+        salt = stamps.salt()
+        if salt[0] % 3 == 0:
+            return [ConcealHold(ledger, table, hold, tx, at, by, salt, terms_salt=salt[::-1])]
+        return [SignedRelease(ledger, table, hold, (), tx, at, by, salt)]
     if not state.approval_requests:
         return []
     tx = rng.choice(sorted(state.approval_requests))

@@ -20,6 +20,7 @@ class Hold(NamedTuple):
 
     key: str | None
     by: str
+    is_concealed: bool
 
 
 def can_hold(present: Sequence[Hold], command: PlaceHold, *, is_strict: bool) -> bool:
@@ -31,7 +32,8 @@ def can_hold(present: Sequence[Hold], command: PlaceHold, *, is_strict: bool) ->
     if len(present) < limits.HOLDS_PER_TABLE_MAX:
         return True
     is_reserved = command.key is None and len(present) < limits.HOLDS_PER_TABLE_MAX + limits.HOLDS_RESERVED
-    return is_reserved and present.count(Hold(None, command.by)) < limits.HOLDS_RESERVED_PER_PRINCIPAL_MAX
+    own = sum((each.key, each.by) == (None, command.by) for each in present)
+    return is_reserved and own < limits.HOLDS_RESERVED_PER_PRINCIPAL_MAX
 
 
 def identity(key: str) -> str:

@@ -77,7 +77,7 @@ def change_catalogue(
                 _change(state, transition, each, RESTORING if each.unique else BEGUN)
     if isinstance(command, ConcealHold) and not isinstance(outcome, Refused):
         tx, salt = derived_id(state, command.tx), sha256(command.salt).digest()
-        _change(state, transition, replace(command, tx=tx, salt=salt))
+        return _change(state, transition, replace(command, tx=tx, salt=salt))
     return outcome
 
 
