@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from stele.format.deprecation import moved
@@ -23,6 +24,8 @@ class TableRules(NamedTuple):
     read_seq: int
     approvals: Approvals | None = None
     copy_id: str | None = None
+    salts: Mapping[Hold, str | None] = {}
+    """The salt of each concealed hold."""
 
 
 def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:

@@ -26,6 +26,7 @@ from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
 from storage.errors import BlockUnknown, FormatUnknown, LedgerReplaced, LedgerUnknown, NotSealed, TableUnknown
 from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
+from storage.holds import opened_holds
 from storage.index.sealed import SealedIndex, sealed_index
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
@@ -270,13 +271,14 @@ class Store:
         found = state.tables.get(name)
         if found is None:
             raise TableUnknown(table)
-        table_id, retention, holds = found.id, found.entry.retention, found.entry.holds
+        salts = opened_holds(found.entry.holds, self.journal(ledger).block)
+        table_id, retention, holds = found.id, found.entry.retention, tuple(salts)
         if number:
             self.view(ledger).check_table(table)
             table_id, retention, holds, _ = self.machine.protection_of(state, table)
         approvals = found.entry.approvals if found.id == table_id else None
         return TableRules(
-            state.row.id, table_id, retention, holds, state.size - 1, approvals, state.row.copy_id
+            state.row.id, table_id, retention, holds, state.size - 1, approvals, state.row.copy_id, salts
         )
 
     def declaration(self, ledger: str, table: str) -> Declaration | None:
@@ -399,7 +401,7 @@ class Store:
         found = named if named.id == table.id else state.replaced.get(table.id)
         if found is None:
             return [], None
-        holds = named.entry.holds_on(None if found is named else found.id)
+        holds = self.machine.protection_of(state, found.id).holds
         prefix, expired, rows_read = found.current_prefix, list[tuple[str, int]](), 0
         for row_key, row in self.engine.scan(prefix + start.key.encode(), keys.end_of(prefix)):
             key = row_key[len(prefix) :].decode()

@@ -24,6 +24,7 @@ from storage.commands import (
     BuildIndex,
     CloseTime,
     Command,
+    ConcealHold,
     Condition,
     CorrectTime,
     CreateDeclaredTable,
@@ -135,7 +136,7 @@ class Model:
                 return self._create_index(ledger, command)
             case DropIndex():
                 return self._drop_index(ledger, command)
-            case SetRetention() | PlaceHold() | ReleaseHold():
+            case SetRetention() | PlaceHold() | ConcealHold() | ReleaseHold():
                 return self._change_rules(ledger, command)
             case SetApprovals():
                 return self._set_approvals(ledger, command)
@@ -329,7 +330,9 @@ class Model:
         del indexes[command.index]
         return self._catalogue_block(ledger, command.table)
 
-    def _change_rules(self, ledger: Ledger, command: SetRetention | PlaceHold | ReleaseHold) -> Answer:
+    def _change_rules(
+        self, ledger: Ledger, command: SetRetention | PlaceHold | ConcealHold | ReleaseHold
+    ) -> Answer:
         """Releases need no signatures. Dropped tables have rules as well."""
         if command.table not in ledger.tables:
             return Answer("table-unknown")
@@ -341,7 +344,7 @@ class Model:
             present = [hold for each in named for hold in each.rules.holds.values()]
             if not can_hold(present, command, is_strict=self.is_strict):
                 return Answer("rule-refused")
-            held.rules.holds[ledger.size] = Hold(command.key, command.by)
+            held.rules.holds[ledger.size] = Hold(command.key, command.by, bool(command.terms_salt))
         elif isinstance(command, SetRetention):
             after = table.rules.erase_after_days if command.keeps_expiry else command.erase_after_days
             wanted = command.keep_days, after
@@ -356,6 +359,12 @@ class Model:
             held = next((each for each in named if command.hold in each.rules.holds), None)
             if held is None:
                 return Answer("hold-unknown")
+            if isinstance(command, ConcealHold):
+                hold = held.rules.holds[command.hold]
+                if hold.is_concealed:
+                    return Answer("hold-unknown")
+                held.rules.holds[ledger.size] = hold._replace(is_concealed=True)
+                self._catalogue_block(ledger, command.table)
             del held.rules.holds[command.hold]
         return self._catalogue_block(ledger, command.table)
 

@@ -193,7 +193,8 @@ class Workload:
             at = stamps.now_us()
             reason = by if at % 8 else _LONG_REASON
             tx, salt = stamps.transaction_id(at), stamps.salt()
-            return PlaceHold(ledger, table, held, None, reason, (), 0, tx, at, by, salt)
+            hold = PlaceHold(ledger, table, held, None, reason, (), 0, tx, at, by, salt)
+            return hold if salt[0] % 2 else replace(hold, terms_salt=salt[::-1])
 
         def make(stamps: Stamps) -> Sequence[Command]:
             at = stamps.now_us()

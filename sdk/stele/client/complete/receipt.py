@@ -20,8 +20,10 @@ from stele.client.evaluation import exact_parameters
 from stele.client.results import Rows, decode_exactly
 from stele.client.trust import Guard
 from stele.format.limits import INTEGER_MAX
+from stele.observer import log_warning
 from stele.query.errors import QueryError
 from stele.rules.value_types import with_types
+from stele.verify.disclosure import hold_warnings
 from stele.verify.errors import InvalidProof, Malformed, Mismatch
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
 from stele.verify.receipt import ReceiptReport
@@ -61,6 +63,8 @@ async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> byte
             "totals, or for a narrower range",
             code="too-large",
         )
+    for warning in hold_warnings(text):
+        log_warning(warning)
     return text
 
 

@@ -156,7 +156,7 @@ export class Ledger {
   /** A verified receipt of a document or its absence, as JSON text for `verifyReceipt` and `stele verify`. */
   async receipt(table: string, key: string, options: ReceiptOptions = {}): Promise<string> {
     checkOptions(options, "version", "asOf", "asOfSeq", "history");
-    return receipt(this.#prover(), table, key, options);
+    return receipt(this.#prover(), table, key, options, this.#channel.binding.warn);
   }
 
   async put(table: string, key: string, data: object, options: PutOptions = {}): Promise<Written> {

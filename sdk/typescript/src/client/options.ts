@@ -15,7 +15,7 @@ export interface ClientOptions {
   memory?: Memory | undefined;
   /** For each request with its retries; 45 seconds by default. */
   timeoutMs?: number | undefined;
-  /** Gets the warnings of queries; `console.warn` by default. */
+  /** Gets the warnings of queries and receipts; `console.warn` by default. */
   onWarning?: ((warning: string) => void) | undefined;
   /** Replaces the global `fetch`, as for client certificates or tracing. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
