@@ -135,6 +135,7 @@ def verify(
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     warn_of_early_erasures(report.early_erasures)
+    warn_of_unkept_contexts(report.unkept_contexts)
     if _unseen(report):
         complain(
             f"warning: the contents of {_unseen(report)} revisions are missing without a proved erasure, so "
@@ -157,6 +158,14 @@ def warn_of_weak_proof(connection: Connection) -> None:
         complain(
             "warning: one compromised node can forge this proof. Repeat the command with a policy that "
             "demands a majority of the replicas, as from `stele policy make`"
+        )
+
+
+def warn_of_unkept_contexts(count: int) -> None:
+    if count:
+        complain(
+            f"warning: {count} contexts were erased while a hold or retention kept their transactions; "
+            "only version 0.2.0 allowed this"
         )
 
 

@@ -111,6 +111,7 @@ class BlockingLedger(Bridged):
     set_retention = blocking(Ledger.set_retention)
     place_hold = blocking(Ledger.place_hold)
     hold = blocking(Ledger.hold)
+    conceal_holds = blocking(Ledger.conceal_holds)
     sign_release = blocking(Ledger.sign_release)
     release_hold = blocking(Ledger.release_hold)
     approval_rules = blocking(Ledger.approval_rules)
