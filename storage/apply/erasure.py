@@ -10,7 +10,7 @@ import hashlib
 import re
 from collections.abc import Iterator
 
-from stele.format.erasure import Erasure, erasure_information_bytes, version_ranges
+from stele.format.erasure import CONTEXT_REASON, Erasure, erasure_information_bytes, version_ranges
 from stele.format.system_tables import CONTEXTS_TABLE
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
@@ -28,7 +28,6 @@ from storage.outcomes import Committed, Refused
 from storage.view import newest_up_to
 
 _TABLE_ID = re.compile("([A-Za-z0-9_][A-Za-z0-9_-]{0,127})@(0|[1-9][0-9]{0,15})")
-_CONTEXT_REASON = "the contents of its transaction are erased"
 
 
 def erase(state: LedgerState, transition: Transition, command: Erase, index: int) -> Committed | Refused:
@@ -82,7 +81,7 @@ def _erase_context(
     """Commits the erasure of a context, in a block whose id follows from that of its cause."""
     table = state.tables[CONTEXTS_TABLE]
     tx = hashlib.sha256(cause.tx + key.encode()).digest()[: len(cause.tx)]
-    command = Erase(cause.ledger, table.id, key, None, _CONTEXT_REASON, tx, cause.at, cause.by)
+    command = Erase(cause.ledger, table.id, key, None, CONTEXT_REASON, tx, cause.at, cause.by)
     erasure = Erasure(key, command.reason, table.id, ((0, 0),))
     outcome = commit_erasure(state, transition, command, index, erasure, table.number, [row], [])
     transition.record_commit(state, outcome)

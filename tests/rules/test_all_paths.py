@@ -14,6 +14,7 @@ from stele.rules.declaration import Check, Condition, Declaration, Field
 from stele.rules.erasure import DAY_US
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
+from stele.verify.saved_chain import mark, restored, saved
 from storage import limits
 from storage.command_versions import LATEST_VERSION
 from storage.commands import (
@@ -403,3 +404,20 @@ def test_a_conversion_needs_no_free_place_and_keeps_the_signatures_required(tmp_
     assert check_import_and_verifier(tmp_path, converted, is_valid=True).approvals.unsigned_releases == 0
     assert release(converted).reason == "rule-refused"
     assert convert(converted).reason == "hold-unknown"
+
+
+@pytest.mark.parametrize(
+    "case", ["erasure on a concealed hold", "context on hold", "chunk of a file", "chunk after its version"]
+)
+def test_a_resumed_audit_decides_alike(tmp_path, case):
+    steps, act, reason = CASES[case]
+    _, lax = prepared(tmp_path, [*steps, lambda d: d.one(d.seal())], act)
+    *earlier, seal, last = map(line_of, blocks_of(lax))
+    chain = Chain(lax.store.id_of(LEDGER).hex(), LEDGER)
+    list(map(chain.append, earlier))
+    marked = mark(chain, 0, bytes(32))
+    chain.append(seal)
+    chain, _ = restored(saved(chain, marked), chain.ledger, LEDGER)
+    chain.append(seal)
+    with nullcontext() if reason is None else pytest.raises(Unapproved):
+        chain.append(last)

@@ -24,6 +24,7 @@ from storage.commands import (
     ImportedRevision,
     Load,
     Operation,
+    PlaceHold,
     RequestApproval,
     RequireVersion,
     SetLedger,
@@ -65,6 +66,9 @@ ADDED = {
     "CatalogueEntry.declaration": 12,
     "CatalogueEntry.write_once_seq": 12,
     **dict.fromkeys(("CatalogueEntry.system", "Transact.system", "Load.system", "SignedLoad.system"), 12),
+    **dict.fromkeys(
+        ("CatalogueEntry.concealed_holds", "PlaceHold.terms_salt", "PlaceHoldById.terms_salt"), 13
+    ),
 }
 """The version of each field that a released command, or a part of one, has got later."""
 
@@ -149,6 +153,9 @@ def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import
         (msgspec.structs.replace(imported("$tables@0", b'{"write_once_seq":1}'), copy_nonce=b"n"), 12),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b""), 4),
         (DropIndex("books", "cars", "by_n", b"", 0, "ann", b"", created_seq=2), 5),
+        (PlaceHold("books", "cars", None, None, "case", (), 0, b"", 0, "ann", b""), 4),
+        (PlaceHold("books", "cars", None, None, "case", (), 0, b"", 0, "ann", b"", terms_salt=b"s"), 13),
+        (msgspec.structs.replace(imported("$tables@0", b'{"concealed_holds":true}'), index=True), 13),
         (SetLedger("books", True), 3),
         (SetLedger("books", None, quota_size_bytes=0), 4),
     ],

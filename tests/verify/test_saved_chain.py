@@ -83,11 +83,11 @@ def test_a_replay_is_kept_right_after_its_seal_only() -> None:
         list(saved(chain, at))
 
 
-@pytest.mark.parametrize("frame", range(9))
+@pytest.mark.parametrize("frame", range(10))
 def test_a_changed_or_missing_frame_is_found(frame: int) -> None:
     journal = sealed()
     _, frames = replayed(journal)
-    assert len(frames) == 9
+    assert len(frames) == 10
     changed = bytearray(frames[frame])
     changed[-1] ^= 1
     for wrong in ([*frames[:frame], bytes(changed), *frames[frame + 1 :]], frames[:frame]):

@@ -785,6 +785,17 @@ async function verifyGrowth(older, newer, path2) {
   await checkConsistency(from, to, hashes);
 }
 
+// src/verify/disclosure.ts
+var NO_KEY = "/";
+function holdWarning(receipt) {
+  const { proof, block } = receipt;
+  const revision = proof?.table?.revision ?? block?.revisions[0];
+  const entry = revision?.leaf?.table === "$tables@0" ? revision.data : void 0;
+  const ids = entry?.holds?.filter((each) => each.key !== NO_KEY).map((each) => each.id);
+  if (!entry || !ids?.length) return void 0;
+  return `the receipt shows the key, reason and author of hold ${ids.join(", ")} on table ${entry.name}: \`stele hold conceal\` keeps holds out of later receipts of the present`;
+}
+
 // src/verify/records.ts
 var Header = struct({
   format: oneOf(1),
@@ -2462,6 +2473,7 @@ export {
   fromBase64,
   fromHex,
   historyReceipt,
+  holdWarning,
   isRefusal,
   makeKey,
   parseJson,
