@@ -326,7 +326,7 @@ class LedgerBase:
                 raise NotTrusted(f"the server shows the key of another ledger than {self.name!r}: {key}")
             if key != pinned:
                 self._memory.pin(endpoints, self.name, key)
-        return Guard(trust, key, stated.id, self._memory, self.consistency, self.name)
+        return Guard(trust, key, stated.id, self._memory, self.consistency, self.name, stated.departure)
 
     async def _stated(self) -> LedgerInfo:
         """What the server states of the ledger.

@@ -18,19 +18,20 @@ from stele.client import (
     BlockingLedger,
     Conflict,
     Forbidden,
+    Ledger,
     LedgerInfo,
     NotFound,
     SteleError,
     Unavailable,
     VerificationFailed,
 )
+from stele.client.bridge import blocking
 from stele.client.trust import cluster_of
 from stele.errors import UsageError
 from stele.format.names import OWN_LEDGERS
 from stele.journal.exporting import lacks_contents
 from stele.journal.importing import chunks, wait_for_indexes
 from stele.observer import LOGGING, Observer
-from stele.verify.history import CATALOGUE
 from stele.verify.succession import KEY_LEDGER
 
 ROUND_S_MAX = 1.0
@@ -156,17 +157,15 @@ class _Mover:
             )
 
     def _keeping_rules(self) -> Iterator[str]:
-        tables = self.original.tables()
-        for table in tables:
+        for table in self.original.tables():
             if table.state == "active" and self.original.approval_rules(table.name, verify=False).rules:
                 yield f"table {table.name!r} has approval rules, so the source can never be deleted"
             if self.original.retention(table.name, verify=False).holds:
                 yield f"table {table.name!r} has holds, which keep the source until they are released there"
-        # The usage also names dropped tables whose name another table has taken.
-        used = {each.id for each in self.original.usage().tables} - {CATALOGUE}
-        for table_id in sorted(used.union(each.id for each in tables)):
-            if days := self.original.retention(table_id, verify=False).keep_days:
-                yield f"the retention of table {table_id!r} keeps the source for {days} days after the move"
+        # The inventory also has dropped tables whose name another table has taken.
+        for each in blocking(Ledger._inventory)(self.original).tables:
+            if days := self.original.retention(each.id, verify=False).keep_days:
+                yield f"the retention of table {each.id!r} keeps the source for {days} days after the move"
 
     def wait_for_erasures(self) -> None:
         """Wait until the source has finished the erasures that the pause has interrupted."""
