@@ -89,6 +89,7 @@ nav:
       - runbooks/damage.md
       - runbooks/hosts.md
       - runbooks/clocks.md
+      - runbooks/mistakes.md
       - runbooks/recovery.md
       - runbooks/attack.md
   - Reference:
