@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
+from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log
 from node.upkeep.recovery import recover
 from stele.cli.exits import Exit
 from tests.node.served import ServedNode
-from tests.node.upkeep.test_recovery import add_log_key, rotate_log
 
 pytestmark = pytest.mark.system
 
@@ -28,10 +28,10 @@ def evidence(stele, node, folder):
 
 
 def check_offline(stele, before, after, cause):
-    for (policy, *_), (own, *files) in ((before, after), (after, before)):
-        for file in files:
-            assert stele("verify", file, "--policy", own).code == 0
-            done = stele("verify", file, "--policy", policy)
+    for (policy, *_), (own, receipt, export) in ((before, after), (after, before)):
+        for file in ([receipt], ["--file", export]):
+            assert stele("verify", *file, "--policy", own).code == 0
+            done = stele("verify", *file, "--policy", policy)
             assert (done.code, cause in done.err) == (Exit.VERIFICATION_FAILED, True), done.err
 
 
@@ -59,6 +59,8 @@ def test_a_rotation_and_a_move(stele, tmp_path, tmp_path_factory):
         before = evidence(stele, node, tmp_path / "before")
         add_log_key(node.config)
         rotate_log(node.config)
+        remove_former(node.config)
+    with ServedNode(tmp_path) as node:
         rotated = evidence(stele, node, tmp_path / "rotated")
     check_offline(stele, before, rotated, "rotation")
     with ServedNode(tmp_path_factory.mktemp("other"), {"cluster": "other"}) as other:

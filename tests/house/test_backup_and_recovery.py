@@ -19,6 +19,9 @@ def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     for node_id in ("n1", "n2"):
         hosts.crash(node_id)
     hosts.follow(parts["Recover from the loss of a majority"])
+    hosts.run("stele document put accounts balances alan {}")
+    for command in ("document get accounts balances alan --policy", "policy update"):
+        assert "reports a recovery" in hosts.run(f"! stele {command} accounts.policy 2>&1")
     for node_id in ("n1", "n2"):
         hosts.boot(node_id)
     for node_id in ("n1", "n2"):

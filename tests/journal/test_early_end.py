@@ -141,7 +141,14 @@ def test_all_features_together(pair, exported, tmp_path):
     again = exported(pair.new)
     program = "import sys; from stele.cli.main import run; sys.exit(run(sys.argv[1:]))"
     python(
-        tree_of("4deb6e8f"), "-c", program, "verify", again.path, "--verifier-key", pair.new.verifier_key()
+        tree_of("4deb6e8f"),
+        "-c",
+        program,
+        "verify",
+        "--file",
+        again.path,
+        "--verifier-key",
+        pair.new.verifier_key(),
     )
     with cluster(tmp_path / "third") as third:
         assert import_export(third, again).proved
