@@ -91,6 +91,16 @@ async def test_a_filtered_stream_has_the_erasures_of_its_contexts_and_no_others(
     assert erased == [(CONTEXTS_TABLE, txs[0]), ("people", "b"), (CONTEXTS_TABLE, txs[1])]
 
 
+async def test_a_query_does_not_count_the_erasures_of_a_forbidden_table(node, ledger):
+    statement = f"SELECT * FROM history('{(await ledger.create_table('others')).id}') LIMIT 0"  # noqa: S608
+    await ledger.put("others", "k", {})
+    await ledger.erase("others", "k", "all", reason="asked for")
+    assert (await ledger.query(statement)).erased == 1
+    token = node.token("outsider", "reader", ledger=ledger.name, table="people")
+    async with Client(node.url, token=token) as client:
+        assert (await client.ledger(ledger.name).query(statement)).erased == 0
+
+
 async def test_a_role_on_one_table_suffices_and_shows_no_statements(node, ledger):
     token = node.token("nurse", "reader", "writer", ledger=ledger.name, table="people")
     async with Client(node.url, token=token, trust=TrustPolicy.on_first_use()) as client:

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { Decimal } from "stele-ledger";
-import { all, connect, newLedger, problem, proxy, trust } from "./support.js";
+import { all, connect, endpoint, newLedger, problem, proxy, token, trust } from "./support.js";
 
 const complete = { complete: true };
 const BALANCE = "SELECT COUNT(*) AS n, SUM(d) AS total FROM t WHERE t.at >= ?";
@@ -73,4 +73,23 @@ test("texts that spell times are not returned in the index's order", async () =>
   for (const limit of ["", "LIMIT 1"]) {
     await assert.rejects(direct.query(`SELECT s FROM texts ORDER BY s ${limit}`, [], complete), { name: "NotProvable" });
   }
+});
+
+test("answers and filtered streams show erasures", async () => {
+  const ledger = await newLedger();
+  const { tx, seq } = await ledger.withContext({ by: "eve" }).put("t", "k", {});
+  const erasure = await fetch(`${endpoint}/v1/ledgers/${ledger.name}/erasures`, {
+    method: "POST",
+    headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/json" },
+    body: JSON.stringify({ table: "t", key: "k", versions: [0], reason: "asked" }),
+  });
+  assert.ok(erasure.ok, await erasure.text());
+  const counts = [(await ledger.query("SELECT * FROM t")).erased];
+  await all(ledger.rows("SELECT * FROM t", [], { onErased: (count) => counts.push(count) }));
+  assert.deepEqual(counts, [1, 1]);
+  const keys = [];
+  for await (const change of ledger.changes({ tables: ["t"], fromSeq: seq })) {
+    if (change.erasure && keys.push(change.erasure.key) === 2) break;
+  }
+  assert.deepEqual(keys, ["k", tx]);
 });
