@@ -49,8 +49,6 @@ class Heavy:
         self.judged = 0
 
     async def work(self, stopped: asyncio.Event) -> None:
-        async with nodes_at(self._endpoints, self._rng) as nodes:
-            await until(stopped, nodes.create(_LEDGER, "small", "large", "long"))
         async with Client(self._endpoints, token=TOKEN) as client:
             await until(stopped, self._prepare(client))
             while not stopped.is_set():
@@ -59,6 +57,8 @@ class Heavy:
                 await until(stopped, asyncio.sleep(_LOAD_PAUSE_S))
 
     async def _prepare(self, client: Client) -> None:
+        async with nodes_at(self._endpoints, self._rng) as nodes:
+            await nodes.create(_LEDGER, "small", "large", "long")
         while not self._ready:
             with suppress(SteleError):
                 small = (BulkLine(key=f"{number:05}", data={"n": number}) for number in range(_DOCUMENTS))
