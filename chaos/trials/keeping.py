@@ -1,12 +1,14 @@
 """Attempts to erase documents under retention and holds, and erasures of others.
 
-Expected: in the end, kept documents are on every node, and erased ones in none of the nodes' files.
+Expected: in the end, kept documents are on every node, and erased ones in none of the nodes' files. A context
+shares the fate of its document.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import random
 import secrets
 from collections.abc import Sequence
@@ -72,7 +74,7 @@ class Keeping:
         """A document that cannot be erased, nor its table dropped."""
         table, number = self._rng.choice((_BY_HOLD, _BY_RETENTION)), next(self._numbers)
         key = f"{_HELD}{number}"
-        await nodes.done("PUT", _document(table, key), {"n": number})
+        await _put(nodes, table, key, {"n": number})
         self._kept[key] = number
         self._refused(f"document {key} of {table}", await nodes.ask("POST", *_erasure(table, key)))
         if self._rng.random() < 0.1:
@@ -87,7 +89,7 @@ class Keeping:
         """A document with the secret; its key."""
         key = f"{_FREE}{next(self._numbers)}"
         self._left.add(key)
-        await nodes.done("PUT", _document(_BY_HOLD, key), {"secret": self._secret})
+        await _put(nodes, _BY_HOLD, key, {"secret": self._secret})
         return key
 
     async def _erase(self, nodes: Nodes, key: str | None = None) -> None:
@@ -129,17 +131,23 @@ class Keeping:
         await nodes.until(f"{path}/{last['seq']}", "complete", True)
 
     async def _check(self, endpoint: str) -> list[Anomaly]:
-        """Checks all documents on one node."""
+        """Checks all documents and their contexts on one node."""
         missing, found = dict(self._kept), list[Anomaly]()
         async for block in journal_of(endpoint, _LEDGER):
-            for each in block["revisions"]:
-                key, data = each["leaf"]["key"], each.get("data")
-                if data is not None and key.startswith(_FREE):
-                    found.append(Anomaly("what was erased is gone", f"{endpoint} still has document {key}"))
-                elif key in missing and data == {"n": missing[key]}:
-                    del missing[key]
-        found += [Anomaly("what is kept stays", f"{endpoint} lacks document {key}") for key in missing]
+            contents = [each.get("data") for each in block["revisions"]]
+            key = block["revisions"][0]["leaf"]["key"] if contents else ""
+            if key.startswith(_FREE) and any(contents):
+                found.append(Anomaly("what was erased is gone", f"{endpoint} still has {key} or its context"))
+            elif key in missing and contents == [{"n": missing[key]}] * 2:
+                del missing[key]
+        found += [Anomaly("what is kept stays", f"{endpoint} lacks {key} or its context") for key in missing]
         return found
+
+
+async def _put(nodes: Nodes, table: str, key: str, data: object) -> str:
+    """Writes `data` as a document and as its context. Returns the context's key."""
+    written = await nodes.done("PUT", _document(table, key), data, {"Stele-Context": json.dumps(data)})
+    return str(written["tx"])
 
 
 def _document(table: str, key: str) -> str:

@@ -91,9 +91,11 @@ class Nodes:
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise GaveUp(f"{method} {path}: {error!r}") from error
 
-    async def done(self, method: str, path: str, body: object = None) -> Any:
+    async def done(
+        self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None
+    ) -> Any:
         """The body of a success. Raises GaveUp for a refusal, too."""
-        answer = await self.ask(method, path, body)
+        answer = await self.ask(method, path, body, headers)
         if answer.status >= 300:
             raise GaveUp(f"{method} {path}: {answer.status} {answer.body}")
         return answer.body
