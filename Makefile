@@ -27,7 +27,7 @@ BENCH ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup run test test-system test-slow simulate chaos check docs format bench lock clean
+.PHONY: help setup run test test-system test-faults test-slow simulate chaos check docs format bench lock clean
 
 help:  ## show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -59,6 +59,10 @@ test: $(STAMP)  ## run the tests that need nothing but Python
 # One more worker, because these tests mostly wait. In the order of their names, the longest do not come last.
 test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
 	$(PYTEST) -n $$(($(WORKERS) + 1)) --no-loadscope-reorder -m "system and not slow"
+
+# One at a time: each keeps two cores busy, and one measures how long writes pause.
+test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
+	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos
 
 test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10

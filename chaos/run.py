@@ -101,6 +101,7 @@ class Plan:
     """Clients are slowed down to this total, which decides how long the checks take."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Further environment variables of every node; tests use them to plant bugs."""
+    trials: tuple[type[Trial], ...] = TRIALS
 
 
 def planned(plan: Plan, schedule: Schedule) -> Plan:
@@ -318,7 +319,7 @@ class Laboratory:
             )
             self.result.held, self.result.refuted = verifier.held, verifier.refuted
             self._trials = [
-                kind(self._cluster.endpoints, random.Random(self._rng.random())) for kind in TRIALS
+                kind(self._cluster.endpoints, random.Random(self._rng.random())) for kind in self._plan.trials
             ]
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._observer().run(stopped))

@@ -13,7 +13,6 @@ from chaos.workloads.client import LEDGER, TABLE, Client, new_session
 from chaos.workloads.mix import Mix
 from tests.cluster.cluster import Cluster, leader_of
 
-OPERATIONS = 100_000
 CLIENTS = 16
 KILLS = 4
 TIMEOUT_S = 1_100.0
@@ -40,7 +39,8 @@ class History(list[Operation]):
 
 @pytest.mark.slow
 @pytest.mark.timeout(1_200)
-async def test_a_long_history_of_appends_is_serializable(sound: Cluster) -> None:
+@pytest.mark.parametrize("operations", [pytest.param(10_000, marks=pytest.mark.faults), 100_000])
+async def test_a_long_history_of_appends_is_serializable(sound: Cluster, operations: int) -> None:
     history = History()
     stopped = asyncio.Event()
     random_numbers = random.Random(random.random())
@@ -55,11 +55,11 @@ async def test_a_long_history_of_appends_is_serializable(sound: Cluster) -> None
                 client = Client(number, session, endpoints, random_numbers, history.record)
                 tasks.create_task(mix.work_on_lists(client, stopped))
             for kill in range(1, KILLS + 1):
-                await history.reach(OPERATIONS * kill // (KILLS + 1))
+                await history.reach(operations * kill // (KILLS + 1))
                 sound.kill(await leader_of(session, sound))
-            await history.reach(OPERATIONS)
+            await history.reach(operations)
             stopped.set()
     appended = sum(each.kind == "append" and each.outcome == "ok" for each in history)
     print(f"{len(history):,} operations, {appended:,} of them appends that were committed")
-    assert appended > OPERATIONS // 20
+    assert appended > operations // 20
     assert lists.check(history) == []

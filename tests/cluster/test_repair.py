@@ -135,6 +135,7 @@ def test_rot_in_the_write_ahead_log_is_named_and_repaired(members: Members) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.timeout(600)
 def test_rot_in_any_file_is_named_and_repaired(members: Members) -> None:
     """One node after the other, in one cluster, with each kind of rot."""
@@ -164,6 +165,7 @@ def is_voter(members: Members, node_id: str) -> bool:
 
 
 @pytest.mark.slow
+@pytest.mark.faults
 def test_repairing_everybody_founds_no_empty_cluster(members: Members) -> None:
     """Whose data is gone from all disks is on none, and a new history must not take its name."""
     leader = members.leader()

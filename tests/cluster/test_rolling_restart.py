@@ -50,6 +50,7 @@ class Load:
 
 
 @pytest.mark.slow
+@pytest.mark.faults
 async def test_writes_hardly_pause_while_every_node_is_restarted(members: Members) -> None:
     members.create(members.leader())
     load = Load(members)
