@@ -6,10 +6,10 @@ import pytest
 
 from storage import format_upgrade, keys
 from storage.check import fsck
-from storage.commands import Erase
+from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
 from storage.engine import Batch
 from storage.erased_counts import ErasedTally, erased_count
-from tests.storage.driver import LEDGER, Driver
+from tests.storage.driver import LEDGER, Driver, committed
 
 KEYS = ("a", "ab", "b", "c", "d")
 
@@ -81,3 +81,20 @@ def test_counts_in_a_long_journal(tmp_path):
     store.engine.write(batch)
     assert [erased_count(store.engine, 1, 1, seq, seq) for seq in seqs] == [*range(1, len(seqs) + 1)]
     store.close()
+
+
+def test_an_import_has_the_same_counts_also_across_an_upgrade(tmp_path):
+    source, copy, batch = played(tmp_path, 9), Driver(tmp_path / "copy"), Batch()
+    journal, blocks = source.store.journal(LEDGER), []
+    for block in map(journal.block, range(journal.size)):
+        found = journal.revisions(block)
+        revisions = [ImportedRevision(leaf, row.salt, row.payload, row.erased_by) for leaf, row in found]
+        blocks.append(ImportedBlock(block.header, block.information, tuple(revisions)))
+    committed(copy.one(Import(LEDGER, tuple(blocks[:20]))))
+    batch.put(keys.FORMAT, b"stele-store-13")
+    copy.store.engine.write(batch)
+    copy.reopen()
+    committed(copy.one(Import(LEDGER, tuple(blocks), finish=True)))
+    assert [*copy.store.engine.scan(b"e", b"f")] == [*source.store.engine.scan(b"e", b"f")]
+    source.store.close()
+    copy.store.close()

@@ -126,6 +126,8 @@ def create_report(
         complain("the server does not show the ledger $access: the report lacks changes of tokens and roles")
     if report.unknown_replicas:
         complain("the server shows an old journal of keys, and may hide a recovery: see the report")
+    if erased := sum(report.journal.erased_documents.values()):
+        complain(f"contents of {erased} document{'' if erased == 1 else 's'} were erased: see the report")
     if report.uncleared:
         complain(
             f"erased contents may still be in the files of {', '.join(report.uncleared)}: see the report"
@@ -168,6 +170,7 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
     except msgspec.DecodeError as error:
         raise InputError(f"{path} is not a report: {error}") from error
     verified = except_withheld("verified", report.journal.withheld)
+    erased = sum(report.journal.erased_documents.values())
     session.printer().item(
         {
             "result": "signed",
@@ -176,6 +179,7 @@ def verify_report(path: str, /, *, key: str, session: Session = SESSION) -> None
             "period": f"{report.period.begin} to {report.period.end}",
             "verdict": verified if report.is_verified else "NOT VERIFIED",
             "recoveries": report.recoveries.count,
+            **({"erased_documents": erased} if erased else {}),
             **({"importing": True} if report.importing else {}),
             **({"copy_id": report.copy_id} if report.copy_id else {}),
             "html": _check_page(Path(path).with_suffix(".html"), report.page_sha256),

@@ -66,6 +66,8 @@ class Changes:
         self._opened: dict[int, Hold] = {}
         self._copies: dict[int, int] = {}
         """For each plain hold that was concealed, the id of its copy."""
+        self.erased: set[tuple[str, str]] = set()
+        """Table id and key of the documents that the report counts as erased."""
         self.system_tables: dict[str, str] = {}
         """By id, the names of the tables that only the cluster writes."""
         self._keys = KeyHistory()

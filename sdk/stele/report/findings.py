@@ -150,6 +150,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """In the period. `erasures` has those of the revisions that owned the attachments."""
     later_erasures: Listing = msgspec.field(default_factory=Listing)
     """Erasures after the period, of contents that were written in it."""
+    erased_documents: dict[str, int] = {}
+    """By the id of a user's table, the documents that `erasures` and `later_erasures` concern."""
     time_corrections: Listing = msgspec.field(default_factory=Listing)
     """Also those outside the period: the leader chooses their time."""
     changes: Listing = msgspec.field(default_factory=Listing)
@@ -437,6 +439,9 @@ def _note_erasure(
         word = "version" if versions.isdecimal() else "versions"
         what = f"{word} {versions} of {erased.key!r} in {changes.named(erased.table)}"
         system_table = changes.system_tables.get(erased.table)
+        if system_table is None and (erased.table, erased.key) not in changes.erased:
+            changes.erased.add((erased.table, erased.key))
+            found.erased_documents[erased.table] = found.erased_documents.get(erased.table, 0) + 1
         if system_table == CONTEXTS_TABLE:
             what = f"the context of transaction {erased.key}"
         named = sum(last - first + 1 for first, last in erased.versions)
