@@ -234,7 +234,7 @@ class Services:
     def _wire_access(self, config: Config, store: Store, replica: Replica) -> None:
         # Token expiry and request times use the cluster's clock, so a node whose own clock is off can serve.
         now_us = self.clocks.steady_us
-        self.read_log = ReadLog(config)
+        self.read_log = ReadLog(config, store)
         self.approvers = Approvers(config.approvers_file, store)
         self.registry = Registry(
             store, self.committer, self.reads, self.stamps, now_us, is_required=config.access_control

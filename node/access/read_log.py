@@ -17,6 +17,8 @@ from node import limits
 from node.config import Config, ConfigInvalid
 from node.problems import Problem
 from stele.format.system_tables import SYSTEM_TABLES
+from stele.rules.system import system_kind
+from storage.store import Store
 
 READ_LOG_TIMEOUT_S = 5.0
 """How long a read waits for its lines to be written, before it is refused."""
@@ -30,7 +32,8 @@ class ReadLog:
     Raises ConfigInvalid if the file cannot be opened.
     """
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, store: Store | None = None) -> None:
+        self._store = store
         self.node_id = config.node_id
         self._is_ledger = _matcher([each.partition("/")[0] for each in config.read_log_tables]).fullmatch
         self._is_table = _matcher(list(config.read_log_tables)).fullmatch
@@ -50,10 +53,21 @@ class ReadLog:
         return self._is_ledger(ledger) is not None
 
     def covers(self, ledger: str, table: str) -> bool:
-        """Whether reads of a table are logged. System tables hold contents of all tables of their ledger."""
-        if table in SYSTEM_TABLES:
+        """Whether reads of a table are logged, given its name or id.
+
+        Contexts and attachments hold contents of all tables of their ledger.
+        """
+        name = table.partition("@")[0]
+        if name in SYSTEM_TABLES and not self._is_of_user(ledger, table, name):
             return self.covers_part_of(ledger)
-        return self._is_table(f"{ledger}/{table}") is not None
+        return self._is_table(f"{ledger}/{name}") is not None
+
+    def _is_of_user(self, ledger: str, table: str, name: str) -> bool:
+        """False if it is unknown, as after the ledger's deletion, so that the read is logged."""
+        if self._store is None or ledger not in self._store.machine.ledgers:
+            return False
+        found = self._store.view(ledger).table(name)
+        return found is not None and not system_kind(name, found.is_system and table in (name, found.id))
 
     async def append(self, lines: bytes) -> None:
         """Return once the operating system has the lines. Raises Problem (read-log-failed)."""

@@ -46,11 +46,10 @@ class ReadNotes:
         """By table, the keys that the statement has examined in all its runs; None after a scan."""
 
     def _of(self, ledger: str, table: str) -> _Read:
-        return self._pending.setdefault((ledger, table), _Read())
+        return self._pending.setdefault((ledger, table.partition("@")[0]), _Read())
 
     def documents(self, ledger: str, table: str, keys: Iterable[str], **members: str) -> None:
         """Note documents. `table` is a name or an id."""
-        table = table.partition("@")[0]
         if self.log.covers(ledger, table) and (found := dict.fromkeys(keys)):
             read = self._of(ledger, table)
             read.keys |= found
@@ -58,7 +57,6 @@ class ReadNotes:
 
     def revision(self, ledger: str, table: str, key: str, seq: int) -> None:
         """Note a revision in block `seq`. Blocks must come in order."""
-        table = table.partition("@")[0]
         if self.log.covers(ledger, table):
             read = self._of(ledger, table)
             read.keys[key] = None
@@ -67,9 +65,9 @@ class ReadNotes:
 
     def examined(self, ledger: str, table: str, statement: str, keys: list[str] | None) -> None:
         """Note documents that a statement has looked up; None for a scan."""
-        table = table.partition("@")[0]
         if not self.log.covers(ledger, table):
             return
+        table = table.partition("@")[0]
         self._statement = statement
         known = self._examined.setdefault(table, set())
         if known is None:

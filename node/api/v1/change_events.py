@@ -12,6 +12,7 @@ from node.service.authors import author_members, principal_in
 from stele.format.erasure import Erasure, parse_erasure
 from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import format_time
+from stele.rules.system import system_kind
 from storage.errors import TableUnknown
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
@@ -242,7 +243,7 @@ def _is_followed(journal: Journal, tables: frozenset[str] | None, table_id: str)
 
 
 def _is_context(journal: Journal, table_id: str) -> bool:
-    return table_id.startswith(f"{CONTEXTS_TABLE}@") and journal.is_system(table_id)
+    return system_kind(table_id, journal.is_system(table_id)) == "contexts"
 
 
 def _event(

@@ -15,9 +15,9 @@ from amazon.ion.simple_types import IonPyDict
 from stele.format.block import Header, commitment, parse_header
 from stele.format.errors import FormatError
 from stele.format.merkle import leaf_hash, root_of_leaves
-from stele.format.system_tables import SYSTEM_TABLES, is_roots_name
 from stele.qldb.ids import is_id
 from stele.qldb.ion import IonValue
+from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.history import CATALOGUE
@@ -85,6 +85,12 @@ class NativeBlock(msgspec.Struct, forbid_unknown_fields=True):
     def documents(self) -> list[NativeRevision]:
         return [each for each in self.revisions if each.table_id]
 
+    @property
+    def system_tables(self) -> list[str]:
+        """The ids of the tables that it presents as system tables. Only the catalogue can confirm that."""
+        tables = {decode_leaf(each.leaf).table for each in self.revisions if not each.table_id}
+        return sorted(tables - {CATALOGUE})
+
     def with_contents(self, contents: Iterable[bytes]) -> NativeBlock:
         for revision, payload in zip(self.documents, contents, strict=False):
             revision.set_content(payload)
@@ -115,7 +121,7 @@ def _checked(revision: NativeRevision) -> TableEntry | None:
         raise Mismatch(f"{what} lacks its content")
     if not revision.table_id and leaf.table == CATALOGUE:
         return msgspec.json.decode(revision.json, type=TableEntry)
-    if not revision.table_id and (leaf.table_name in SYSTEM_TABLES or is_roots_name(leaf.table_name)):
+    if not revision.table_id and system_kind(leaf.table, is_marked=True):
         return None
     if leaf.table == CATALOGUE or not is_id(revision.table_id):
         raise Malformed(f"{what} has a wrong tableId")

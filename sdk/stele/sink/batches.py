@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing, suppress
 
+from msgspec.structs import replace
+
 from stele.client import Ledger
-from stele.sink.changes import RawChange, selected, seq_of
+from stele.sink.changes import RawChange, contexts_id, is_of_context, selected, seq_of
 from stele.sink.destination import Progress
 
 
@@ -20,6 +22,7 @@ class Batches:
         self._changes: list[RawChange] = []
         self._room_bytes = self._size_bytes = size_bytes
         self._has_some, self._is_full, self._is_taken = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._has_contexts: dict[str, bool] = {}
         self._reader = asyncio.create_task(self._read(ledger, progress, last_seq))
 
     async def _read(self, ledger: Ledger, progress: Progress, last_seq: int | None) -> None:
@@ -27,7 +30,7 @@ class Batches:
         try:
             async with aclosing(ledger.changes_as(RawChange, from_seq=0, after=progress.position)) as changes:
                 async for change in changes:
-                    self._changes.append(selected(change, progress.tables))
+                    self._changes.append(selected(await self._classified(ledger, change), progress.tables))
                     self._room_bytes -= change.size_bytes()  # Any part keeps the whole event in memory.
                     if change.seq < begun_seq:
                         continue
@@ -41,6 +44,17 @@ class Batches:
         finally:
             self._has_some.set()
             self._is_full.set()
+
+    async def _classified(self, ledger: Ledger, change: RawChange) -> RawChange:
+        """Set `erases_context`. The block that created the table may be before the sink's position."""
+        if change.erasure is None or not is_of_context(change.erasure):
+            return change
+        table_id = change.erasure.table_id
+        if table_id not in self._has_contexts:
+            created_seq = int(table_id.rpartition("@")[2])
+            async with aclosing(ledger.changes_as(RawChange, from_seq=created_seq)) as changes:
+                self._has_contexts[table_id] = contexts_id(await anext(changes)) == table_id
+        return replace(change, erases_context=self._has_contexts[table_id])
 
     async def take(self, wait_s: float) -> list[RawChange]:
         """Wait for a change, and up to `wait_s` for more. Raises the errors of the stream."""

@@ -9,6 +9,7 @@ import msgspec
 
 from stele.client.models import Change, ErasedVersions
 from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 from stele.verify.history import CATALOGUE
 
@@ -33,10 +34,14 @@ class RawRevision(msgspec.Struct, frozen=True, gc=False):
 
 
 class RawChange(Change, frozen=True):
-    """As Change. `context` is empty if there is none."""
+    """As Change. `context` is empty if there is none.
+
+    `erases_context`: the key of `erasure` is the id of a transaction, whose context it erases.
+    """
 
     revisions: list[RawRevision]  # type: ignore[assignment]
     context: msgspec.Raw = ABSENT  # type: ignore[assignment]
+    erases_context: bool = False
 
     def size_bytes(self) -> int:
         """Approximate memory, if each revision gets a copy of the context."""
@@ -54,14 +59,24 @@ def name_of(table_id: str) -> str:
 
 
 def is_of_context(erasure: ErasedVersions) -> bool:
-    """Whether it erases the context of the transaction whose id is its key."""
+    """Whether its table has the name of the contexts. Only the catalogue says whether it is a user's."""
     return erasure.table == CONTEXTS_TABLE
+
+
+def contexts_id(change: RawChange) -> str | None:
+    """The id of the system table of contexts, if the change creates it."""
+    if not change.revisions or change.revisions[0].table_id != CATALOGUE:
+        return None
+    entry = change.revisions[0].table_entry()
+    is_created = entry.is_creation and system_kind(entry.name, entry.system) == "contexts"
+    return f"{entry.name}@{change.seq}" if is_created else None
 
 
 def selected(change: RawChange, tables: Collection[str]) -> RawChange:
     """The part of a change that concerns the tables with these names, or all if there are none.
 
-    The server's filter would omit declarations and erasures of contexts, and end at a dropped table.
+    The server's filter would omit declarations, and end at a dropped table. That of version 0.2.0 also
+    omits erasures of contexts.
     """
     revisions, erasure = change.revisions, change.erasure
     if revisions and revisions[0].table_id == CATALOGUE:  # It is the only revision of its block.
@@ -69,6 +84,6 @@ def selected(change: RawChange, tables: Collection[str]) -> RawChange:
             revisions = []
     elif tables:
         revisions = [each for each in revisions if name_of(each.table_id) in tables]
-        if erasure is not None and erasure.table not in tables and not is_of_context(erasure):
+        if erasure is not None and erasure.table not in tables and not change.erases_context:
             erasure = None
     return msgspec.structs.replace(change, revisions=revisions, erasure=erasure)

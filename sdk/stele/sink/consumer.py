@@ -47,8 +47,6 @@ class Sink:
         self._destination = destination
         self._tables = tuple(sorted(set(tables)))
         self._interval_s = interval_s
-        if SYSTEM_TABLES.intersection(self._tables):
-            raise Invalid("a sink does not copy system tables; each revision has its context")
 
     async def run(self, *, once: bool = False, timeout_s: float = float("inf")) -> None:
         """Deliver until cancelled, or with `once` until caught up.
@@ -99,6 +97,8 @@ class Sink:
             )
         last_seq = info.size - 1 if once else None
         if self._tables and (unknown := set(self._tables) - {each.name for each in await ledger.tables()}):
+            if unknown & SYSTEM_TABLES:
+                raise Invalid("a sink does not copy system tables; each revision has its context")
             raise NotFound(f"ledger {ledger.name!r} has no table {min(unknown)!r}")
         async with (
             destination.open(ledger, self._tables) as progress,

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from stele.sink.changes import RawChange, is_of_context, name_of
+from stele.sink.changes import RawChange, name_of
 from stele.verify.history import CATALOGUE
 
 
@@ -29,7 +29,7 @@ def events_of(ledger: str, changes: Iterable[RawChange]) -> Iterator[Event]:
             members = {"version": each.version, "document": each.data or None, "erased": each.erased}
             yield _event(ledger, change, kind, each.table_id, each.key, members)
         if (erasure := change.erasure) is not None:
-            kind = "context.erased" if is_of_context(erasure) else "document.erased"
+            kind = "context.erased" if change.erases_context else "document.erased"
             yield _event(ledger, change, kind, erasure.table_id, erasure.key, {"versions": erasure.versions})
 
 

@@ -22,6 +22,7 @@ from node.access import read_log, read_notes
 from node.api.v1.routes import ROUTES
 from node.config import Config, ConfigInvalid, Peer
 from node.qldb.routes import ROUTES as QLDB_ROUTES
+from stele.client import BlockingClient
 from stele.format.note import SigningKey
 from stele.qldb.ion import read_text, write_text
 from tests.node.guarded import Guarded
@@ -308,6 +309,19 @@ def test_system_tables_of_the_ledger_are_logged(clinic):
     assert read(clinic.logged("GET", path)) == {"_stele_contexts": [tx]}
     for table in ("_stele_contexts", "_stele_attachments"):
         assert read(clinic.query(f"SELECT * FROM {table}")) == {table: "scan"}
+
+
+def test_a_users_table_with_the_name_of_a_system_table_is_not_logged(tmp_path, monkeypatch):
+    monkeypatch.setattr("storage.apply.catalogue.check_not_reserved", lambda name: None)
+    file = tmp_path / "reads.jsonl"
+    settings = {"read_log_tables": ("old/patients",), "read_log_file": file}
+    with ServedNode(tmp_path, settings) as node, BlockingClient(node.url) as opened:
+        ledger = opened.ledger(opened.create_ledger("old").name)
+        for table in ("_stele_contexts", "_stele_attachments", "patients"):
+            ledger.create_table(table)
+            ledger.put(table, "k", {})
+            ledger.get(table, "k")
+    assert [json.loads(each)["table"] for each in file.read_text().splitlines()] == ["patients"]
 
 
 def test_the_console_reads_as_its_user(clinic):

@@ -4,6 +4,7 @@
 
 import base64
 import json
+import re
 
 import pytest
 
@@ -157,3 +158,18 @@ def test_a_provable_index_becomes_an_ordinary_one(node, tmp_path):
         assert books.query("SELECT VALUE SUM(cents) FROM postings", complete=True) == [5]
         copy = client.ledger(copied(Ledger(node, books.name), tmp_path).name)
         assert [(each.fields, each.provable) for each in copy.indexes("postings")] == [(["account"], False)]
+
+
+def test_a_users_table_with_the_name_of_a_system_table_cannot_be_withheld(node, s3, tmp_path):
+    ledger, client = Ledger(node), s3.client()
+    ledger.run("CREATE TABLE _index_roots")
+    ledger.ask("PUT", "tables/_index_roots/documents/k", {"n": 1})
+    copy, folder = copied(ledger, tmp_path), tmp_path / "changed"
+    folder.mkdir()
+    for each in client.list_objects_v2(Bucket="stele", Prefix=f"exports/{copy.name}/")["Contents"]:
+        content = client.get_object(Bucket="stele", Key=each["Key"])["Body"].read()
+        (folder / each["Key"].rpartition("/")[2]).write_bytes(
+            re.sub(rb'tableId:"\w+",salt', b"salt", content)
+        )
+    with pytest.raises(VerificationError, match="tableId"):
+        QldbExport(str(folder)).check()

@@ -94,6 +94,9 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     tables: list[TableEntry] | None = None
     """The tables that a native block changes (stele.qldb.native); None for other blocks."""
 
+    system_tables: list[str] = []
+    """As in NativeBlock."""
+
 
 REDACTED = "content that was redacted in QLDB"
 OUTDATED = "content that was redacted in QLDB after this file had been exported: it is left out"
@@ -197,7 +200,9 @@ def _check_native(block: Block, members: dict[str, Any], redactions: Redactions)
         tx = following_id(
             b"block" + tx
         )  # The import needs the id for the transaction that creates the table.
-    return msgspec.structs.replace(block, transaction=id_text(tx), tables=tables)
+    return msgspec.structs.replace(
+        block, transaction=id_text(tx), tables=tables, system_tables=native.system_tables
+    )
 
 
 def _check_transaction(

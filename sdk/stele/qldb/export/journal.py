@@ -145,6 +145,9 @@ class Journal:
         """Check what the hashes of a block that Stele wrote leave open. Raises VerificationError."""
         if not self._partial and any(each.what == SYSTEM for each in block.doubts):
             raise Incomplete("its transaction is missing; to import the block without it, add --partial")
+        for table_id in block.system_tables:
+            if table_id.partition("@")[0] in self.definitions.tables:
+                raise Mismatch(f"a document of {table_id} lacks its tableId, but that is not a system table")
         for entry in block.tables or ():
             if entry.is_creation:
                 self._table_ids.pop(entry.name, None)

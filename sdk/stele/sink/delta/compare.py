@@ -15,8 +15,7 @@ import msgspec
 import pyarrow as pa
 
 from stele.client import Ledger, NotFound
-from stele.format.system_tables import CONTEXTS_TABLE
-from stele.sink.changes import ABSENT, RawChange, RawRevision, name_of, selected, seq_of
+from stele.sink.changes import ABSENT, RawChange, RawRevision, contexts_id, selected, seq_of
 from stele.sink.delta import catalogue
 from stele.sink.delta.columns import PARTS, REVISIONS, fields_of, pieces_of, schema_of, with_typed_columns
 from stele.sink.delta.folders import Folder, folder_at, storage_errors
@@ -108,6 +107,7 @@ class _Sides:
         self._listed = listed
         self._tables = tables
         self._entries: dict[str, catalogue.Entry] = {}
+        self._contexts_id: str | None = None
         self._seqs: dict[str, int] = {}
         self._schemas: dict[str, pa.Schema] = {}
         self._expected_schemas: dict[str, pa.Schema] = {}
@@ -144,16 +144,16 @@ class _Sides:
         header = block.header
         revisions = [_revision(each) for each in block.revisions]
         at = datetime.fromisoformat(header.at)
-        change = selected(
-            RawChange(header.seq, header.kind, at, header.tx, header.prev, revisions), self._tables
-        )
+        whole = RawChange(header.seq, header.kind, at, header.tx, header.prev, revisions)
+        self._contexts_id = self._contexts_id or contexts_id(whole)
+        change = selected(whole, self._tables)
         if entry := catalogue.note_change(self._entries, change):
             for part, own, _ in self._parts(entry.id, change.seq):
                 self._expected_schemas[part] = schema_of(own, entry.declared())
         if change.seq == self._result.seq and self._entries != self._listed:
             self._result.add(Difference("altered", catalogue.FOLDER))
         contexts = (
-            each for each in revisions if each.key == header.tx and name_of(each.table_id) == CONTEXTS_TABLE
+            each for each in revisions if each.key == header.tx and each.table_id == self._contexts_id
         )
         context = next(contexts, None)
         for each in change.revisions:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from stele.sink.changes import RawChange, RawRevision, is_of_context
+from stele.sink.changes import RawChange, RawRevision
 from stele.sink.delta.columns import REVISIONS, fields_of, pieces_of, with_typed_columns
 from stele.sink.delta.table import DataFile, Stamp, Table
 
@@ -62,7 +62,7 @@ class Erasures:
                 continue
             if erasure.table_id == table_id:
                 self.documents[erasure.key] += [(*span, change.seq) for span in erasure.versions]
-            elif not is_current and is_of_context(erasure):
+            elif not is_current and change.erases_context:
                 self.contexts.setdefault(erasure.key, change.seq)
 
     def __bool__(self) -> bool:
