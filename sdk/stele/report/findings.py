@@ -123,6 +123,8 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """Block and time of all corrections of the time, also outside the period."""
     early_erasures: tuple[int, ...] = ()
     """Erasure blocks that were inside a retention by the corrected time, also outside the period."""
+    unkept_contexts: int = 0
+    """As in the result of the export verifier, also outside the period."""
     ahead: int = 0
     """Blocks that are dated after the report, by a wrong clock. A period that ends now includes them."""
     first_seq: int | None = None
@@ -361,6 +363,7 @@ def examine(
         found.root = "" if result.root is None else result.root.hex()
         found.state_root = "" if result.state_root is None else result.state_root.hex()
         found.signed_by, found.early_erasures = [log.name], result.early_erasures
+        found.unkept_contexts = result.unkept_contexts
         if ledger == "$system" and (result.withheld or result.erased):
             found.verdict, found.checked = "NOT VERIFIED", 0
             found.fault = "the server withholds contents of this ledger, which everybody may read"
