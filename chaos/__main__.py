@@ -16,6 +16,7 @@ from cyclopts import App, Parameter, validators
 
 from chaos import limits, report
 from chaos.lab import image, namespaces
+from chaos.lifecycle import seeds as lifecycles
 from chaos.model import search
 from chaos.model.player import Player
 from chaos.model.script import read_script
@@ -174,6 +175,39 @@ def check_model(
         out.write_text(str(failure), encoding="utf-8", errors="surrogateescape")
         print(f"play it again: python -m chaos model --replay {out}")
     return 1
+
+
+@app.command
+def lifecycle(
+    *,
+    seeds: str = "0..19",
+    jobs: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=64))] = 4,
+    commit: str | None = None,
+    out: Path | None = None,
+) -> int:
+    """Mix writes, files, holds, erasures, restores and moves on real nodes, and compare them with a model.
+
+    Exits with status 1 if a promise was broken, and lists each kind of violation with its seeds.
+
+    Parameters
+    ----------
+    seeds: first and last seed, as A..B; or one seed, whose steps are printed
+    jobs: number of seeds that run at once
+    commit: test the nodes and the client of this commit
+    out: a folder for the steps, logs and data of failed seeds
+    """
+    outcomes = []
+    try:
+        chosen = parse_seeds(seeds)
+        for each in lifecycles.run(chosen, jobs, commit, out):
+            outcomes.append(each)
+            verdict = f"seed {each.seed}: {'FAILED' if each.violations else 'passed'}"
+            print(*(each.lines if len(chosen) == 1 else ()), verdict, sep="\n", flush=True)
+    except (ValueError, FileNotFoundError) as error:
+        print(error, file=sys.stderr)
+        return 2
+    print(*lifecycles.summary(outcomes), sep="\n")
+    return int(any(each.violations for each in outcomes))
 
 
 @app.command(name="available")

@@ -1,0 +1,163 @@
+"""Clusters of one real node, and the commands of their operator.
+
+Nodes are forked from a process that has imported the server, and commands run in this process, because
+imports would otherwise take most of a seed's time.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import multiprocessing
+import os
+import signal
+import socket
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, redirect_stderr, redirect_stdout
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from chaos.lab.access import TOKEN
+from chaos.model.exchange import Answer, Wrong
+from node.cli import main as server
+from stele.cli import main as command_line
+from stele.client import BlockingClient, TrustPolicy
+from stele.format.api_token import key_id_of, token_hash
+from stele.private_keys import encode_private_key
+
+TIMEOUT_S = 30.0
+_POLL_S = 0.05
+_HOST = "127.0.0.1"
+
+_forks = multiprocessing.get_context("forkserver")
+_forks.set_forkserver_preload([__name__, "node.app", "node.cli.serve_command"])
+
+
+def wait_until(is_done: Callable[[], object], what: str) -> None:
+    """Raises Wrong after TIMEOUT_S."""
+    deadline_s = time.monotonic() + TIMEOUT_S
+    while not is_done():
+        if time.monotonic() > deadline_s:
+            raise Wrong(f"timed out waiting until {what}")
+        time.sleep(_POLL_S)
+
+
+def stele(*arguments: object) -> str:
+    """The output of a command. Raises Wrong if it fails."""
+    return _output(command_line.run, arguments)
+
+
+def _output(run: Callable[[list[str]], object], arguments: Sequence[object]) -> str:
+    out, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2))
+    with redirect_stdout(out), redirect_stderr(errors):
+        code = run([*map(str, arguments)])
+    out.seek(0)
+    errors.seek(0)
+    if code:
+        raise Wrong(f"`{arguments[0]} {arguments[1]}` exits with {code}: {errors.read()}")
+    return out.read()
+
+
+class Node:
+    """A cluster of one node with access control, whose id is the name of its folder."""
+
+    def __init__(self, folder: Path, cluster: str, log_key: bytes | None = None) -> None:
+        self.folder, self.cluster = folder, cluster
+        self.data, self.log_key_file = folder / "data", folder / "log-key.pem"
+        self._running = ExitStack()
+        self._sockets = [_reserved_port(), _reserved_port()]
+        self._port, raft_port = (each.getsockname()[1] for each in self._sockets)
+        self._url = f"http://{_HOST}:{self._port}"
+        settings = {
+            "node_id": folder.name,
+            "cluster": cluster,
+            "data_dir": str(self.data),
+            "log_key_file": str(self.log_key_file),
+            "http_port": self._port,
+            "raft_port": raft_port,
+            "peers": [f"{folder.name},zone-a,{_HOST}:{raft_port},{self._url}"],
+            "insecure": True,
+            "access_control": True,
+            "first_token": f"{key_id_of(TOKEN)}:{token_hash(TOKEN)}",
+            "disk_reserve_mib": 64,
+        }
+        folder.mkdir()
+        for name, content in {
+            "steled.toml": "".join(
+                f"{key} = {json.dumps(each)}\n" for key, each in settings.items()
+            ).encode(),
+            "log-key.pem": log_key or encode_private_key(Ed25519PrivateKey.generate()),
+            "token": TOKEN.encode(),
+        }.items():
+            (folder / name).touch(0o600)
+            (folder / name).write_bytes(content)
+
+    def start(self) -> None:
+        process = _forks.Process(target=_serve, args=(self.folder,))
+        process.start()
+        self._running.callback(process.join)
+        self._running.callback(process.kill)
+
+        def is_ready() -> bool:
+            if not process.is_alive():
+                raise Wrong(f"the node has ended: {(self.folder / 'log').read_text()[-1_000:]}")
+            try:
+                return all(self.ask("GET", each).status == 200 for each in ("/readyz", "/v1/ledgers/$system"))
+            except ConnectionError:
+                return False
+
+        wait_until(is_ready, "the node is ready")
+
+    def kill(self) -> None:
+        """Closes the node's clients, and kills it."""
+        self._running.close()
+
+    def close(self) -> None:
+        self.kill()
+        for each in self._sockets:
+            each.close()
+
+    def client(self, policy: str, token: str = TOKEN, timeout_s: float = TIMEOUT_S) -> BlockingClient:
+        client = BlockingClient(self._url, token=token, trust=TrustPolicy.parse(policy), timeout_s=timeout_s)
+        return self._running.enter_context(client)
+
+    def ask(self, method: str, path: str, body: bytes | None = None) -> Answer:
+        """Sends a request for which the client has no method."""
+        with closing(HTTPConnection(_HOST, self._port, timeout=TIMEOUT_S)) as connection:
+            connection.request(method, path, body, {"Authorization": f"Bearer {TOKEN}"})
+            response = connection.getresponse()
+            return Answer(response.status, {}, response.read())
+
+    def stele(self, *arguments: object) -> str:
+        return stele(*arguments, "--endpoints", self._url, "--token-file", self.folder / "token")
+
+    def steled(self, *arguments: object) -> str:
+        run = partial(server.app, exit_on_error=False)
+        return _output(run, (*arguments, "--config", self.folder / "steled.toml"))
+
+
+def _reserved_port() -> socket.socket:
+    """A socket that does not listen. The node can bind its port, but the kernel gives it to nobody else."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind((_HOST, 0))
+    return reserved
+
+
+def _serve(folder: Path) -> None:
+    with (folder / "log").open("ab") as log:
+        os.dup2(log.fileno(), 1)
+        os.dup2(log.fileno(), 2)
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+    server.main(["serve", "--config", str(folder / "steled.toml")])
+
+
+def _end_with_parent() -> None:
+    if parent := multiprocessing.parent_process():
+        parent.join()
+        signal.raise_signal(signal.SIGKILL)

@@ -1,0 +1,152 @@
+"""What operators do to a cluster: key rotations, backups, recoveries, imports and moves."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+
+from chaos.lifecycle import checks, steps
+from chaos.lifecycle.nodes import stele
+from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
+from stele.client import TrustPolicy
+from stele.journal import Until, VerifiedExport, export_journal, import_export, move_ledger
+from stele.observer import Meter, Observer
+
+
+def rotate_keys(world: World) -> None:
+    for command in world.pick([["rotate-replica"], ["add-log-key", "rotate-log"]]):
+        world.say(f"keys {command}")
+        world.live.node.steled("keys", command)
+    world.live.connect()
+
+
+def crash(world: World) -> None:
+    """Kills the node, and may make a new cluster of its data."""
+    node, recovers = world.live.node, world.chance(0.6)
+    world.say("kill and recover" if recovers else "kill and restart")
+    node.kill()
+    if recovers:
+        node.steled("recover", "--reason", "a test")
+    node.start()
+    world.live.connect()
+
+
+def back_up(world: World) -> None:
+    """Makes a backup, maybe while erasures are pending, and prunes the earlier ones."""
+    live, waits = world.live, world.chance(0.5)
+    folder = world.folder / f"backups-{live.node.folder.name}"
+    world.say("back up")
+    if waits:
+        checks.wait_for_erasures(live)
+    live.node.stele("backup", "create", folder)
+    world.backup = Backup(
+        folder, live.node.cluster, live.node.log_key_file.read_bytes(), [*live.past], [*live.policies]
+    )
+    if waits:
+        stele("backup", "prune", folder, "--keep", 1)
+        checks.search_folder(world, live, folder, "a pruned backup")
+
+
+def restore(world: World) -> None:
+    if (backup := world.backup) is None:
+        raise Impossible
+    world.say("restore the latest backup")
+    copy = Copy(world.new_node(backup.cluster, backup.log_key), backup.past)
+    copy.policies += backup.policies
+    stele("backup", "restore", backup.folder, copy.node.data)
+    copy.node.steled("recover", "--reason", "a test")
+    copy.node.start()
+    copy.connect()
+    _replace_live(world, copy)
+
+
+def import_journal(world: World) -> None:
+    """Imports an export into a new cluster, whole or up to the end of an earlier step."""
+    live, file = world.live, world.folder / "export.ndjson"
+    steps_lost = world.rng.randrange(min(len(live.past), 15)) if world.chance(0.7) else 0
+    export_journal(live.ledger, file)
+    copy = world.new_cluster(live.past[: len(live.past) - steps_lost])
+    until = Until(copy.state.ledger.last) if steps_lost else None
+    world.say(f"import into {copy.node.cluster}, without the last {steps_lost} steps")
+    export = VerifiedExport(file, TrustPolicy.parse(live.policy))
+    if world.attempt("an import", set(), lambda: import_export(copy.client, export, until)):
+        copy.state.repeat(live.state.erased(), obeys_rules=False)  # The export lacks these contents.
+        _replace_live(world, copy)
+    else:
+        copy.node.kill()
+
+
+def _replace_live(world: World, copy: Copy) -> None:
+    _list_erasures(world)
+    world.live.node.kill()
+    world.live, world.consumer, world.pending = copy, Consumer(), {}
+    _repeat_erasures(world, copy)
+
+
+def _list_erasures(world: World) -> None:
+    world.lists.append(Proof(world.live.ledger.erasure_list().proof, world.live.policy))
+    world.listed |= world.live.state.erased()
+
+
+def _repeat_erasures(world: World, copy: Copy) -> None:
+    world.say(f"repeat the erasures in {copy.node.cluster}")
+    for policy in dict.fromkeys(each.policy for each in world.lists):
+        lists = [each.text for each in world.lists if each.policy == policy]
+        plan = copy.ledger.plan_repeat(lists, trust=TrustPolicy.parse(policy).offline())
+        if not world.attempt(
+            "a repeated erasure", set(), partial(copy.ledger.erase_subject, plan, wait_s=None)
+        ):
+            return
+    copy.state.repeat(world.listed)
+    copy.state.end_uploads(each for each in world.files if each.mark in world.listed)
+
+
+def move(world: World) -> None:
+    """Moves the ledger to a new cluster, while users write and erase between the rounds of copying."""
+    source, target = world.live, world.new_cluster([])
+    meanwhile = [steps.erase, steps.attach]
+    world.say(f"move to {target.node.cluster}")
+
+    @contextmanager
+    def progress(title: str, *_: object, **__: object) -> Iterator[Meter]:
+        yield Meter()
+        if title.startswith("Copying") and meanwhile:
+            with suppress(Impossible):
+                meanwhile.pop()(world)
+            source.remember()
+
+    observer = Observer(progress=progress)
+    move_ledger(source.client, target.client, LEDGER, keep_source=True, round_s_max=60, observer=observer)
+    world.say(f"moved from {source.node.cluster}")
+    world.expect("a move copies while users write", "steps left", meanwhile, [])
+    target.past, target.state = [*source.past], source.state_at(-1)
+    if world.source is not None:
+        world.source.node.kill()
+    world.live, world.source, world.pending = target, source, {}
+    checks.run(world, source, [checks.erased_content])
+
+
+def clear_source(world: World) -> None:
+    """Repeats later erasures in the source of a move, maybe after releasing a hold there."""
+    if world.source is None:
+        raise Impossible
+    if world.chance(0.6):
+        with suppress(Impossible):
+            steps.release(world, world.source)
+    _list_erasures(world)
+    _repeat_erasures(world, world.source)
+    checks.run(
+        world, world.source, [checks.records, checks.access_paths, checks.erased_content, checks.journal]
+    )
+
+
+OPERATIONS: dict[Callable[[World], None], float] = {
+    rotate_keys: 2,
+    crash: 1.5,
+    restore: 4,
+    import_journal: 2,
+    move: 2.5,
+    clear_source: 6,
+}
+"""Each operation with its weight."""

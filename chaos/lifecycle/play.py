@@ -1,0 +1,53 @@
+"""Plays one seed: rounds of users' steps, each followed by an operation and all checks."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from chaos.lifecycle import checks
+from chaos.lifecycle.operations import OPERATIONS, back_up
+from chaos.lifecycle.seeds import Outcome
+from chaos.lifecycle.steps import STEPS, create_table
+from chaos.lifecycle.world import LEDGER, TABLES, Impossible, World
+
+ROUNDS = 4
+STEPS_PER_ROUND = 18
+
+
+def play(seed: int, folder: Path) -> Outcome:
+    outcome = Outcome(seed)
+    with ExitStack() as stack:
+        try:
+            _play(World(folder, outcome, stack))
+        except Exception as error:  # The model may no longer match the ledger, so the seed ends.
+            outcome.violations[f"no step fails with {type(error).__name__}"] = str(error)
+            outcome.lines.append(traceback.format_exc())
+    return outcome
+
+
+def _play(world: World) -> None:
+    world.live.client.create_ledger(LEDGER)
+    for name in TABLES:
+        create_table(world, name)
+    world.live.remember()
+    for _ in range(ROUNDS):
+        for _ in range(STEPS_PER_ROUND):
+            _take_one(world, {**STEPS, back_up: 3})
+        _take_one(world, OPERATIONS)
+        world.say("check")
+        checks.run(world, world.live, checks.CHECKS)
+        world.live.remember()
+    checks.run(world, world.live, [checks.journal])
+
+
+def _take_one(world: World, weights: Mapping[Callable[[World], None], float]) -> None:
+    """Takes one of the steps that are possible now."""
+    for step in sorted(weights, key=lambda each: world.rng.expovariate(weights[each])):
+        with suppress(Impossible):
+            step(world)
+            world.outcome.steps[step.__name__] += 1
+            world.live.remember()
+            return
