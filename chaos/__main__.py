@@ -20,7 +20,7 @@ from chaos.lifecycle import seeds as lifecycles
 from chaos.model import search
 from chaos.model.player import Player
 from chaos.model.script import read_script
-from chaos.run import Plan, planned, run
+from chaos.run import TRIALS, Plan, planned, run
 from chaos.schedule import ScheduleInvalid, find
 from chaos.shrink import shrink
 from chaos.simulation import seeds as simulated
@@ -91,6 +91,7 @@ def run_lab(
     clients: Annotated[int, Parameter(validator=validators.Number(gte=1, lte=limits.CLIENTS_MAX))] = 12,
     operations: Annotated[int, Parameter(validator=validators.Number(gte=1))] = limits.OPERATIONS_MAX,
     scenario: str | None = None,
+    trial: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     network: Literal["auto", "namespaces", "proxies"] = "auto",
     disks: Literal["auto", "images", "folders"] = "auto",
     zone_latency_ms: Latency = limits.ZONE_LATENCY_MS,
@@ -110,12 +111,18 @@ def run_lab(
     clients: number of concurrent clients
     operations: slow clients down to about this total, and shorten bulk trials alike; for quicker checks
     scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes
+    trial: run only this trial beside the clients, such as files; may be repeated
     network: namespaces, proxies where those are not allowed, or auto: whichever works
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto
     zone_latency_ms: latency from one zone to another, one way
     upgrade_to: a checkout of another build, for rolling upgrades; by default this one under another version
     out: a new folder for the results; by default under var/chaos
     """
+    known = {each.__module__.rpartition(".")[2]: each for each in TRIALS}
+    if not known.keys() >= set(trial):
+        print(f"--trial must be one of {', '.join(known)}", file=sys.stderr)
+        return 2
+    trials = tuple(each for name, each in known.items() if name in trial) or TRIALS
     try:
         schedule = None if scenario is None else find(scenario)
     except ScheduleInvalid as error:
@@ -129,7 +136,7 @@ def run_lab(
     print(f"seed {chosen}, everything in {folder}", flush=True)
     sizes = minutes * 60, nodes, zones, clients
     plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to)
-    plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations)
+    plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations, trials=trials)
     return _run(plan if schedule is None else planned(plan, schedule), folder)
 
 
