@@ -10,6 +10,7 @@ from itertools import count
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.api.v1 import retention
 from node.upkeep.clocks import Clocks
 from stele.client import (
     BlockingClient,
@@ -182,9 +183,31 @@ def test_a_released_hold_protects_the_other_documents_again(pair, exported):
     kept, again = pair.new.retention("t").holds
     assert (kept.id, again.prefix, again.reason, again.release_quorum) == (other.id, "a", "court", 1)
     assert re.findall(r"hold (\d+)", " ".join(warnings)) == [str(each.id) for each in (later, hold, again)]
+    assert b"court" not in pair.new.receipt("t", "a2")
     with pytest.raises(Conflict, match="hold"):
         pair.new.erase("t", "a2", "all", reason="asked")
     pair.new.release_hold("t", again.id, [pair.new.sign_release("t", again, KEY)])
+
+
+@pytest.mark.parametrize(("quorum", "step"), [(0, 0), (1, 1), (1, 2)])
+def test_a_plain_hold_that_was_concealed_and_released(pair, exported, monkeypatch, quorum, step):
+    monkeypatch.setattr(retention, "_is_of_older_client", lambda _: True)
+    pair.old.put("t", "a", {})
+    plain = pair.old.place_hold(
+        "t", reason="court", release_keys=[KEY.verifier_key()] * quorum, release_quorum=quorum
+    )
+    (hold,) = pair.old.conceal_holds("t")
+    pair.old.release_hold("t", hold.id, [pair.old.sign_release("t", hold, KEY) for _ in range(quorum)])
+    pair.old.erase("t", "a", "all", reason="asked")
+    export = exported(pair.old)
+    if quorum:
+        with pytest.raises(Conflict, match=rf"--until-seq {plain.id - 1} .* --until-seq {hold.id}\b"):
+            import_export(pair.target, export, Until(plain.id))
+    import_export(pair.target, export, Until(hold.id - 1 + step))
+    assert [(each.reason, each.release_quorum) for each in pair.new.retention("t").holds] == [
+        ("court", quorum)
+    ]
+    assert verify_journal(pair.new).unsigned_releases == 0
 
 
 def test_a_context_that_was_erased_after_the_release_of_its_document(pair, exported):

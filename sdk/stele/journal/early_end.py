@@ -26,7 +26,8 @@ from stele.journal.outline import Change, Outline, decode_block
 from stele.journal.verifying import VerifiedExport
 from stele.load.sources import opened
 from stele.observer import Observer
-from stele.rules.errors import ApprovalsMissing
+from stele.rules.errors import RuleBroken
+from stele.rules.holds import conceal, is_replaced
 from stele.rules.table import Table, TableEntry
 from stele.spilled_puts import SpilledPuts
 from stele.spilled_rows import SpilledRows
@@ -65,7 +66,15 @@ class EarlyEnd:
                 f"{export.path} is only a part of the journal, and block {max(needed)} has erased contents "
                 "of it: export the whole ledger. Nothing was imported"
             )
-        self._append_erasures(needed)
+        try:
+            self._append_erasures(needed)
+        except RuleBroken as error:
+            before, after = Outline(self._read(), -1).nearest_ends(end_seq)
+            raise Conflict(
+                f"the import cannot end with block {end_seq}, because a later erasure was not signed for the "
+                f"versions and rules of that time: {error.fact}. The nearest ends are --until-seq {before} "
+                f"and --until-seq {after}. Nothing was imported"
+            ) from error
         self._verify(observer)
 
     @property
@@ -96,26 +105,15 @@ class EarlyEnd:
                 continue
             block = outline.records[seq]
             if seq in needed:
-                self._append(block.header, self._information(seq), [])
+                self._append(block.header, outline.information(seq, self._end_seq), [])
                 self._new_seqs[seq] = self._last.seq
             elif block.info.correction is not UNSET and block.header.at <= self._last.at:
                 correction = replace(block.info.correction, previous_at=self._last.at)
                 self._append(block.header, replace(block.info, correction=correction), [])
         for _, (release, hold) in sorted(releases.items()):
-            self._place_again(release.table.entry.name, hold)
-
-    def _information(self, seq: int) -> shape.Information:
-        try:
-            return self._outline.information(seq, self._end_seq)
-        except ApprovalsMissing as error:
-            table, key = self._outline.erased[seq].document
-            before, after = Outline(self._read(), -1).nearest_ends(self._end_seq)
-            raise Conflict(
-                f"the import cannot end with block {self._end_seq}: block {seq} has erased contents of "
-                f"{key!r} in {table}, and was approved for other versions or under other rules than the "
-                f"ledger had then. The nearest ends are --until-seq {before} and --until-seq {after}. "
-                "Nothing was imported"
-            ) from error
+            entry = outline.change_at(release.table.id, self._end_seq).table.entry
+            if not is_replaced(hold, entry.holds):
+                self._place_again(entry.name, hold)
 
     def _release(self, release: Change, hold: Hold) -> None:
         signed = release.table.entry
@@ -127,7 +125,9 @@ class EarlyEnd:
     def _place_again(self, name: str, hold: Hold) -> None:
         """The hold was in force at the end, and may cover other contents than the erased ones."""
         entry, seq = self._newest(name).table.entry, self._last.seq + 1
-        entry = replace(entry, holds=(*entry.holds, replace(hold, id=seq)), released_by=(), released_in=None)
+        terms, salt = self._outline.terms(name, hold)
+        again = replace(terms if salt is None else conceal(terms, salt), id=seq)
+        entry = replace(entry, holds=(*entry.holds, again), released_by=(), released_in=None)
         tx = sha256(shape.canonical(self._last)).hexdigest()[: len(self._last.tx)]
         self._change(
             replace(self._last, kind="tx", tx=tx), self._outline.change_at(name, hold.id).block.info, entry

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple, cast
@@ -17,10 +17,11 @@ from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold
 from stele.format.signed_write import SignerKey
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.format.times import parse_time
 from stele.rules.erasure import Protection
-from stele.rules.errors import ApprovalsMissing
+from stele.rules.errors import RuleBroken
+from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
+from stele.rules.system import kind_of_id
 from stele.rules.table import Table
 from stele.rules.writes import check_names
 from stele.verify import shape
@@ -83,8 +84,9 @@ class Outline:
         if leaf.table == CATALOGUE and revision.data is not UNSET:
             table = parse_table(leaf.key, bytes(revision.data), seq, leaf.prev_seq)
             self.changes.setdefault(leaf.key, []).append(Change(seq, table, block))
-        is_part = seq <= self._after_seq and self._is_system(leaf.table, ATTACHMENTS_TABLE)
-        if is_part and (file := FileKeys.of(leaf.key)):
+        changes = self.changes.get(leaf.table.partition("@")[0])
+        kind = kind_of_id(leaf.table, changes[-1].table if changes else None)
+        if seq <= self._after_seq and kind == "attachments" and (file := FileKeys.of(leaf.key)):
             (self.uploads.discard if leaf.key == file.manifest else self.uploads.add)((leaf.table, file))
         erased_by = -1 if revision.erased is UNSET else revision.erased
         if erased_by <= self._after_seq and document not in self._written:
@@ -92,40 +94,48 @@ class Outline:
         written = _Written(seq, leaf.version, parse_time(block.header.at))
         self._written.setdefault(document, []).append(written)
         if erased_by > self._after_seq:
-            others = block.revisions if self._is_system(leaf.table, CONTEXTS_TABLE) else [revision]
+            others = block.revisions if kind == "contexts" else [revision]
             covered = [(each.leaf.table, each.leaf.key) for each in others]
             self.erased.setdefault(erased_by, Erased(document, covered)).revisions.append(written)
-
-    def _is_system(self, table_id: str, name: str) -> bool:
-        return any(
-            each.table.id == table_id and each.table.entry.system for each in self.changes.get(name, [])[-1:]
-        )
 
     def change_at(self, table: str, seq: int) -> Change:
         """The newest entry as of block `seq` with the name of `table`, which may be an id."""
         changes = self.changes[table.partition("@")[0]]
         return changes[bisect_right(changes, seq, key=lambda each: each.seq) - 1]
 
-    def releases(self, seq: int, end_seq: int) -> list[tuple[Change, Hold]]:
-        """The holds as of `end_seq` that had to be released for the erasure in block `seq`."""
-        found = []
+    def terms(self, table: str, hold: Hold) -> tuple[Hold, str | None]:
+        """A hold of the catalogue with its terms, and its salt if it is concealed."""
+        if not is_concealed(hold):
+            return hold, None
+        return open_hold(hold, shape.canonical(self.change_at(table, hold.id).block.info))
+
+    def releases(self, seq: int, end_seq: int) -> Iterator[tuple[Change, Hold]]:
+        """The holds as of `end_seq` that were released for the erasure in block `seq`. Raises RuleBroken."""
         for table_id, key in self.erased[seq].covered:
             table = self.change_at(table_id, end_seq).table
             for hold in Protection.of(table_id, table, None).holds:
-                if hold.covers(key):
-                    between = (each for each in self.changes[table.entry.name] if end_seq < each.seq < seq)
-                    ended = (each for each in between if hold.id not in _hold_ids(each.table))
-                    if (release := next(ended, None)) is not None:
-                        found.append((release, hold))
-        return found
+                if not self.terms(table_id, hold)[0].covers(key):
+                    continue
+                between = (each for each in self.changes[table.entry.name] if end_seq < each.seq < seq)
+                release = next((each for each in between if hold not in each.table.entry.holds), None)
+                if release is None:
+                    continue  # Version 0.2.0 erased contexts despite the holds on their documents.
+                is_signed = not hold.release_quorum or release.table.entry.released_by
+                if not (is_signed or is_replaced(hold, table.entry.holds)):
+                    raise RuleBroken("held", f"the file has no signatures that release hold {hold.id}")
+                yield release, hold
 
     def later_holds(self, end_seq: int) -> list[tuple[str, int]]:
         """Table and id of the holds that were placed after `end_seq`, and never released."""
-        newest = [changes[-1].table for changes in self.changes.values()]
-        return [(table.entry.name, seq) for table in newest for seq in _hold_ids(table) if seq > end_seq]
+        return [
+            (name, hold.id)
+            for name, changes in self.changes.items()
+            for hold in changes[-1].table.entry.holds
+            if (replaced_id(hold) or hold.id) > end_seq
+        ]
 
     def information(self, seq: int, end_seq: int) -> shape.Information:
-        """The erasure in block `seq`, for a journal that ends with `end_seq`. Raises ApprovalsMissing."""
+        """The erasure in block `seq`, for a journal that ends with `end_seq`. Raises RuleBroken."""
         block, (table_id, key) = self.records[seq], self.erased[seq].document
         table, signed = self.change_at(table_id, end_seq).table, block.info.signed
         erasure = cast("shape.Erasure", block.info.erasure)
@@ -147,14 +157,14 @@ class Outline:
         return replace(block.info, erasure=erasure, signed=signed if signers else UNSET)
 
     def nearest_ends(self, end_seq: int) -> tuple[int, int]:
-        """The blocks before and after `end_seq` at which all later erasures have their approvals."""
+        """The blocks before and after `end_seq` at which all later erasures have their signatures."""
         refused = []
         for seq in self.erased.keys() & self.records.keys():
             erased = self.erased[seq]
-            changes = self.changes[erased.document[0].partition("@")[0]]
+            names = {table_id.partition("@")[0] for table_id, _ in erased.covered}
             steps = {
                 seq,
-                *(each.seq for each in changes),
+                *(each.seq for name in names for each in self.changes[name]),
                 *(each.seq for each in self._written[erased.document]),
             }
             for first, stop in pairwise(
@@ -162,7 +172,8 @@ class Outline:
             ):
                 try:
                     self.information(seq, first)
-                except ApprovalsMissing:
+                    list(self.releases(seq, first))
+                except RuleBroken:
                     refused.append(range(first, stop))
         before = after = end_seq
         for ends in sorted(refused, key=lambda each: -each.stop):
@@ -170,7 +181,3 @@ class Outline:
         for ends in sorted(refused, key=lambda each: each.start):
             after = ends.stop if after in ends else after
         return before, after
-
-
-def _hold_ids(table: Table) -> list[int]:
-    return [each.id for each in table.entry.holds]
