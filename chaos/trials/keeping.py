@@ -16,6 +16,7 @@ from functools import partial
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.trials.trial import Answer, Nodes, again_and_again, journal_of, nodes_at, until
+from stele.format.system_tables import CONTEXTS_TABLE
 
 CONTROL = "a text that is never erased"
 """The search for the erased text must find this one."""
@@ -71,12 +72,13 @@ class Keeping:
         await self._rng.choice((self._keep, self._erase, self._hold_and_release))(nodes)
 
     async def _keep(self, nodes: Nodes) -> None:
-        """A document that cannot be erased, nor its table dropped."""
+        """A document that cannot be erased, nor its context, nor its table dropped."""
         table, number = self._rng.choice((_BY_HOLD, _BY_RETENTION)), next(self._numbers)
         key = f"{_HELD}{number}"
-        await _put(nodes, table, key, {"n": number})
+        tx = await _put(nodes, table, key, {"n": number})
         self._kept[key] = number
         self._refused(f"document {key} of {table}", await nodes.ask("POST", *_erasure(table, key)))
+        self._refused(f"the context of {key}", await nodes.ask("POST", *_erasure(CONTEXTS_TABLE, tx)))
         if self._rng.random() < 0.1:
             self._refused(f"table {_BY_HOLD}", await nodes.ask("DELETE", f"{_LEDGER}/tables/{_BY_HOLD}"))
 

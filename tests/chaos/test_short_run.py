@@ -1,0 +1,28 @@
+"""A short run of the laboratory, in namespaces or else with proxies."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from chaos.schedule import find
+from chaos.trials.files import Files
+from chaos.trials.keeping import Keeping
+
+TRIALS = ("balances", "consumers", "files", "imports", "keeping", "moves")
+"""None of them judges how fast a node responds."""
+
+
+@pytest.mark.slow
+@pytest.mark.faults
+@pytest.mark.timeout(600)
+def test_documents_files_and_contexts_survive_faults(tmp_path):
+    out = tmp_path / "run"
+    options = "--scenario=short", "--seed=0", "--operations=10000", "--disks=folders", f"--out={out}"
+    trials = [f"--trial={each}" for each in TRIALS]
+    subprocess.run([sys.executable, "-m", "chaos", "run", *options, *trials], check=True)
+    verdict = json.loads((out / "verdict.json").read_text())
+    assert verdict["faults"].keys() == {each.kind for each in find("short").faults}
+    assert verdict["judged"][Files.name] > 0
+    assert verdict["judged"][Keeping.name] > 0
