@@ -15,10 +15,10 @@ import msgspec
 from stele.format.errors import FormatError
 from stele.format.index_keys import scalars_size_bytes
 from stele.format.index_tree import Bucket, built, node_of, root_of
-from stele.format.system_tables import is_roots_name
 from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import Provable, RootDocument, root_key
+from stele.rules.system import system_kind
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
 from storage.disk import Disk
@@ -86,7 +86,7 @@ def _root_documents(disk: Disk, tables: Iterable[TableState]) -> dict[tuple[str 
     return {
         (table.id, key.decode(errors="replace")): document
         for table in tables
-        if table.entry.system and is_roots_name(table.name)
+        if system_kind(table.name, table.entry.system) == "roots"
         for key, _ in _rows_under(disk, table.current_prefix)
         if (document := root_document(disk, table, key))
     }

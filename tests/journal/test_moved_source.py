@@ -26,6 +26,7 @@ from stele.client import (
 )
 from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.journal import VerifiedExport, export_journal, import_export, verify_journal
+from stele.observer import Observer
 from stele.wire.journal import Departure
 from storage.check import fsck
 from storage.journal.blocks import Journal
@@ -178,9 +179,12 @@ def test_retention_needs_consent_also_in_a_table_that_was_replaced(pair):
     pair.old.set_retention("t", keep_days=3650)
     for change in (pair.old.drop_table, pair.old.create_table, pair.old.table):
         with pytest.raises(Conflict, match="--keep-source"):
-            pair.move()
+            pair.move(consent=lambda fact: "3650" not in fact)
         change("t")
     assert pair.writable() == [True, False]
+    warnings = []
+    pair.move(observer=Observer(warn=warnings.append))
+    assert sum("3650" in each for each in warnings) == 1
 
 
 def test_streams_times_and_repeated_moves_end_where_the_ledger_has_moved(pair):

@@ -330,7 +330,7 @@ def test_rules_protect_both_ledgers(pair, slug):
             pair.move()
     else:
         pair.old.set_retention("t", keep_days=1)
-    pair.move(keep_source=True)
+    pair.move(keep_source=slug == "held")
     for node in pair.nodes:
         node.ask("PUT", pair.path, {"deletion_protection": False})
         assert node.ask("DELETE", pair.path).slug == slug

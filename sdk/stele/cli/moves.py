@@ -7,6 +7,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
+from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session
 from stele.cli.exits import UsageError, complain
 from stele.cli.progress import TERMINAL
@@ -52,7 +53,8 @@ def move(
     switch
         A shell command that routes clients to the target. Until it ends, the source tells writers to retry.
     keep_source
-        Accept that retention, holds or approval rules keep the source from being deleted.
+        Accept that retention, holds or approval rules keep the source from being deleted. For a retention
+        alone, the command otherwise asks on a terminal, and warns without one.
     round_s_max
         Stop the writes after a round of copying that took at most so many seconds.
     abort
@@ -83,6 +85,7 @@ def move(
             keep_source=keep_source,
             round_s_max=round_s_max,
             observer=TERMINAL,
+            consent=_ask if sys.stdin is not None and sys.stdin.isatty() else None,
         )
     warn_of_weak_proof(other)
     if not moved.proved:
@@ -92,6 +95,10 @@ def move(
         "with stele erasure repeat"
     )
     session.printer().item(moved)
+
+
+def _ask(fact: str) -> bool:
+    return is_agreed([fact], "Move the ledger?", otherwise="give --keep-source")
 
 
 def _run(command: str) -> None:

@@ -18,7 +18,7 @@ from stele.client.times import time_text
 from stele.client.transport import Request, routed_to
 from stele.client.trust import parse_key
 from stele.format.attachment import FileKeys
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import system_kind
 from stele.verify import shape
 from stele.verify.checkpoint import parse_checkpoint_text
 from stele.verify.erasure_list import (
@@ -68,8 +68,8 @@ class ErasureLists(Receipts, Inventories):
             except NotFound as error:
                 if error.slug != "not-found":  # Otherwise the ledger is younger than that.
                     raise
-        attachments = {each.id for each in (await self._inventory()).tables if each.system}
-        attachments = {each for each in attachments if each.startswith(f"{ATTACHMENTS_TABLE}@")}
+        tables = (await self._inventory()).tables
+        attachments = {each.id for each in tables if system_kind(each.id, each.system) == "attachments"}
         seqs: set[int] = set()
         places: set[tuple[str, str]] = set()
         following: int | None = from_seq

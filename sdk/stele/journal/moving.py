@@ -68,12 +68,14 @@ def move_ledger(
     keep_source: bool = False,
     round_s_max: float = ROUND_S_MAX,
     observer: Observer = LOGGING,
+    consent: Callable[[str], bool] | None = None,
 ) -> MovedLedger:
     """Move a ledger, or finish its move, as `stele ledger move` does.
 
     `switch` redirects the clients once the target is live; a repeated move may call it again. `keep_source`
-    accepts that retention, holds or approval rules keep the source from being deleted. Raises UsageError,
-    Conflict, Forbidden, Unavailable, VerificationFailed.
+    accepts that retention, holds or approval rules keep the source from being deleted. Without it, holds and
+    approval rules refuse the move. For a retention, `consent` gets a description and decides; the default is
+    to warn and move. Raises UsageError, Conflict, Forbidden, Unavailable, VerificationFailed.
     """
     if name in OWN_LEDGERS:
         raise UsageError(f"ledger {name!r} belongs to its cluster, and cannot move")
@@ -83,7 +85,7 @@ def move_ledger(
     state = mover.check()
     if state == "live":
         if not keep_source:
-            mover.check_deletable()
+            mover.check_deletable(consent)
         mover.prepare(round_s_max)
         paused_s = time.monotonic()
     if state in ("live", "paused"):
@@ -148,13 +150,16 @@ class _Mover:
             self.original.set_move("live", self.destination)
         return state
 
-    def check_deletable(self) -> None:
-        """Raise Conflict if a rule will keep the source from being deleted."""
-        if rule := next(self._keeping_rules(), None):
-            raise Conflict(
-                f"{rule}. While the source exists, each later erasure must be repeated there with "
-                "`stele erasure repeat`: accept that with --keep-source"
-            )
+    def check_deletable(self, consent: Callable[[str], bool] | None) -> None:
+        """Raise Conflict if a rule will keep the source from being deleted, as `move_ledger` describes."""
+        lasting = next(self._keeping_rules(), None)
+        if not (rule := lasting or self._longest_retention()):
+            return
+        fact = f"{rule}. While the source exists, repeat each later erasure there with `stele erasure repeat`"
+        if lasting or (consent is not None and not consent(fact)):
+            raise Conflict(f"{fact}: accept that with --keep-source")
+        if consent is None:  # Programs for version 0.2.0 move such ledgers without `keep_source`.
+            self._observer.warn(f"warning: {fact}. --keep-source accepts that")
 
     def _keeping_rules(self) -> Iterator[str]:
         for table in self.original.tables():
@@ -162,10 +167,13 @@ class _Mover:
                 yield f"table {table.name!r} has approval rules, so the source can never be deleted"
             if self.original.retention(table.name, verify=False).holds:
                 yield f"table {table.name!r} has holds, which keep the source until they are released there"
+
+    def _longest_retention(self) -> str | None:
         # The inventory also has dropped tables whose name another table has taken.
-        for each in blocking(Ledger._inventory)(self.original).tables:
-            if days := self.original.retention(each.id, verify=False).keep_days:
-                yield f"the retention of table {each.id!r} keeps the source for {days} days after the move"
+        ids = [each.id for each in blocking(Ledger._inventory)(self.original).tables]
+        kept = [(self.original.retention(each, verify=False).keep_days or 0, each) for each in ids]
+        days, table = max(kept, default=(0, ""))
+        return f"the retention of {table!r} keeps the source for {days} days after the move" if days else None
 
     def wait_for_erasures(self) -> None:
         """Wait until the source has finished the erasures that the pause has interrupted."""

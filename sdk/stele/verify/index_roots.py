@@ -8,8 +8,8 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from stele.format.system_tables import is_roots_name
 from stele.rules.provable import Provable, RootDocument, provable_of, root_key
+from stele.rules.system import kind_of_id
 from stele.rules.table import IndexDefinition, Table
 from stele.verify import shape
 from stele.verify.catalogue import rules_checked
@@ -96,7 +96,7 @@ class IndexRoots:
 
     def change_table(self, table: Table, seq: int) -> None:
         """Process an entry of the catalogue in block `seq`."""
-        if table.entry.system and is_roots_name(table.entry.name):
+        if kind_of_id(table.id, table) == "roots":
             self._documents.setdefault(table.id, {})
             self.tables.add(table.id)
         known = {each.definition: each for each in self._indexes.pop(table.id, ())}
