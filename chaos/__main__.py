@@ -17,6 +17,7 @@ from cyclopts import App, Parameter, validators
 from chaos import limits, report
 from chaos.lab import image, namespaces
 from chaos.lifecycle import seeds as lifecycles
+from chaos.lifecycle.outcome import summary as lifecycle_summary
 from chaos.model import search
 from chaos.model.player import Player
 from chaos.model.script import read_script
@@ -213,7 +214,7 @@ def lifecycle(
     except (ValueError, FileNotFoundError) as error:
         print(error, file=sys.stderr)
         return 2
-    print(*lifecycles.summary(outcomes), sep="\n")
+    print(*lifecycle_summary(outcomes), sep="\n")
     return int(any(each.violations for each in outcomes))
 
 

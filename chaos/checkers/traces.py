@@ -42,7 +42,10 @@ def search_files(folder: Path, sought: Collection[bytes]) -> dict[bytes, list[st
 
 
 def search_bytes(data: bytes, sought: Collection[bytes]) -> set[bytes]:
-    """The values that `data` holds, plainly or in base64."""
+    """The values that `data` holds, plainly or in base64.
+
+    In base64, a value also matches one that differs only in some bits of its first or last byte.
+    """
     return {what for what in sought if any(form in data for form in _forms(what))}
 
 

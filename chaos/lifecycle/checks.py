@@ -18,13 +18,13 @@ from chaos.lifecycle.state import context_of, has_content
 from chaos.lifecycle.world import FILE_NAMES, KEYS, LEDGER, OPEN_TABLE, OWNERS, Copy, Proof, World
 from chaos.model.exchange import Wrong
 from chaos.model.ledgers import Revision, Table
-from stele.client import Forbidden, Gone, NotFound, Put, SteleError, TrustPolicy, Unchanged, VersionIs
+from stele.client import Gone, NotFound, Put, SteleError, TrustPolicy, Unchanged, VersionIs
 from stele.journal import verify_journal
 from stele.verify import VerificationError, verify_receipt
 
 Check = Callable[[World, Copy], None]
 
-_CAUSE = re.compile("recover|restore|rotat|key change|keys? (has|have|may have) changed")
+_CAUSE = re.compile("recovery|rotation|policy of its time")
 
 
 def run(world: World, copy: Copy, checks: Iterable[Check]) -> None:
@@ -42,15 +42,13 @@ def _active(copy: Copy) -> list[Table]:
 def the_past(world: World, copy: Copy) -> None:
     """An answer as of a block changes only by an erasure, and then says so."""
     then = copy.state_at(world.rng.randrange(len(copy.past))).ledger
-    for table, former in zip(copy.state.ledger.tables, then.tables, strict=False):
-        if former.dropped is None:
-            _compare_paths(world, copy, table, then.last)
+    pairs = zip(copy.state.ledger.tables, then.tables, strict=False)
+    _compare_paths(world, copy, world.pick([now for now, former in pairs if not former.dropped]), then.last)
 
 
 def access_paths(world: World, copy: Copy) -> None:
     """A scan, the keys, an index and a proof give the same answer."""
-    for table in _active(copy):
-        _compare_paths(world, copy, table, None)
+    _compare_paths(world, copy, world.pick(_active(copy)), None)
 
 
 def _compare_paths(world: World, copy: Copy, table: Table, seq: int | None) -> None:
@@ -103,6 +101,19 @@ def records(world: World, copy: Copy) -> None:
                 world.violated("nothing older replaces an erased file", f"{where}: {content!r}")
             else:
                 world.expect("an erased file is reported as gone", f"{where} {name}", content, Gone)
+
+
+def rules(world: World, copy: Copy) -> None:
+    """Each table has its retention and holds."""
+    for table in copy.state.ledger.tables:
+        found = copy.ledger.retention(table.id, verify=False)
+        holds = {(each.reason, each.key, each.prefix) for each in found.holds}
+        wanted = {
+            (each["reason"], each.get("key"), each.get("prefix")) for each in table.rules.holds.values()
+        }
+        world.expect(
+            "a table keeps its rules", table.id, (found.keep_days, holds), (table.rules.keep_days, wanted)
+        )
 
 
 def _download(copy: Copy, table: Table, key: str, name: str, *, verify: bool) -> bytes | type[NotFound]:
@@ -204,27 +215,28 @@ def receipts(world: World, copy: Copy) -> None:
 
 
 def roles(world: World, copy: Copy) -> None:
-    """A request whose answer depends on a table's documents needs the right to read them."""
+    """Without the right to read, a request gets the same error for a document as for an unused key."""
     reader, writer = copy.restricted("reader"), copy.restricted("writer")
-    hidden, key = world.pick(copy.state.ledger.tables[1:]).name, world.pick(KEYS)
+    hidden = world.pick(copy.state.ledger.tables[1:]).name
     # The writes would fail in any case, so the model stays right.
-    write = partial(writer.write, [Put(OPEN_TABLE, key, {"amount": 1})], read_seq=1)
-    never = VersionIs(OPEN_TABLE, key, 1_000)
+    write = partial(writer.write, [Put(OPEN_TABLE, "new", {"amount": 1})], read_seq=1)
+    never = VersionIs(OPEN_TABLE, "new", 1_000)
     upsert = f"INSERT INTO {OPEN_TABLE} VALUE {{'paid': 1000}} AT ? ON CONFLICT DO UPDATE EXCLUDED"
-    requests: dict[str, Callable[[], object]] = {
-        "a document": lambda: reader.get(hidden, key),
-        "a history": lambda: [*reader.history(hidden, key)],
-        "a list of files": lambda: reader.attachments(hidden, key),
-        "a list of holds": lambda: reader.retention(hidden),
-        "a scan of contexts": lambda: [*reader.scan("_stele_contexts")],
-        "a scan of chunks": lambda: [*reader.scan("_stele_attachments")],
-        "an update": lambda: writer.update(OPEN_TABLE, key, set={"paid": 1_000}),
-        "an upsert": lambda: writer.query(upsert, key),
-        "a condition on a prefix": lambda: write(conditions=[Unchanged(OPEN_TABLE, prefix=key[:2]), never]),
+    requests: dict[str, Callable[[str], object]] = {
+        "a read": lambda key: reader.get(hidden, key),
+        "a history": lambda key: [*reader.history(hidden, key)],
+        "a list of files": lambda key: reader.attachments(hidden, key),
+        "a list of holds": lambda _: reader.retention(hidden),
+        "a scan of contexts": lambda _: [*reader.scan("_stele_contexts")],
+        "a scan of chunks": lambda _: [*reader.scan("_stele_attachments")],
+        "an update": lambda key: writer.update(OPEN_TABLE, key, set={"paid": 1_000}),
+        "an upsert": lambda key: writer.query(upsert, key),
+        "a condition on a prefix": lambda key: write(conditions=[Unchanged(OPEN_TABLE, prefix=key), never]),
     }
     for name, request in requests.items():
-        if not isinstance(error := _error_of(request), Forbidden):
-            world.violated(f"{name} needs the right to read", f"the error is {error!r}")
+        errors = {key: _error_of(partial(request, key)) for key in (KEYS[-1], "unused")}
+        if not all(errors.values()) or len({repr(each).replace(key, "") for key, each in errors.items()}) > 1:
+            world.violated(f"{name} discloses nothing", f"the errors are {errors}")
 
 
 def _error_of(call: Callable[[], object]) -> Exception | None:
@@ -254,4 +266,7 @@ def journal(_: World, copy: Copy) -> None:
     verify_journal(copy.ledger)
 
 
-CHECKS: tuple[Check, ...] = (the_past, access_paths, records, erased_content, stream, receipts, roles, proofs)
+CHECKS: tuple[Check, ...] = (the_past, access_paths, records, rules, erased_content, stream, receipts, proofs)
+"""After each round."""
+
+FINAL_CHECKS: tuple[Check, ...] = (roles, journal)

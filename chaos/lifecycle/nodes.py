@@ -122,8 +122,8 @@ class Node:
         for each in self._sockets:
             each.close()
 
-    def client(self, policy: str, token: str = TOKEN, timeout_s: float = TIMEOUT_S) -> BlockingClient:
-        client = BlockingClient(self._url, token=token, trust=TrustPolicy.parse(policy), timeout_s=timeout_s)
+    def client(self, policy: str, token: str = TOKEN) -> BlockingClient:
+        client = BlockingClient(self._url, token=token, trust=TrustPolicy.parse(policy), timeout_s=TIMEOUT_S)
         return self._running.enter_context(client)
 
     def ask(self, method: str, path: str, body: bytes | None = None) -> Answer:

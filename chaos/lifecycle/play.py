@@ -9,7 +9,7 @@ from pathlib import Path
 
 from chaos.lifecycle import checks
 from chaos.lifecycle.operations import OPERATIONS, back_up
-from chaos.lifecycle.seeds import Outcome
+from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.steps import STEPS, create_table
 from chaos.lifecycle.world import LEDGER, TABLES, Impossible, World
 
@@ -40,7 +40,7 @@ def _play(world: World) -> None:
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
         world.live.remember()
-    checks.run(world, world.live, [checks.journal])
+    checks.run(world, world.live, checks.FINAL_CHECKS)
 
 
 def _take_one(world: World, weights: Mapping[Callable[[World], None], float]) -> None:

@@ -10,23 +10,13 @@ import multiprocessing
 import os
 import shutil
 import sys
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-
-@dataclass
-class Outcome:
-    """The transcript of a seed, how often it took each step, and its first violation of each kind."""
-
-    seed: int
-    lines: list[str] = field(default_factory=list)
-    steps: Counter[str] = field(default_factory=Counter)
-    violations: dict[str, str] = field(default_factory=dict)
+from chaos.lifecycle.outcome import Outcome
 
 
 def run(
@@ -68,14 +58,3 @@ def _play(parent: Path, out: Path | None, seed: int) -> Outcome:
             Path(place, "steps.txt").write_text("\n".join(outcome.lines), encoding="utf-8")
             shutil.copytree(place, out / f"{seed}-{Path(place).name}")
     return outcome
-
-
-def summary(outcomes: Sequence[Outcome]) -> Iterator[str]:
-    """The steps that were taken, and each kind of violation with its seeds and an example."""
-    steps = sum((each.steps for each in outcomes), Counter[str]())
-    yield "steps: " + ", ".join(f"{count} {name}" for name, count in steps.most_common())
-    for kind in sorted({kind for each in outcomes for kind in each.violations}):
-        failed = [each for each in outcomes if kind in each.violations]
-        yield f"VIOLATED: {kind} (seeds {', '.join(str(each.seed) for each in failed)})"
-        yield f"  {failed[0].violations[kind]}"
-    yield f"{sum(not each.violations for each in outcomes)} of {len(outcomes)} seeds passed"

@@ -36,15 +36,18 @@ class Transaction:
     created: set[tuple[str, str]]
     """The tables and keys at which it put a document where there was none, or an erased one."""
 
-    @property
-    def contents(self) -> list[Revision]:
-        return [each for each in self.revisions if has_content(each)]
-
     def name_of(self, revision: Revision) -> str:
         return f"{self.id}/{revision.table.id}/{revision.key}"
 
     def forbid_erasing_context(self) -> set[str]:
-        return forbid_erasing(self.contents)
+        return {each.table.rules.forbid_erasing(each.key) for each in self.revisions if not each.erased} - {
+            ""
+        }
+
+    def end_context(self) -> None:
+        """A context goes with the last content of its transaction, unless a rule keeps a delete."""
+        if not any(map(has_content, self.revisions)) and not self.forbid_erasing_context():
+            self.erase_context()
 
     def erase_context(self) -> None:
         for each in self.revisions:
@@ -100,12 +103,12 @@ class State:
         self.transactions[seq] = Transaction(tx, revisions, file, created)
         self.uploads = [each for each in self.uploads if each != file]
 
-    def erase(self, revisions: Iterable[Revision]) -> None:
-        """A context goes with the last content of its transaction, and uploads with the newest revision."""
+    def erase(self, revisions: Iterable[Revision], *, ends_contexts: bool = True) -> None:
+        """Unfinished uploads go with the newest revision."""
         for each in revisions:
             each.erased = self.ledger.last
-            if not self.transactions[each.seq].contents:
-                self.transactions[each.seq].erase_context()
+            if ends_contexts:
+                self.transactions[each.seq].end_context()
             if each is each.table.documents[each.key][-1]:
                 self.end_uploads(one for one in self.uploads if one[:2] == (each.table.id, each.key))
 
@@ -122,7 +125,10 @@ class State:
         """Erases what other copies have `erased`."""
         for table, key in self.documents():
             listed = [r for r in table.documents[key] if self.transactions[r.seq].name_of(r) in erased]
-            self.erase(erasable(listed) if obeys_rules else [each for each in listed if not each.erased])
+            self.erase(
+                erasable(listed) if obeys_rules else [each for each in listed if not each.erased],
+                ends_contexts=obeys_rules,
+            )
         for tx in self.transactions.values():
             context = tx.revisions[0].context
             if context and context["why"] in erased and not (obeys_rules and tx.forbid_erasing_context()):

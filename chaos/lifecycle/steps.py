@@ -160,7 +160,10 @@ def release(world: World, copy: Copy | None = None) -> None:
     copy = copy or world.live
     table, number = world.pick([(t, each) for t in copy.state.ledger.tables for each in t.rules.holds])
     world.say(f"release {table.rules.holds[number]} in {copy.node.cluster}")
-    if world.attempt("a release", set(), lambda: copy.ledger.release_hold(table.name, number)):
+    # An import may have placed the hold again, under another id.
+    ids = {each.reason: each.id for each in copy.ledger.retention(table.name, verify=False).holds}
+    call = partial(copy.ledger.release_hold, table.name, ids[table.rules.holds[number]["reason"]])
+    if world.attempt("a release", set(), call):
         del table.rules.holds[number]
 
 
@@ -230,6 +233,9 @@ def _erase_subject(world: World, owner: str, *, by_key: bool) -> None:
     world.expect("a preview shows what goes", owner, shown, {(r.table.id, r.key, r.version) for r in going})
     result = ledger.erase_subject(plan, wait_s=None)
     state.erase(going)
+    for tx in state.transactions.values():
+        if any(each.erased and (each.table.id, each.key) in places for each in tx.revisions):
+            tx.end_context()  # An earlier erasure may have had to keep it.
     state.end_uploads(
         each for each in state.uploads if (each.key.startswith(owner) if by_key else each[:2] in places)
     )

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from chaos.lifecycle.nodes import Node
-from chaos.lifecycle.seeds import Outcome
+from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.state import File, State
 from chaos.model.ledgers import Ledger, Table
 from stele.client import BlockingLedger, Conflict, ErasurePlan, NotFound
@@ -124,7 +124,7 @@ class World:
         return copy
 
     def mark(self, kind: str) -> str:
-        self.marks.append(f"{kind}-mark-{len(self.marks):04}")
+        self.marks.append(f"{kind}-{len(self.marks)}-mark")
         return self.marks[-1]
 
     def pick(self, among: Sequence[T]) -> T:
