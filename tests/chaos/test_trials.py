@@ -53,6 +53,7 @@ TRIALS: dict[type[Trial], str] = {
     Revocations: "revoked_token_counts",
 }
 """With a bug (planted/sitecustomize.py) that they find. The others look for what only faults can show."""
+FURTHER_BUGS = ((Keeping, "context_outlives_document"), (Keeping, "context_not_kept"))
 
 
 async def judged(kind: type[Trial], folder: Path, bug: str) -> tuple[int, list[Anomaly]]:
@@ -84,7 +85,9 @@ async def test_a_sound_node_passes(kind: type[Trial], tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "bug"), [(kind, bug) for kind, bug in TRIALS.items() if bug])
+@pytest.mark.parametrize(
+    ("kind", "bug"), [(kind, bug) for kind, bug in (*TRIALS.items(), *FURTHER_BUGS) if bug]
+)
 async def test_a_planted_bug_is_found(kind: type[Trial], bug: str, tmp_path: Path) -> None:
     _, found = await judged(kind, tmp_path, bug)
     assert found != []

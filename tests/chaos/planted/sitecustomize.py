@@ -153,6 +153,19 @@ def hold_forgotten() -> None:
     erasure.contents_kept = lambda *of: None if next(calls) % 3 == 0 else contents_kept(*of)
 
 
+def context_outlives_document() -> None:
+    """An erasure leaves the contexts of its revisions."""
+    erasure: Any = import_module("storage.apply.erasure")
+    erasure.ended_contexts = lambda *_: ()
+
+
+def context_not_kept() -> None:
+    """Holds and retention do not cover contexts."""
+    erasure: Any = import_module("storage.apply.erasure")
+    kept = erasure.contents_kept
+    erasure.contents_kept = lambda *of: None if of[3].startswith("_stele_contexts@") else kept(*of)
+
+
 def commit_called_a_conflict() -> None:
     """One in three commits of QLDB's clients is answered as a conflict, though it is done."""
     from itertools import count
