@@ -10,7 +10,7 @@ import msgspec
 
 from stele.format.attachment import RECORDS_PREFIX, FileKeys, decode_manifest, owner_part, superseded_ids
 from stele.format.erasure import parse_erasure
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from storage import keys, rows
 from storage.disk import Disk
 from storage.errors import InvariantBroken

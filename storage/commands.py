@@ -113,7 +113,7 @@ class CreateDeclaredTable(CreateTable, array_like=True, frozen=True, tag="create
 
 
 class CreateSystemTable(CreateTable, array_like=True, frozen=True, tag="create-system-table"):
-    """Create one of `stele.format.system_tables`."""
+    """Create one of `stele.rules.system`."""
 
 
 class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-table"):

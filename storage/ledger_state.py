@@ -12,7 +12,7 @@ from stele.format.block import leaf_end, parse_header
 from stele.format.erasure import parse_erasure
 from stele.format.errors import FormatError
 from stele.format.state_map import key_hash_prefix
-from stele.format.system_tables import ROOTS_TABLE
+from stele.rules.system import ROOTS_TABLE
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import keys, limits, rows
 from storage.approval_requests import Pending

@@ -16,7 +16,7 @@ from functools import partial
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.trials.trial import Answer, Nodes, again_and_again, journal_of, nodes_at, until
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 
 CONTROL = "a text that is never erased"
 """The search for the erased text must find this one."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.ledger.committer import CommitError
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from storage.commands import Command, Erase, RequestApproval, SetRetention, SignApproval
 from storage.store import Store
 

@@ -16,8 +16,7 @@ import structlog
 from node import limits
 from node.config import Config, ConfigInvalid
 from node.problems import Problem
-from stele.format.system_tables import SYSTEM_TABLES
-from stele.rules.system import system_kind
+from stele.rules.system import SYSTEM_TABLES, system_kind
 from storage.store import Store
 
 READ_LOG_TIMEOUT_S = 5.0

@@ -9,7 +9,7 @@ import msgspec
 
 from node.ledger.reads import Reads
 from node.service.proofs import PlacedLeaves
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 from stele.verify.authors import AuthorProof, ContextProof
 from stele.verify.shape import Information
 from storage.journal.blocks import Journal

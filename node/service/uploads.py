@@ -24,8 +24,8 @@ from stele.format.attachment import (
     decode_manifest,
     decode_record,
 )
-from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.format.times import datetime_of
+from stele.rules.system import ATTACHMENTS_TABLE
 from stele.wire.attachments import Attached, Attachment, Upload
 from storage.attachments import StoredFile, StoredFiles
 from storage.commands import Condition, Erase, Operation, Transact

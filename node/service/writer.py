@@ -18,8 +18,8 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
-from stele.format.system_tables import CONTEXTS_TABLE
 from stele.rules.declaration import Declaration
+from stele.rules.system import CONTEXTS_TABLE
 from storage.commands import (
     Command,
     CreateDeclaredTable,

@@ -21,7 +21,7 @@ from node.ledger.committer import CommitError, Committer, Overloaded
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
 from stele.format.attachment import FileKeys, manifest_reason
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from storage.attachments import StoredFiles
 from storage.commands import Erase
 from storage.errors import LedgerUnknown

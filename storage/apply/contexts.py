@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from stele.format.system_tables import CONTEXTS_TABLE
-from stele.rules.system import kind_of_id
+from stele.rules.system import CONTEXTS_TABLE, kind_of_id
 from storage import rows
 from storage.apply.retained import contents_kept
 from storage.apply.system_facts import Row as Row

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 
 from stele.format.erasure import CONTEXT_REASON, Erasure, erasure_information_bytes, version_ranges
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 from storage import keys, limits, rows
 from storage.apply.approved import erasure_refusal
 from storage.apply.contexts import Row, ended_contexts

@@ -20,7 +20,7 @@ from stele.format.names import (
     check_ledger_name,
     check_table_name,
 )
-from stele.format.system_tables import SYSTEM_TABLES
+from stele.rules.system import SYSTEM_TABLES
 from stele.rules.updates import decode_change, fault_of
 from storage import limits
 from storage.apply.catalogue import CatalogueChange

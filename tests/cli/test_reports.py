@@ -17,10 +17,10 @@ from stele.client import BlockingLedger, NotFound, SignedCheckpoint
 from stele.format.canonical import canonicalize
 from stele.format.key_statement import set_replica_text
 from stele.format.note import sign_note
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.report.changes import Change, Changes
 from stele.report.findings import Period, Report, examine, now
 from stele.report.page import page
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify import shape
 from stele.verify.history import CATALOGUE
 from stele.verify.note import VerifierKey

@@ -34,7 +34,7 @@ from stele.client import (
     WriteOnceViolation,
 )
 from stele.format.attachment import CHUNK_SIZE_BYTES, FILE_SIZE_BYTES_MAX
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from tests.node.guarded import DAY_US, Guarded, now_us
 from tests.storage.files import files_with
 from tests.waiting import eventually, eventually_async

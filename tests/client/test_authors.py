@@ -6,7 +6,7 @@ import pytest
 
 from node.service import authors
 from stele.client import Client, Invalid, Put, TrustPolicy, VerificationFailed, Write
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 from tests.node.guarded import Guarded
 
 WHY = {"user": "Zoë\x7f\r\n🙂", "ticket": 17}

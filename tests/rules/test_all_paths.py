@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from stele.format.attachment import FileKeys, owner_part
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.rules import holds
 from stele.rules.declaration import Check, Condition, Declaration, Field
 from stele.rules.erasure import DAY_US
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
 from stele.verify.saved_chain import mark, restored, saved

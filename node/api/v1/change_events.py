@@ -10,9 +10,8 @@ from node.api.v1.journal import EXPORT_CHUNK_BLOCKS_MAX, EXPORT_CHUNK_SIZE_BYTES
 from node.problems import Problem
 from node.service.authors import author_members, principal_in
 from stele.format.erasure import Erasure, parse_erasure
-from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import format_time
-from stele.rules.system import system_kind
+from stele.rules.system import CONTEXTS_TABLE, system_kind
 from storage.errors import TableUnknown
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE

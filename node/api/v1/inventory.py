@@ -21,8 +21,8 @@ from node.service.statement_tables import tables_of
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.format.attachment import decode_record
-from stele.format.system_tables import CONTEXTS_TABLE
 from stele.format.times import datetime_of
+from stele.rules.system import CONTEXTS_TABLE
 from stele.wire.inventory import (
     ErasureBlock,
     ErasureBlocks,

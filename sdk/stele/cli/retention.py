@@ -16,7 +16,7 @@ from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.client import BlockingLedger, NotFound, SteleError
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 
 retention_app = App(name="retention", help="How long the contents of a table are kept.")
 

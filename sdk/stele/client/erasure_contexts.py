@@ -12,7 +12,7 @@ from stele.client.erasure_plans import PlannedDocument, versions_in
 from stele.client.erasure_survey import Survey
 from stele.client.inventory import concurrently
 from stele.format.erasure import CONTEXT_REASON
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 from stele.wire.inventory import StoredRevision
 
 

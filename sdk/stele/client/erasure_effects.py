@@ -8,7 +8,7 @@ from typing import Literal
 
 from stele.client.attachments import Attachments
 from stele.client.documents import Documents
-from stele.client.errors import Forbidden, NotFound
+from stele.client.errors import Forbidden, NotFound, ServerFailed
 from stele.wire.attachments import Attachment
 
 
@@ -46,6 +46,10 @@ class Effects(Attachments, Documents):
             return []
         except Forbidden:
             return None
+        except ServerFailed as error:
+            if error.slug != "route-unknown":
+                raise
+            return []  # Nodes before version 0.2.0 have no files.
 
     async def _is_write_once(self, table: str) -> bool:
         # The name of a write-once table is never reused, so a former table is not write-once.

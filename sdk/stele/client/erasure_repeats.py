@@ -12,7 +12,7 @@ from stele.client.erasure_plans import REASON_LENGTH_MAX, Only, Place, has_versi
 from stele.client.errors import ClientOutdated, Conflict, VerificationFailed
 from stele.client.inventory import concurrently
 from stele.client.succession import _history
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from stele.verify.erasure_list import Erased, ListReport, verify_erasure_list
 from stele.verify.errors import NewerFormat, Unsigned, VerificationError
 from stele.verify.policy import TrustPolicy

@@ -17,9 +17,9 @@ from stele.client.models import Approval
 from stele.client.retention import Retentions
 from stele.format.erasure import version_ranges
 from stele.format.hold import Hold
-from stele.format.system_tables import ATTACHMENTS_TABLE
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
+from stele.rules.system import ATTACHMENTS_TABLE
 from stele.rules.table import Retention
 from stele.verify.erasure_list import KeptBy, Ranges
 from stele.wire.inventory import Inventory, StoredRevision, StoredTable

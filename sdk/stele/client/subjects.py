@@ -50,8 +50,8 @@ from stele.format.names import check_document_key
 from stele.format.note import SigningKey
 from stele.format.signed_write import Signature, Signed, SignerKey, lacking, signers_of
 from stele.format.signing import sign_statement
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.observer import LOGGING, Observer
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges
 from stele.wire.inventory import Inventory, StoredTable

@@ -24,12 +24,12 @@ from stele.client.trust import name_of
 from stele.errors import InputError, UsageError
 from stele.format.attachment import FileKeys
 from stele.format.errors import InvalidTime
-from stele.format.system_tables import is_roots_name
 from stele.format.times import parse_time
 from stele.journal.early_end import EarlyEnd
 from stele.journal.verifying import VerifiedExport
 from stele.load.sources import opened
 from stele.observer import LOGGING, Observer
+from stele.rules.system import is_roots_name
 
 Uploads = Collection[tuple[str, FileKeys]]
 

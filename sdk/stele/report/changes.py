@@ -99,9 +99,12 @@ class Changes:
             return f"system table {table_id}"
         return f"{'dropped ' if self._is_dropped(table_id) else ''}table {table_id}"
 
-    def describe(self, revision: shape.Revision, seq: int, info: shape.Information) -> list[Change]:
+    def describe(
+        self, revision: shape.Revision, seq: int, info: shape.Information | None = None
+    ) -> list[Change]:
         """The changes that a revision of block `seq` makes to tables, keys or access.
 
+        The block's `info` has the terms of a concealed hold.
         Raises msgspec.DecodeError for a malformed document of the cluster's own ledgers.
         """
         leaf, data = revision.leaf, revision.data
@@ -117,9 +120,9 @@ class Changes:
         what = self._of_own(seq, leaf, document) if self._is_own else None
         return [] if what is None else [Change(what)]
 
-    def _with_terms(self, table: Table, seq: int, info: shape.Information) -> Table:
+    def _with_terms(self, table: Table, seq: int, info: shape.Information | None) -> Table:
         """A table whose concealed holds are opened."""
-        if placed := check_concealed(table.entry, seq, shape.canonical(info)):
+        if placed := check_concealed(table.entry, seq, b"" if info is None else shape.canonical(info)):
             self._opened[seq] = placed
             if plain := replaced_id(table.entry.holds[-1]):
                 self._copies[plain] = seq

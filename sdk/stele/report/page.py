@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.format.visible import make_visible
 from stele.report.changes import named_blocks
 from stele.report.findings import Report
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 
 _pages = Environment(
     loader=PackageLoader("stele.report", ""),

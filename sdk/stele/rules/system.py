@@ -6,19 +6,36 @@ so every verifier can check them. A user's table from an earlier release can hav
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Literal, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from stele.format.attachment import FileKeys, owner_part
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE, SYSTEM_TABLES, is_roots_name
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import is_concealed
 from stele.rules.table import Table
 
+CONTEXTS_TABLE: Final = "_stele_contexts"
+"""The context of a transaction, in the same block, with the transaction's id in hex as key."""
+
+ATTACHMENTS_TABLE: Final = "_stele_attachments"
+"""The chunks and manifests of files."""
+
+SYSTEM_TABLES: Final = frozenset((CONTEXTS_TABLE, ATTACHMENTS_TABLE))
+"""The system tables with reserved names."""
+
+ROOTS_TABLE: Final = "_index_roots"
+"""The roots of provable indexes. If a user's table has this name, a number follows: `_index_roots_2`."""
+
 SystemKind = Literal["contexts", "attachments", "roots"]
 _KINDS: dict[str, SystemKind] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "attachments"}
+
+
+def is_roots_name(name: str) -> bool:
+    """Whether a system table with this name has the roots of provable indexes."""
+    return re.fullmatch(f"{ROOTS_TABLE}(_[1-9][0-9]*)?", name) is not None
 
 
 def system_kind(table: str, is_marked: bool) -> SystemKind | None:

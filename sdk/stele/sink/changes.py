@@ -8,8 +8,7 @@ from typing import Literal
 import msgspec
 
 from stele.client.models import Change, ErasedVersions
-from stele.format.system_tables import CONTEXTS_TABLE
-from stele.rules.system import system_kind
+from stele.rules.system import CONTEXTS_TABLE, system_kind
 from stele.rules.table import TableEntry
 from stele.verify.history import CATALOGUE
 

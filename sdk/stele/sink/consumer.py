@@ -21,7 +21,7 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
-from stele.format.system_tables import SYSTEM_TABLES
+from stele.rules.system import SYSTEM_TABLES
 from stele.sink.batches import Batches
 from stele.sink.changes import RawChange, seq_of
 from stele.sink.destination import Destination

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stele.format.attachment import FileKeys, Manifest, owner_part
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from stele.verify import shape
 from stele.verify.errors import Mismatch
 from stele.verify.proof_shape import ShownBlock

@@ -9,7 +9,7 @@ import msgspec
 
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
-from stele.format.system_tables import CONTEXTS_TABLE
+from stele.rules.system import CONTEXTS_TABLE
 from stele.verify import shape
 from stele.verify.errors import Malformed, Mismatch
 from stele.verify.merkle import leaf_hash, verify_inclusion

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import astuple, replace
 
-from stele.format.system_tables import ATTACHMENTS_TABLE, CONTEXTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from storage.commands import CreateSystemTable, Load, Operation, SetRetention, Transact
 from storage.outcomes import Committed
 from tests.storage.driver import LEDGER, Driver, committed

@@ -4,7 +4,7 @@ import json
 from base64 import b64encode
 
 from stele.format.attachment import FileKeys, owner_part
-from stele.format.system_tables import ATTACHMENTS_TABLE
+from stele.rules.system import ATTACHMENTS_TABLE
 from tests.typescript.vectors.builders import (
     CARS,
     REMOVED,
