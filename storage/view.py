@@ -204,6 +204,11 @@ class View:
         now = self._state.tables.get(name)
         return (created_seq, 0) if now is None or now.number != created_seq else (now.last_seq, now.documents)
 
+    def is_as_now(self, name: str, created_seq: int) -> bool:
+        """Whether no later block has written to a table, or given its name to another table."""
+        now = self._state.tables.get(name)
+        return now is not None and now.number == created_seq and now.last_seq <= self.seq
+
     def schema_stamp(self) -> SchemaStamp | None:
         """A stamp for caching what tables and indexes it has; None if the catalogue has changed since."""
         self._state.check_not_deleted()

@@ -57,6 +57,10 @@ def _compare_paths(world: World, copy: Copy, table: Table, seq: int | None) -> N
     wanted = sorted(
         (r.key, r.data["note"], r.data["amount"]) for r in shown if not r.erased and r.data["owner"] == owner
     )
+    counted = copy.ledger.query(f"SELECT VALUE COUNT(*) FROM {table.name}", as_of_seq=seq)  # noqa: S608
+    world.expect(
+        kind, f"the count of {table.id} as of {seq or 'now'}", [*counted], [sum(not r.erased for r in shown)]
+    )
     unindexed = "UPPER(owner) = UPPER(?)"
     paths: dict[str, tuple[str, dict[str, Any]]] = {
         "a scan": (unindexed, {}),

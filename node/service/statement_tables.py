@@ -42,10 +42,10 @@ def hold_tables(view: View, principal: Principal, transaction: Transaction | Non
         name = table.name
         may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
         if may_read or may_write:
-            last_seq, documents = view.use_of(name, created_seq)
+            _, documents = view.use_of(name, created_seq)
             form = table if transaction is None else written if transaction.writes_to(name) else watched
             # The number is that of the newest block, without the writes of an open transaction.
-            is_counted = transaction is None and last_seq <= view.seq
+            is_counted = transaction is None and view.is_as_now(name, created_seq)
             found.append(
                 replace(
                     form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted

@@ -377,3 +377,12 @@ def test_queries(stele: Stele, ledger: str, tmp_path: Path) -> None:
     (tmp_path / "q").write_text("SELECT VALUE n FROM t ORDER BY n")
     assert stele("query", ledger, f"@{tmp_path}/q", "-o", "json").json == [1, 2]
     refused(stele("query", ledger, "SELECT * FORM t"), 1, "did you mean FROM?")
+
+
+def test_a_count_of_the_past_stays_when_another_table_takes_the_name(stele, ledger):
+    seq = stele("document", "put", ledger, "t", "k", "{}", "-o", "json").json["seq"]
+    for change in ("drop", "create"):
+        assert stele("table", change, ledger, "t").code == 0
+        assert stele(
+            "query", ledger, "SELECT VALUE COUNT(*) FROM t", "--as-of-seq", seq, "-o", "json"
+        ).json == [1]

@@ -124,3 +124,11 @@ def test_only_readers_see_the_names_of_files(alone, tmp_path, monkeypatch):
         assert run(wide, "subject", "l", "--prefix", "k", "--reason", "r", "--preview") == ([], True)
         for token, option in ((wide, "--preview"), (narrow, "--preview"), (narrow, "--no-wait")):
             assert run(token, "create", "l", *OLDEST, option) == ([], True)
+
+
+def test_the_preview_of_versions_has_the_context_that_goes_with_them(stele, ledger):
+    put = "document", "put", ledger, "t", "k", "{}", "--context", "user=u-4", "-o", "json"
+    first, _ = (stele(*put).json["tx"] for _ in range(2))
+    erasure = "erasure", "create", ledger, "t", "k", "--versions", 0, "--reason", "asked"
+    shown = stele(*erasure, "--preview", "-o", "json").json
+    assert [(each["key"], each["outcome"]) for each in shown] == [("k", "erase"), (first, "erase")]

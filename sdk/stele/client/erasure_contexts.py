@@ -39,7 +39,7 @@ class Contexts:
     async def following(self) -> list[PlannedDocument]:
         """The unselected contexts of the blocks that wrote revisions which are erased, or are going."""
         table, survey = self._table, self._survey
-        if table is None or survey.selection.only is not None:
+        if table is None or survey.selection.is_listed:
             return []
         seqs = {
             each.seq
