@@ -6,7 +6,6 @@ import io
 import json
 import re
 from collections.abc import Callable, Iterable
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -180,21 +179,10 @@ def stream(world: World, copy: Copy) -> None:
     """A reader who follows one table, and obeys its erasures, has exactly its contents and contexts."""
     table, consumer = copy.state.ledger.tables[0], world.consumer
     steps.commit(world, [(table, KEYS[-1], steps.document(world))], None)  # The consumer stops here.
-    with closing(
-        copy.restricted("reader").changes(table.name, from_seq=0, after=consumer.position)
-    ) as changes:
-        for change in changes:
-            consumer.position = change.position
-            consumer.marks |= {
-                (r.table, r.key, r.version): r.data["note"] for r in change.revisions if r.data
-            }
-            if change.context:
-                consumer.marks["_stele_contexts", change.tx, 0] = change.context["why"]
-            if erasure := change.erasure:
-                for version in (n for low, high in erasure.versions for n in range(low, high + 1)):
-                    consumer.marks.pop((erasure.table, erasure.key, version), None)
-            if change.seq >= copy.state.ledger.last:
-                break
+    for change in copy.restricted("reader").changes(table.name, from_seq=0, after=consumer.position):
+        consumer.take(change)
+        if change.seq >= copy.state.ledger.last:
+            break
     wanted = _marks_of(copy, (each for revisions in table.documents.values() for each in revisions))
     wanted -= {each.mark for each in world.files}
     world.expect(

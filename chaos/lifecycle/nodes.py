@@ -6,6 +6,7 @@ imports would otherwise take most of a seed's time.
 
 from __future__ import annotations
 
+import gc
 import io
 import json
 import multiprocessing
@@ -153,6 +154,7 @@ def _serve(folder: Path) -> None:
     with (folder / "log").open("ab") as log:
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)
+    gc.freeze()  # A collection would copy all inherited pages.
     threading.Thread(target=_end_with_parent, daemon=True).start()
     server.main(["serve", "--config", str(folder / "steled.toml")])
 

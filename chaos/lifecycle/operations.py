@@ -62,12 +62,17 @@ def restore(world: World) -> None:
 
 
 def import_journal(world: World) -> None:
-    """Imports an export into a new cluster, whole or up to the end of an earlier step."""
+    """Imports an export into a new cluster, whole or up to an earlier block."""
     live, file = world.live, world.folder / "export.ndjson"
     steps_lost = world.rng.randrange(min(len(live.past), 15)) if world.chance(0.7) else 0
     export_journal(live.ledger, file)
     copy = world.new_cluster(live.past[: len(live.past) - steps_lost])
-    until = Until(copy.state.ledger.last) if steps_lost else None
+    until = None
+    if steps_lost:
+        # If the first lost step is a write, end at any block before its commit, such as within its upload.
+        last = copy.state.ledger.last
+        commit = max([last + 1, *live.state_at(-steps_lost).transactions])
+        until = Until(last + int(world.rng.random() * (commit - last)))
     world.say(f"import into {copy.node.cluster}, without the last {steps_lost} steps")
     export = VerifiedExport(file, TrustPolicy.parse(live.policy))
     if world.attempt("an import", set(), lambda: import_export(copy.client, export, until)):

@@ -5,6 +5,7 @@ A worker imports this module before it chooses the code, so the module must not 
 
 from __future__ import annotations
 
+import gc
 import logging
 import multiprocessing
 import os
@@ -51,6 +52,8 @@ def _prepare(folder: Path, places: list[str]) -> None:
 def _play(parent: Path, out: Path | None, seed: int) -> Outcome:
     from chaos.lifecycle.play import play
 
+    if not gc.get_freeze_count():
+        gc.freeze()  # Collections need not visit the modules.
     with TemporaryDirectory(dir=parent) as place:
         os.environ["STELE_STATE_DIR"] = place
         outcome = play(seed, Path(place))

@@ -24,7 +24,7 @@ from chaos.lifecycle.world import (
 )
 from chaos.model.declared import FIELDS, Declared
 from chaos.model.exchange import Wrong
-from chaos.model.ledgers import Table
+from chaos.model.ledgers import Revision, Table
 from stele.client import Delete, Put
 
 _MEDIA_TYPE = "application/pdf"
@@ -215,7 +215,7 @@ def _erase_subject(world: World, owner: str, *, by_key: bool) -> None:
     if not (plan := world.attempt("a plan", set(), preview)):
         return
     places = {each.place for each in earlier.documents} if earlier else set()
-    going = []
+    going: list[Revision] = []
     for table, key in state.documents():
         revisions = table.documents[key]
         owners = [each.data["owner"] for each in revisions if has_content(each)]

@@ -15,7 +15,7 @@ from chaos.lifecycle.nodes import Node
 from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.state import File, State
 from chaos.model.ledgers import Ledger, Table
-from stele.client import BlockingLedger, Conflict, ErasurePlan, NotFound
+from stele.client import BlockingLedger, Change, Conflict, ErasurePlan, NotFound
 from stele.wire.access import Role
 
 T = TypeVar("T")
@@ -91,6 +91,15 @@ class Consumer:
 
     position: str | None = None
     marks: dict[tuple[str, str, int], str] = field(default_factory=dict)
+
+    def take(self, change: Change) -> None:
+        self.position = change.position
+        self.marks |= {(r.table, r.key, r.version): r.data["note"] for r in change.revisions if r.data}
+        if change.context:
+            self.marks["_stele_contexts", change.tx, 0] = change.context["why"]
+        if erasure := change.erasure:
+            for version in (n for low, high in erasure.versions for n in range(low, high + 1)):
+                self.marks.pop((erasure.table, erasure.key, version), None)
 
 
 class World:
