@@ -10,10 +10,10 @@ from datetime import date
 import pytest
 
 import records
+from chaos.checkers.traces import files_with
 from stele.client import BlockingClient, Forbidden, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.node.provider import Provider
-from tests.storage.files import files_with
 
 pytestmark = pytest.mark.system
 

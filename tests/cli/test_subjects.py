@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from chaos.checkers.traces import files_with
 from node.upkeep.backdating import Backdating
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
@@ -18,7 +19,6 @@ from tests.client.conftest import url_of
 from tests.cluster.files import unique_text
 from tests.node.guarded import DAY_US, Guarded
 from tests.node.served import ServedNode
-from tests.storage.files import files_with
 
 ERIKA = ("--where", "patient = ?", "--parameter", "Erika", "--reason", "asked for", "-o", "json")
 NOW = ("--yes", "--no-wait")

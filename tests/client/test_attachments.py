@@ -13,6 +13,7 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from chaos.checkers.traces import files_with
 from node.service import attachments as served
 from node.service import uploads
 from stele.client import (
@@ -36,7 +37,6 @@ from stele.client import (
 from stele.format.attachment import CHUNK_SIZE_BYTES, FILE_SIZE_BYTES_MAX
 from stele.rules.system import ATTACHMENTS_TABLE
 from tests.node.guarded import DAY_US, Guarded, now_us
-from tests.storage.files import files_with
 from tests.waiting import eventually, eventually_async
 
 _numbers = itertools.count()

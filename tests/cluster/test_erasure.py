@@ -10,13 +10,13 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chaos.checkers.traces import files_with
 from stele.verify.export import verify_export
 from stele.verify.note import VerifierKey
 from tests.cluster.cluster import Cluster, converged, export_of, leader_of
 from tests.cluster.files import holding, unique_text
 from tests.cluster.members import LEDGER as BOOKS
 from tests.cluster.members import Members
-from tests.storage.files import files_with
 from tests.waiting import eventually, eventually_async
 
 LEDGER = "erasing"

@@ -2,8 +2,8 @@
 
 import random
 
+from chaos.checkers.traces import files_with
 from tests.node.served import ServedNode
-from tests.storage.files import files_with
 from tests.waiting import eventually
 
 BASE = "/v1/ledgers/books"

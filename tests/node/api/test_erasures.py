@@ -14,6 +14,7 @@ import msgspec
 import pytest
 from msgspec import UNSET
 
+from chaos.checkers.traces import files_with
 from stele.client import BlockingClient
 from stele.client import TrustPolicy as ClientPolicy
 from stele.verify import ProofVerifier, verify_absence, verify_document
@@ -27,7 +28,6 @@ from stele.verify.receipt import verify_receipt
 from stele.wire.retention import Erasure
 from storage import directory
 from tests.node.served import Answer, ServedNode
-from tests.storage.files import files_with
 from tests.waiting import eventually
 
 # Random, so that LZ4 leaves it whole in the files.

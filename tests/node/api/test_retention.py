@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from chaos.checkers.traces import files_with
 from node.upkeep.clocks import Clocks
 from stele.format.note import SigningKey, sign_note
 from stele.format.times import format_time
 from stele.verify.note import ED25519, VerifierKey
 from storage.store import ExpiringTable, Store
 from tests.node.served import ServedNode
-from tests.storage.files import files_with
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.checkers.traces import files_with
 from storage import directory, keys, rows
 from storage.check import fsck
 from storage.clearing import Pending, PendingDeletion
@@ -20,7 +21,6 @@ from storage.snapshot.made import StoreSnapshots
 from storage.store import Store
 from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed
-from tests.storage.files import files_with
 
 
 def secret_of(driver: Driver) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import astuple
 
+from chaos.checkers.traces import files_with
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure
 from stele.rules.declaration import Declaration, Field
@@ -23,7 +24,6 @@ from storage.outcomes import Committed
 from storage.store import Store
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed, refused
-from tests.storage.files import files_with
 
 SECRET = "Erika Mustermann, Heidestrasse 17"
 

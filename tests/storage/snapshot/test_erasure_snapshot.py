@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.checkers.traces import files_with
 from storage import keys, limits
 from storage.check import fsck
 from storage.commands import DropLedger, SetLedger
@@ -18,7 +19,6 @@ from storage.snapshot.made import StoreSnapshot, StoreSnapshots
 from storage.store import Store
 from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed
-from tests.storage.files import files_with
 from tests.storage.snapshot.test_snapshot import NEVER, made, own, send
 
 
