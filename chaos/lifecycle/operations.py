@@ -148,10 +148,12 @@ def clear_source(world: World) -> None:
 
 OPERATIONS: dict[Callable[[World], None], float] = {
     rotate_keys: 2,
-    crash: 1.5,
-    restore: 4,
+    crash: 2,
+    restore: 3.5,
     import_journal: 2,
     move: 2.5,
-    clear_source: 6,
 }
-"""Each operation with its weight."""
+"""The operations that end a round, with their weights."""
+
+CHORES: dict[Callable[[World], None], float] = {back_up: 3, clear_source: 4}
+"""The operations between users' steps."""

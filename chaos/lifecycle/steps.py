@@ -255,7 +255,7 @@ STEPS: dict[Callable[[World], None], float] = {
     erase: 10,
     erase_context: 3,
     erase_subject: 3,
-    resume_subject: 2,
+    resume_subject: 4,
     drop: 3,
     undrop_or_replace: 8,
 }
