@@ -5,6 +5,8 @@ import json
 import pytest
 
 from stele.client import BlockingClient, Conflict, TrustPolicy
+from stele.verify import VerificationError
+from stele.verify.erasure_list import verify_erasure_list
 from tests.client.conftest import url_of
 from tests.releases import PREVIOUS, ROLLING, python, tree_of
 
@@ -93,3 +95,17 @@ def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
     assert stele("verify", "--file", export, "--policy", policy, "-o", "json").json["unsigned_releases"] == 0
     for release in ROLLING:
         older(release, "verify", "--file", export)
+
+
+@pytest.mark.system
+def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy):
+    for key, reason in (("other", "own case"), ("held-key", "fraud inquiry")):
+        placing = "hold", "create", books.name, "t", "--key", key, "--reason", reason
+        python(tree_of(PREVIOUS), "-m", "stele.cli", *placing)
+    books.conceal_holds("t")
+    listed = books.erase_subject(books.plan_erasure(prefix="other", reason="asked")).proof
+    assert not {"held-key", "fraud inquiry"} & {*shown(listed)}
+    trust = TrustPolicy.parse(policy.read_text())
+    assert "own case" in verify_erasure_list(listed, trust).rules[0]
+    with pytest.raises(VerificationError):
+        verify_erasure_list(listed.replace(b"own case", b"new case"), trust)

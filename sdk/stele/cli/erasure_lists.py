@@ -11,6 +11,7 @@ from stele.cli.exits import complain
 from stele.client.erasure_repeats import OTHER_KEYS
 from stele.load.sources import read_exact
 from stele.verify.checkpoint import Trust
+from stele.verify.disclosure import hold_warnings
 from stele.verify.erasure_list import (
     LIST_SIZE_BYTES_MAX,
     Erased,
@@ -37,10 +38,14 @@ def read_list(path: Path) -> bytes:
 
 def verify_list_file(path: Path, policy: Trust) -> ListReport:
     """Verify a list offline. Raises InputError and VerificationError."""
+    text = read_list(path)
     try:
-        return verify_erasure_list(read_list(path), policy)
+        report = verify_erasure_list(text, policy)
     except Unsigned as error:
         raise Unsigned(f"{path}: {error}. {OTHER_KEYS}") from error
+    for warning in hold_warnings(text):
+        complain(f"warning: {warning}")
+    return report
 
 
 def is_list_file(path: str) -> bool:

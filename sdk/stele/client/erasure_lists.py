@@ -18,9 +18,11 @@ from stele.client.times import time_text
 from stele.client.transport import Request, routed_to
 from stele.client.trust import parse_key
 from stele.format.attachment import FileKeys
+from stele.observer import log_warning
 from stele.rules.system import system_kind
 from stele.verify import shape
 from stele.verify.checkpoint import parse_checkpoint_text
+from stele.verify.disclosure import hold_warnings
 from stele.verify.erasure_list import (
     PROVED_RULES,
     ErasureList,
@@ -155,6 +157,7 @@ class ErasureLists(Receipts, Inventories):
             written=await concurrently(lambda seq: self._included(seq, checkpoint.size), sorted(written)),
             kept=kept,
             rules=[msgspec.Raw(each) for each in await self._rules(kept)],
+            hold_terms=await self._hold_terms(kept),
         )
         text = msgspec.json.encode(listed) + b"\n"
         trust = (await self.guard()).policy if self.verifies else parse_key((await self.info()).verifier_key)
@@ -166,17 +169,21 @@ class ErasureLists(Receipts, Inventories):
                 raise Conflict(f"{error}. It may have ended just now: repeat this") from error
 
         report = checked("the list of erasures does not hold", note, verify)
+        for warning in () if self.verifies else hold_warnings(text):  # Verified receipts have warned.
+            log_warning(warning)
         return SubjectErasure(report.erased, report.kept, report.rules, text)
+
+    async def _hold_terms(self, kept: list[Kept]) -> dict[int, shape.Information]:
+        """The openings of concealed holds. Their whole blocks could show other holds that were plain then."""
+        ids = sorted({each.hold for each in kept if each.hold is not None})
+        blocks = await concurrently(lambda seq: self._get(f"/blocks/{seq}", ShownBlock), ids)
+        return {each.header.seq: each.info for each in blocks if each.info.statements}
 
     async def _rules(self, kept: list[Kept]) -> list[bytes]:
         """Receipts of the rules that keep documents."""
         ruled = {(each.table, each.by) for each in kept if each.by in PROVED_RULES}
         names = sorted({table.partition("@")[0] for table, _ in ruled})
         receipts = await concurrently(self._receipt_of_table, names)
-        # The terms of a concealed hold are in its block.
-        receipts += await concurrently(
-            self._receipt_of_block, sorted({each.hold for each in kept if each.hold})
-        )
         retained = sorted(table for table, by in ruled if by == "retention")
         tables = [each.id.split("@") for each in (await self._inventory()).tables] if retained else []
         for table in retained:

@@ -15,7 +15,7 @@ from stele.client.errors import Forbidden, Gone, Invalid, NotFound
 from stele.client.inventory import Inventories, concurrently
 from stele.client.models import Approval
 from stele.client.retention import Retentions
-from stele.format.erasure import version_ranges
+from stele.format.erasure import CONTEXT_REASON, version_ranges
 from stele.format.hold import Hold
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
@@ -233,7 +233,10 @@ class Survey:
         """Divide the stored revisions of a document into erased, kept and erasable ones."""
         (table, key), revisions = place, self.stored[place]
         protection, only = await self.protection(table), self.selection.only
-        planned = PlannedDocument(table, key, self.selection.reason if only is None else only[place][1])
+        reason = self.selection.reason
+        if only is not None:  # A document that it does not name is a context that follows.
+            reason = only[place][1] if place in only else CONTEXT_REASON
+        planned = PlannedDocument(table, key, reason)
         going: list[StoredRevision] = []
         kept: list[StoredRevision] = []
         refusal: RuleBroken | None = None

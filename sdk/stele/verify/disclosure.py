@@ -10,7 +10,7 @@ from stele.verify.history import CATALOGUE
 
 
 def hold_warnings(receipt: bytes) -> list[str]:
-    """A warning for each table of which a verified receipt shows plain holds."""
+    """A warning for each table of which a verified receipt or erasure list shows plain holds."""
     shown: dict[str, set[int]] = {}
     waiting = [msgspec.json.decode(receipt)] if b'"holds"' in receipt else []
     while waiting:

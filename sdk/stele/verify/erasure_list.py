@@ -14,7 +14,7 @@ from msgspec import UnsetType
 
 from stele.format.hold import Hold
 from stele.format.limits import HASH_SIZE_BYTES
-from stele.rules.changes import check_concealed
+from stele.rules.holds import open_hold
 from stele.verify import shape
 from stele.verify.approvals import signers_of_erasure
 from stele.verify.catalogue import parse_table, rules_checked
@@ -64,7 +64,7 @@ class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     path: shape.Path
 
 
-class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A list as stored. All paths lead to `checkpoint`; `rules` are receipts of the tables in `kept`."""
 
     erasure_list: Literal[1]
@@ -75,6 +75,8 @@ class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     written: list[WritingBlock]
     kept: list[Kept]
     rules: list[msgspec.Raw]
+    hold_terms: dict[Count, shape.Information] = {}
+    """For each concealed hold in `kept`, the information of the block that placed it."""
 
 
 class Erased(msgspec.Struct, frozen=True):
@@ -163,9 +165,9 @@ class _Rules:
     """
 
     def __init__(self, listed: ErasureList, checkpoint: Checkpoint, reports: list[ReceiptReport]) -> None:
+        self._terms = listed.hold_terms
         self._present = {}
         self._keep_days: dict[str, int] = {}
-        self._opened: dict[int, Hold | None] = {}
         for report in reports:
             receipt, proven = report.receipt, report.proven
             if (receipt.ledger, receipt.ledger_id) != (listed.ledger, listed.ledger_id):
@@ -180,10 +182,13 @@ class _Rules:
                 if block is not None and each.leaf.table == CATALOGUE and isinstance(each.data, dict):
                     payload = msgspec.json.encode(each.data)
                     table = parse_table(each.leaf.key, payload, block.header.seq, each.leaf.prev_seq)
-                    self._keep_days[table.id] = max(table.entry.keep_days, self._keep_days.get(table.id, 0))
-                    seq = block.header.seq
-                    with rules_checked(f"block {seq}"):
-                        self._opened[seq] = check_concealed(table.entry, seq, shape.canonical(block.info))
+                    self._keep_days[table.id] = table.entry.keep_days
+
+    def _opened(self, hold: Hold) -> Hold:
+        if hold.id not in self._terms:
+            return hold
+        with rules_checked("hold_terms"):
+            return open_hold(hold, shape.canonical(self._terms[hold.id]))[0]
 
     def describe(self, kept: Kept) -> str | None:
         """The rule that keeps a document. Raises RuleUnproved."""
@@ -195,12 +200,8 @@ class _Rules:
             return f"retention of {days} days"
         proven = self._present.get(kept.table.partition("@")[0])
         if proven is not None:
-            for hold in (self._opened.get(each.id) or each for each in proven.holds):
-                if (
-                    hold.id == kept.hold
-                    and (hold.table_id or proven.table) == kept.table
-                    and hold.covers(kept.key)
-                ):
+            for hold in (self._opened(each) for each in proven.holds if each.id == kept.hold):
+                if (hold.table_id or proven.table) == kept.table and hold.covers(kept.key):
                     return f"hold {hold.id} ({hold.reason})"
             rule = None if proven.approvals is None else proven.approvals.rule("erase")
             if kept.by == "approval" and rule is not None and proven.table == kept.table:
