@@ -98,7 +98,7 @@ def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
 
 
 @pytest.mark.system
-def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy):
+def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy, tmp_path):
     for key, reason in (("other", "own case"), ("held-key", "fraud inquiry")):
         placing = "hold", "create", books.name, "t", "--key", key, "--reason", reason
         python(tree_of(PREVIOUS), "-m", "stele.cli", *placing)
@@ -109,3 +109,6 @@ def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy):
     assert "own case" in verify_erasure_list(listed, trust).rules[0]
     with pytest.raises(VerificationError):
         verify_erasure_list(listed.replace(b"own case", b"new case"), trust)
+    (tmp_path / "list").write_bytes(listed)
+    with pytest.raises(AssertionError, match="upgrade the client"):
+        python(tree_of(PREVIOUS), "-m", "stele.cli", "verify", tmp_path / "list", "--policy", policy)

@@ -26,6 +26,7 @@ from stele.verify.disclosure import hold_warnings
 from stele.verify.erasure_list import (
     PROVED_RULES,
     ErasureList,
+    HoldTerms,
     Kept,
     ListReport,
     RuleUnproved,
@@ -156,8 +157,7 @@ class ErasureLists(Receipts, Inventories):
             erasures=await concurrently(shown, sorted(erasures)),
             written=await concurrently(lambda seq: self._included(seq, checkpoint.size), sorted(written)),
             kept=kept,
-            rules=[msgspec.Raw(each) for each in await self._rules(kept)],
-            hold_terms=await self._hold_terms(kept),
+            rules=[msgspec.Raw(each) for each in await self._rules(kept) + await self._hold_terms(kept)],
         )
         text = msgspec.json.encode(listed) + b"\n"
         trust = (await self.guard()).policy if self.verifies else parse_key((await self.info()).verifier_key)
@@ -173,11 +173,12 @@ class ErasureLists(Receipts, Inventories):
             log_warning(warning)
         return SubjectErasure(report.erased, report.kept, report.rules, text)
 
-    async def _hold_terms(self, kept: list[Kept]) -> dict[int, shape.Information]:
+    async def _hold_terms(self, kept: list[Kept]) -> list[bytes]:
         """The openings of concealed holds. Their whole blocks could show other holds that were plain then."""
         ids = sorted({each.hold for each in kept if each.hold is not None})
         blocks = await concurrently(lambda seq: self._get(f"/blocks/{seq}", ShownBlock), ids)
-        return {each.header.seq: each.info for each in blocks if each.info.statements}
+        terms = [HoldTerms(2, each.header.seq, each.info) for each in blocks if each.info.statements]
+        return [*map(msgspec.json.encode, terms)]
 
     async def _rules(self, kept: list[Kept]) -> list[bytes]:
         """Receipts of the rules that keep documents."""

@@ -64,8 +64,23 @@ class WritingBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     path: shape.Path
 
 
-class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A list as stored. All paths lead to `checkpoint`; `rules` are receipts of the tables in `kept`."""
+class HoldTerms(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A rule of a list: the information of the block that placed a concealed hold.
+
+    Version 0.2.0 takes it for a newer receipt, and asks for an upgrade.
+    """
+
+    receipt: Literal[2]
+    hold: Count
+    info: shape.Information
+
+
+class _AnyRule(msgspec.Struct):
+    hold: Count | None = None
+
+
+class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A list as stored. All paths lead to `checkpoint`; `rules` are `HoldTerms` and receipts of tables."""
 
     erasure_list: Literal[1]
     ledger: str
@@ -75,8 +90,6 @@ class ErasureList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     written: list[WritingBlock]
     kept: list[Kept]
     rules: list[msgspec.Raw]
-    hold_terms: dict[Count, shape.Information] = {}
-    """For each concealed hold in `kept`, the information of the block that placed it."""
 
 
 class Erased(msgspec.Struct, frozen=True):
@@ -109,6 +122,8 @@ class ListReport:
 
 
 _decoder = msgspec.json.Decoder(ErasureList)
+_rule_decoder = msgspec.json.Decoder(_AnyRule)
+_terms_decoder = msgspec.json.Decoder(HoldTerms)
 
 
 def parse_erasure_list(text: bytes) -> ErasureList:
@@ -138,8 +153,13 @@ def verify_erasure_list(text: bytes, policy: Trust) -> ListReport:
     if erased and not listed.written:
         raise Incomplete("the list lacks the blocks that wrote the erased contents")
     receipts = ReceiptVerifier(policy)
-    reports = [receipts.verify(bytes(each)) for each in listed.rules]
-    rules = _Rules(listed, checkpoint, reports)
+    reports, terms = [], []
+    for rule in map(bytes, listed.rules):
+        if shape.decode(_rule_decoder, rule, "rule").hold is None:
+            reports.append(receipts.verify(rule))
+        else:
+            terms.append(shape.decode(_terms_decoder, rule, "terms of a hold"))
+    rules = _Rules(listed, checkpoint, reports, terms)
     described = [rules.describe(each) for each in listed.kept]
     return ListReport(listed.ledger, listed.ledger_id, checkpoint, erased, listed.kept, described, hashes)
 
@@ -164,8 +184,14 @@ class _Rules:
     never decreases.
     """
 
-    def __init__(self, listed: ErasureList, checkpoint: Checkpoint, reports: list[ReceiptReport]) -> None:
-        self._terms = listed.hold_terms
+    def __init__(
+        self,
+        listed: ErasureList,
+        checkpoint: Checkpoint,
+        reports: list[ReceiptReport],
+        terms: list[HoldTerms],
+    ) -> None:
+        self._terms = {each.hold: each.info for each in terms}
         self._present = {}
         self._keep_days: dict[str, int] = {}
         for report in reports:
@@ -187,7 +213,7 @@ class _Rules:
     def _opened(self, hold: Hold) -> Hold:
         if hold.id not in self._terms:
             return hold
-        with rules_checked("hold_terms"):
+        with rules_checked("rules"):
             return open_hold(hold, shape.canonical(self._terms[hold.id]))[0]
 
     def describe(self, kept: Kept) -> str | None:
