@@ -146,3 +146,19 @@ async def test_a_context_goes_with_the_last_content_of_its_transaction(ledger):
     assert [context for _, context in await authors_of(ledger)] == [WHY, WHY, None, None]
     await ledger.erase("people", "q", "all", reason="asked for")
     assert [context for _, context in await authors_of(ledger)] == [None, WHY, None, None]
+
+
+async def test_expiry_spares_a_held_document_and_its_context(node, ledger, monkeypatch):
+    for key in ("p", "other"):
+        await ledger.with_context(WHY).put("people", key, {})
+    await ledger.place_hold("people", key="p", reason="case 17")
+    for table in (CONTEXTS_TABLE, "people"):
+        await ledger.set_retention(table, keep_days=0, erase_after_days=1)
+    monkeypatch.setattr("node.upkeep.expiring.DAY_US", -1_000_000)
+    services = node.node.services
+    for table in services.store.tables_that_expire():
+        node.run(services.expiring._expire(table))
+    assert await authors_of(ledger) == [("clerk", WHY)]
+    for table in (CONTEXTS_TABLE, "people"):
+        rows = await ledger.query(f"SELECT * FROM {table}")  # noqa: S608
+        assert (len(rows), rows.erased) == (1, 1)
