@@ -16,6 +16,7 @@ from node import limits
 from node.access.read_notes import ReadNotes
 from node.access.roles import ANONYMOUS, Permission
 from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, ViewQuery
+from node.problems import Problem
 from node.service.views import Reading
 
 JSON = "application/json"
@@ -164,6 +165,13 @@ class Call:
 
     def header(self, name: str) -> str | None:
         return self.request.headers.get(name)
+
+    def has_flag(self, flag: Header) -> bool:
+        """Whether a header was sent whose only valid value is its example. Raises Problem."""
+        sent = self.header(flag.name)
+        if sent not in (None, flag.example):
+            raise Problem("invalid-header", f"{flag.name} must be {flag.example!r}", field=flag.name)
+        return sent is not None
 
 
 Handler = Callable[..., Awaitable[Any]]

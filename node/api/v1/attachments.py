@@ -160,7 +160,7 @@ async def begin_upload(
     owner = await _owner(call, query, views)
     sha256, principal = body.sha256.strip(), call.principal.name
     wanted = UploadRecord(name, media_type, body.size_bytes, sha256, owner.table_id, owner.key, principal)
-    needs_document = call.header(_DOCUMENT.name) == "exists"
+    needs_document = call.has_flag(_DOCUMENT)
     upload, is_new = await uploads.begin(owner, wanted, stamp(call, writer), needs_document=needs_document)
     return answer_struct(upload, status=201 if is_new else 200)
 

@@ -207,7 +207,7 @@ async def erase_revisions(
         signed=None if isinstance(wanted.signed, UnsetType) else wanted.signed.signed(),
         ignores_deletions=True,
     )
-    if call.header(_REPEAT.name) != "true":
+    if not call.has_flag(_REPEAT):
         _check_not_moved(writer.store, command)
     outcome = committed(writer.accepted(command, await writer.erase(command)))
     location = _ERASURE.format(ledger=ledger, seq=outcome.seq)
