@@ -63,9 +63,14 @@ def test_without_a_bug_nothing_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("gcc") is None, reason="the shim needs gcc")
+@pytest.mark.timeout(3 * FOUND_WITHIN_S)
 def test_every_fault_of_disks_and_operators_takes_effect(tmp_path: Path) -> None:
     disks = "disk full;disk write fails;disk sync fails;disk slow;disk wiped;bit flip;power loss"
     operators = "membership change;leadership transfer;rolling restart;certificate rotation"
-    assert run("none", tmp_path / "run", f"{disks};{operators}", 90) == []
-    happened = (tmp_path / "run" / "faults.jsonl").read_text()
-    assert [kind for kind in f"{disks};{operators}".split(";") if f'"{kind}"' not in happened] == []
+    left = f"{disks};{operators}".split(";")
+    while left:  # A slow machine gets through fewer kinds in one run.
+        folder = tmp_path / f"run-{len(left)}"
+        assert run("none", folder, ";".join(left), 8 * len(left)) == []
+        happened = (folder / "faults.jsonl").read_text()
+        wanted, left = left, [kind for kind in left if f'"{kind}"' not in happened]
+        assert left != wanted
