@@ -210,7 +210,7 @@ def lifecycle(
         for each in lifecycles.run(chosen, jobs, commit, out):
             outcomes.append(each)
             verdict = f"seed {each.seed}: {'FAILED' if each.violations else 'passed'}"
-            print(*(each.lines if len(chosen) == 1 else ()), verdict, sep="\n", flush=True)
+            print(*(each.lines if len(chosen) == 1 else each.violations), verdict, sep="\n", flush=True)
     except (ValueError, FileNotFoundError) as error:
         print(error, file=sys.stderr)
         return 2

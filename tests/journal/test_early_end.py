@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.api.v1 import retention
 from node.upkeep.clocks import Clocks
+from node.upkeep.sweeping import Sweeping
 from stele.client import (
     BlockingClient,
     BlockingLedger,
@@ -313,3 +314,18 @@ def test_a_file_without_the_erasure_is_refused(pair, tmp_path):
         import_export(pair.target, VerifiedExport(tmp_path / "part", None), Until(end_seq))
     with pytest.raises(NotFound):
         pair.new.info()
+
+
+@pytest.mark.parametrize("ends_early", [False, True])
+def test_the_target_may_finish_the_erasure_of_a_file(pair, exported, monkeypatch, ends_early):
+    async def idle(*_):
+        return False
+
+    end = pair.old.attach("t", "a", b"file", name="f", data={})
+    with monkeypatch.context() as patch:
+        patch.setattr(Sweeping, "_sweep", idle)
+        pair.old.erase("t", "a", "all", reason="asked")
+        export = exported(pair.old)
+    for _ in range(2):
+        assert import_export(pair.target, export, Until(end.seq) if ends_early else None).proved
+        eventually(lambda: len(erasures(pair.new)) == 4)

@@ -52,7 +52,6 @@ class EarlyEnd:
         self._new_seqs: dict[int, int] = {}
         """For each appended erasure, by its block in the file."""
         self._changed: dict[str, Change] = {}
-        self.uploads = outline.uploads
         self.warnings = [
             f"warning: hold {seq} on table {name} was placed after block {end_seq}, so the ledger lacks it: "
             "place it again"

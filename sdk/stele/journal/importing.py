@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -22,16 +22,13 @@ from stele.client.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust import name_of
 from stele.errors import InputError, UsageError
-from stele.format.attachment import FileKeys
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
 from stele.journal.early_end import EarlyEnd
 from stele.journal.verifying import VerifiedExport
 from stele.load.sources import opened
 from stele.observer import LOGGING, Observer
-from stele.rules.system import is_roots_name
-
-Uploads = Collection[tuple[str, FileKeys]]
+from stele.rules.system import ATTACHMENTS_TABLE, is_roots_name
 
 _POLL_S = 0.1
 _STALLED_S = 300.0
@@ -127,11 +124,10 @@ def import_export(
         last = msgspec.json.decode(last_line)["header"]
         for warning in () if end is None else end.warnings:
             observer.warn(warning)
-        uploads = () if end is None else end.uploads
         if ledger.verifies:
-            _prove_result(ledger, last, uploads)
+            _prove_result(ledger, last)
         else:
-            _check_only_seals(ledger, last["seq"], size, uploads)
+            _check_only_seals(ledger, last["seq"], size)
         wait_for_indexes(ledger, observer)
     return ImportedLedger(head.name, head.ledger, size, ledger.verifies, 0 if end is None else end.erasures)
 
@@ -197,7 +193,7 @@ def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
         )
 
 
-def _prove_result(ledger: BlockingLedger, last: dict[str, Any], uploads: Uploads) -> None:
+def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
     """Prove that the ledger has the block with the header `last`, and only seals after it.
 
     A header has the hash of the block before it, so this covers the whole file. Replicas cosign only
@@ -208,7 +204,7 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any], uploads: Uploads
     try:
         if ledger.block(seq)["header"] != last:
             raise VerificationFailed(f"the cluster has another block {seq} than the file")
-        _check_only_seals(ledger, seq, None, uploads)
+        _check_only_seals(ledger, seq, None)
     except (VerificationFailed, NotFound) as error:
         raise VerificationFailed(
             f"the import is not proved: {error}. {advice}. If --target-policy is of this cluster, the node "
@@ -221,7 +217,7 @@ def _prove_result(ledger: BlockingLedger, last: dict[str, Any], uploads: Uploads
         ) from error
 
 
-def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None, uploads: Uploads) -> None:
+def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None) -> None:
     """Raise Conflict unless only seals of the present follow `last_seq`, among `size` or all blocks.
 
     Imported blocks are not held to approvals and holds as writes are, and the journal does not show where an
@@ -236,7 +232,7 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None, u
         # Other information could pose as a block of QLDB, or use up an idempotency key.
         is_of_seal = header["kind"] == "seal" or _has_only_roots(ledger, block)
         is_plain_seal = is_of_seal and block["info"].keys() == {"by"}
-        is_expected = is_plain_seal or _ends_upload(block["info"], uploads)
+        is_expected = is_plain_seal or _erases_file(ledger, block["info"])
         if header["seq"] > last_seq and (not is_expected or is_ahead):
             raise Conflict(
                 f"ledger {ledger.name!r} has the blocks up to {last_seq}, but also later ones, and none can "
@@ -246,11 +242,15 @@ def _check_only_seals(ledger: BlockingLedger, last_seq: int, size: int | None, u
         last_us = at_us
 
 
-def _ends_upload(information: dict[str, Any], uploads: Uploads) -> bool:
-    """Whether a block erases a part of an upload that an early end has left unfinished, as nodes do."""
+def _erases_file(ledger: BlockingLedger, information: dict[str, Any]) -> bool:
+    """Whether a block erases a part of a file. Nodes allow that only after its revision or upload ended."""
     if information.keys() != {"by", "erasure"}:
         return False
-    return (information["erasure"]["table"], FileKeys.of(information["erasure"]["key"])) in uploads
+    table_id = information["erasure"]["table"]
+    name = table_id.partition("@")[0]
+    if name != ATTACHMENTS_TABLE or any(each.name == name for each in ledger.tables()):
+        return False  # System tables are not listed.
+    return bool(ledger.table(name).id == table_id)
 
 
 def _has_only_roots(ledger: BlockingLedger, block: dict[str, Any]) -> bool:

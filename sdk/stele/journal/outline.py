@@ -12,7 +12,6 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from stele.format.attachment import FileKeys
 from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold
@@ -68,8 +67,6 @@ class Outline:
         """By the block of the erasure."""
         self.records: dict[int, shape.Block] = {}
         """Erasures and corrections of the time."""
-        self.uploads: set[tuple[str, FileKeys]] = set()
-        """The uploads that are not committed up to `after_seq`, with the id of the table of files."""
         self._after_seq = after_seq
         self._written: dict[Document, list[_Written]] = {}
         for block in map(decode_block, lines):
@@ -86,8 +83,6 @@ class Outline:
             self.changes.setdefault(leaf.key, []).append(Change(seq, table, block))
         changes = self.changes.get(leaf.table.partition("@")[0])
         kind = kind_of_id(leaf.table, changes[-1].table if changes else None)
-        if seq <= self._after_seq and kind == "attachments" and (file := FileKeys.of(leaf.key)):
-            (self.uploads.discard if leaf.key == file.manifest else self.uploads.add)((leaf.table, file))
         erased_by = -1 if revision.erased is UNSET else revision.erased
         if erased_by <= self._after_seq and document not in self._written:
             return
