@@ -15,6 +15,9 @@ DOCUMENT_SIZE_BYTES_MAX = 1 << 20
 TRANSACTION_SIZE_BYTES_MAX = 4 << 20
 """The largest body of POST …/transactions, and the largest command."""
 
+WRITES_SIZE_BYTES_MAX = 1 << 20
+"""The largest body of POST …/writes."""
+
 SETTINGS_SIZE_BYTES_MAX = 64 << 10
 """The largest body of a request with settings, such as those of a ledger or table."""
 

@@ -41,6 +41,7 @@ from node.api.v1.restarts import LeadersView
 from node.api.v1.routes import ROUTES
 from node.api.v1.sessions import OpenTransactions
 from node.api.v1.streams import ChangeStreams
+from node.api.v1.writes import Dispatch
 from node.background import Background
 from node.config import ZONE_DEFAULT, Config
 from node.console.own_api import OwnApi
@@ -140,7 +141,8 @@ class Services:
         self._wire_qldb(self.writer)
         self.console_api = OwnApi(self.config, self.node_requests, self.http_tls)
         self.metrics.registry.register(Readings(self._readings))
-        self.answer = self._dispatcher()
+        self.dispatch = Dispatch()
+        self.answer = self.dispatch.answer = self._dispatcher()
 
     def _wire_replica(self, config: Config, store: Store) -> None:
         store.machine.check_time = partial(check_time, accepted_until_us=config.erasures_accepted_until_us)

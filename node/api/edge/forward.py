@@ -33,6 +33,7 @@ from node.access.node_requests import HARDWARE_MAC, NodeRequests
 from node.access.roles import NOBODY, NODE, RESERVED
 from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
+from node.api.edge.carried import carried
 from node.api.edge.connection import Connection, check_client, unless_client_leaves
 from node.api.edge.problems import CONTENT_TYPE as PROBLEM_TYPE
 from node.api.edge.problems import SERVER
@@ -453,7 +454,7 @@ async def _relay(call: Call, upstream: aiohttp.ClientResponse) -> Response:
         if length is not None:
             headers["Content-Length"] = str(length)
         return web.Response(status=upstream.status, headers=headers)
-    if length is not None and length <= _WHOLE_ANSWER_SIZE_BYTES_MAX:
+    if carried(call) or (length is not None and length <= _WHOLE_ANSWER_SIZE_BYTES_MAX):
         return WholeAnswer(await upstream.read(), upstream.status, headers)
     headers["Server"] = SERVER
     response = StreamedAnswer(call, upstream.status, headers)

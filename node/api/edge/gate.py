@@ -34,6 +34,7 @@ from node.access.roles import (
     require,
 )
 from node.access.shares import Shares
+from node.api.edge.carried import carried
 from node.api.edge.connection import Connection
 from node.api.edge.forward import Forwarder
 from node.api.edge.route import FORWARDED_EXPIRY, FORWARDED_KEY, Call
@@ -210,10 +211,10 @@ class Gate:
     def count(self, call: Call) -> None:
         """Count a request of the principal, until `release`. Raises Problem (rate-limited)."""
         name = call.principal.name
-        if name in _WITH_LOG_KEY:
+        if name in _WITH_LOG_KEY or ((request := carried(call)) is not None and request.is_counted):
             return
         if not self._rate_limit.take(name):
-            raise Problem("rate-limited", f"{name!r} sends more requests a second than a node allows")
+            raise too_fast(call)
         self.release(call)
         # A request that waits for the node holds a connection that cannot be evicted.
         if self._in_progress.has_its_share(name, connections_max()):
@@ -225,6 +226,13 @@ class Gate:
             )
         self._in_progress.take(name)
         call.counted_for = name
+
+    def count_writes(self, call: Call, wanted: int) -> int:
+        """Count the writes of an admitted request; return how many the rate limit allows, at least one."""
+        allowed = 1 if call.counted_for is not None else wanted
+        while allowed < wanted and self._rate_limit.take(call.principal.name):
+            allowed += 1
+        return allowed
 
     def release(self, call: Call) -> None:
         """End the count of a request, if it was counted."""
@@ -311,8 +319,9 @@ class Gate:
             expires = call.header(FORWARDED_EXPIRY) or ""
             if expires.isascii() and expires.isdecimal() and time() >= float(expires):
                 return None
+            signed = call if (request := carried(call)) is None else request.carrier
             name = self._node_requests.principal(
-                call.method, call.raw_path, credentials, call.age_s, call.header(HARDWARE_MAC)
+                signed.method, signed.raw_path, credentials, signed.age_s, call.header(HARDWARE_MAC)
             )
             return None if name is None else _WITH_LOG_KEY.get(name) or self._named(name)
         return None
@@ -358,6 +367,11 @@ class Gate:
                 return Problem("starting", _STILL_STARTING)
             detail = "there is no API token yet; make the first one on a node's host, with steled token"
         return Problem("unauthenticated", detail, headers=_CHALLENGE)
+
+
+def too_fast(call: Call) -> Problem:
+    """The problem for a request or a write beyond its sender's rate limit."""
+    return Problem("rate-limited", f"{call.principal.name!r} sends more requests a second than a node allows")
 
 
 def bearer_token(call: Call) -> str | None:

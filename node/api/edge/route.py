@@ -300,7 +300,7 @@ class Route:
     @property
     def transacts(self) -> bool:
         """Whether a request is a single transaction of a ledger, with an id."""
-        has_many = self.streams or self.path.endswith("/batches")
+        has_many = self.streams or self.path.endswith(("/batches", "/writes"))
         may_write = self.method != "GET" and not self.only_reads
         return may_write and self.path.startswith("/v1/ledgers/") and not has_many
 

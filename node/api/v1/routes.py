@@ -33,6 +33,7 @@ from node.api.v1 import (
     tiles,
     timestamps,
     transactions,
+    writes,
 )
 
 ROUTES: tuple[Route, ...] = (
@@ -40,6 +41,7 @@ ROUTES: tuple[Route, ...] = (
     *attachments.ROUTES,
     *transactions.ROUTES,
     *batches.ROUTES,
+    *writes.ROUTES,
     *sessions.ROUTES,
     *queries.ROUTES,
     *query_statistics.ROUTES,

@@ -1,0 +1,99 @@
+"""A request that arrived in the body of another one, and is dispatched like any other."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from multidict import CIMultiDict
+
+from node import limits
+from node.access.node_requests import HARDWARE_MAC
+from node.api.edge.route import FORWARDED, FORWARDED_EXPIRY, FORWARDED_KEY, Call
+from node.problems import Problem
+from stele.wire.writes import SingleWrite, is_write
+
+_TRACE = ("traceparent", "tracestate")
+_INHERITED = ("Authorization", HARDWARE_MAC, FORWARDED, FORWARDED_EXPIRY, FORWARDED_KEY, *_TRACE)
+_OWN = frozenset(
+    (
+        "content-type",
+        "idempotency-key",
+        "if-match",
+        "if-none-match",
+        "stele-context",
+        "stele-import",
+        "stele-step",
+        "x-request-id",
+        *_TRACE,
+    )
+)
+"""The headers that a carried request may have. Credentials are always those of its carrier."""
+
+_TARGET = re.compile(f"[!-~]{{1,{limits.REQUEST_LINE_SIZE_BYTES_MAX}}}")
+_VALUE = re.compile(rf"[^\x00-\x08\x0a-\x1f\x7f]{{0,{limits.HEADER_SIZE_BYTES_MAX}}}")
+
+
+def inherited_headers(carrier: Call) -> CIMultiDict[str]:
+    """The headers of a request that also apply to the requests in its body."""
+    return CIMultiDict([(name, value) for name in _INHERITED if (value := carrier.header(name)) is not None])
+
+
+class _Content:
+    """A complete body, with the methods of aiohttp's StreamReader that the edge calls for one."""
+
+    __slots__ = ("_body",)
+
+    def __init__(self, body: bytes) -> None:
+        self._body = body
+
+    def is_eof(self) -> bool:
+        return True
+
+    def exception(self) -> None:
+        return None
+
+    def read_nowait(self, size_bytes: int = -1) -> bytes:
+        return self._body
+
+
+class CarriedRequest:
+    """Stands in for aiohttp's request. Attributes of the connection are the carrier's."""
+
+    __slots__ = ("body_exists", "carrier", "content", "headers", "is_counted", "method", "protocol", "raw_path")
+
+    def __init__(
+        self, carrier: Call, inherited: CIMultiDict[str], write: SingleWrite, *, is_counted: bool
+    ) -> None:
+        """`is_counted`: the carrier has counted for it in the sender's limits.
+
+        Raises Problem (invalid-field, invalid-header).
+        """
+        if not _TARGET.fullmatch(write.target) or not is_write(write.method, write.target):
+            detail = (
+                "method and target must name a write of one document, a transaction or a commit, with a "
+                "percent-encoded path that follows the ledger's, such as PUT /tables/books/documents/emma"
+            )
+            raise Problem("invalid-field", detail, field="target")
+        self.headers = inherited.copy()
+        for name, value in write.headers.items():
+            if name.lower() not in _OWN or not _VALUE.fullmatch(value):
+                detail = f"a write may have only these headers, each of one line: {', '.join(sorted(_OWN))}"
+                raise Problem("invalid-header", detail, field=name[:64])
+            self.headers[name] = value.strip(" \t")
+        self.carrier = carrier
+        self.is_counted = is_counted
+        self.protocol = carrier.request.protocol
+        self.method = write.method
+        self.raw_path = f"/v1/ledgers/{carrier.names[0]}{write.target}"
+        self.body_exists = bool(write.body)
+        self.content = _Content(write.body.encode())
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.carrier.request, name)
+
+
+def carried(call: Call) -> CarriedRequest | None:
+    """The request of a call, if another one has carried it."""
+    request: object = call.request
+    return request if isinstance(request, CarriedRequest) else None

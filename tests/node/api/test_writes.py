@@ -1,0 +1,74 @@
+"""Single writes that travel in one request."""
+
+import json
+
+import pytest
+
+from tests.node.guarded import Guarded
+
+
+def put(key, body='{"n":1}', table="cars", **headers):
+    return {"method": "PUT", "target": f"/tables/{table}/documents/{key}", "body": body, "headers": headers}
+
+
+def lines_of(answer):
+    assert answer.status == 200, answer.body
+    lines = sorted(map(json.loads, answer.body.splitlines()), key=lambda line: line["index"])
+    assert [line["index"] for line in lines] == list(range(len(lines)))
+    return lines
+
+
+def outcomes(answer):
+    return [line["body"].get("type", "").rpartition(":")[2] or line["status"] for line in lines_of(answer)]
+
+
+def test_bad_writes_fail_alone(node, ledger):
+    writes = {
+        201: put("a"),
+        "invalid-json": put("b", '{"n":'),
+        "duplicate-member": put("c", '{"n":1,"n":2}'),
+        "table-unknown": put("d", table="none"),
+        "invalid-name": put("%ff"),
+        "invalid-header": put("e", Authorization="Bearer other"),
+        "invalid-field": {"method": "DELETE", "target": "/tables/cars"},
+        "not-found": {"method": "DELETE", "target": "/tables/cars/documents/none"},
+    }
+    size = node.size(ledger)
+    answer = node.ask("POST", f"/v1/ledgers/{ledger}/writes", {"writes": [*writes.values()]})
+    assert outcomes(answer) == [*writes]
+    assert node.size(ledger) == size + 1
+
+
+@pytest.mark.parametrize("body", [b"", b"\xff", b"[" * 100_000, {"writes": []}, {"writes": [put("a")] * 101}])
+def test_a_malformed_request_writes_nothing(node, unwritten, body):
+    assert node.ask("POST", f"/v1/ledgers/{unwritten}/writes", body).status in (400, 422)
+
+
+def test_a_key_is_valid_alone_and_among_others(node, ledger):
+    base = f"/v1/ledgers/{ledger}"
+    alone = node.ask("PUT", f"{base}/tables/cars/documents/a", {"n": 1}, {"Idempotency-Key": "a"})
+    writes = [put(key, **{"Idempotency-Key": key}) for key in "ab"]
+    repeated, new = lines_of(node.ask("POST", f"{base}/writes", {"writes": writes}))
+    assert (repeated["body"], repeated["headers"]["ETag"]) == (alone.json, alone.headers["ETag"])
+    assert ["Idempotent-Replayed" in each["headers"] for each in (repeated, new)] == [True, False]
+    again = node.ask("PUT", f"{base}/tables/cars/documents/b", {"n": 1}, {"Idempotency-Key": "b"})
+    assert (again.json, again.headers["Idempotent-Replayed"]) == (new["body"], "true")
+
+
+@pytest.fixture(scope="module")
+def limited(tmp_path_factory):
+    settings = {"access_control": True, "requests_per_s": 10}
+    with Guarded(tmp_path_factory.mktemp("limited"), settings) as node:
+        for path in ("", "/tables/cars", "/tables/secrets"):
+            assert node.send(node.admin, "PUT", f"/v1/ledgers/shop{path}").status == 201
+        yield node
+
+
+def test_each_write_is_authorized_and_counted(limited):
+    token = limited.token("ann", "writer", ledger="shop", table="cars")
+    writes = [put("a", table="secrets"), *[put(f"k{n}") for n in range(60)]]
+    first, *others = outcomes(limited.send(token, "POST", "/v1/ledgers/shop/writes", {"writes": writes}))
+    assert first == "forbidden"
+    assert set(others) == {201, "rate-limited"}
+    assert 8 <= others.count(201) < 30
+    assert limited.send(None, "POST", "/v1/ledgers/shop/writes", {"writes": writes}).status == 401
