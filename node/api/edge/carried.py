@@ -60,7 +60,16 @@ class _Content:
 class CarriedRequest:
     """Stands in for aiohttp's request. Attributes of the connection are the carrier's."""
 
-    __slots__ = ("body_exists", "carrier", "content", "headers", "is_counted", "method", "protocol", "raw_path")
+    __slots__ = (
+        "body_exists",
+        "carrier",
+        "content",
+        "headers",
+        "is_counted",
+        "method",
+        "protocol",
+        "raw_path",
+    )
 
     def __init__(
         self, carrier: Call, inherited: CIMultiDict[str], write: SingleWrite, *, is_counted: bool
