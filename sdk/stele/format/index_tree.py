@@ -7,6 +7,7 @@ make the tree 512 levels deep, so nothing here recurses.
 
 from __future__ import annotations
 
+import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
@@ -25,6 +26,9 @@ Changes = Mapping[bytes, tuple[int, bytes] | None]
 
 _BUILT_AT_ONCE = 4_096
 _DIGITS = "0123456789abcdef"
+_PLACES = {digit: place for place, digit in enumerate(_DIGITS)}
+_slot = struct.Struct(">BQ32s32s").pack
+_totals_in_slot = struct.Struct(">xQ32s").unpack_from
 
 
 class TreeDamaged(FormatError):
@@ -57,8 +61,11 @@ class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
     def hashes(self) -> list[bytes]:
         return [each[32:] for each in self.items]
 
+    def digest(self) -> bytes:
+        return sha256(b"\x07" + b"".join(self.items)).digest()
+
     def summary(self) -> Summary:
-        return Summary(len(self.keys), sum(self.amounts), sha256(b"\x07" + b"".join(self.items)).digest())
+        return Summary(len(self.keys), sum(self.amounts), self.digest())
 
     def within(self, low: bytes, high: bytes) -> slice:
         """The places of the entries with low <= key < high; an empty `high` means no bound."""
@@ -67,15 +74,19 @@ class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
     def part(self, start: int, end: int) -> Bucket:
         return Bucket(self.keys[start:end], self.tags[start:end], self.items[start:end])
 
-    def change(self, key: bytes, entry: tuple[int, bytes] | None) -> None:
-        at = bisect_left(self.keys, key)
+    def change(self, key: bytes, entry: tuple[int, bytes] | None) -> int:
+        """Add, replace or remove an entry. Returns by how much the sum has grown."""
+        at, removed = bisect_left(self.keys, key), 0
         if at < len(self.keys) and self.keys[at] == key:
+            removed = int.from_bytes(self.items[at][:32], signed=True)
             del self.keys[at], self.tags[at], self.items[at]
-        if entry is not None:
-            amount, tag = entry
-            self.keys.insert(at, key)
-            self.tags.insert(at, tag)
-            self.items.insert(at, amount.to_bytes(32, signed=True) + sha256(b"\x06" + tag + key).digest())
+        if entry is None:
+            return -removed
+        amount, tag = entry
+        self.keys.insert(at, key)
+        self.tags.insert(at, tag)
+        self.items.insert(at, amount.to_bytes(32, signed=True) + sha256(b"\x06" + tag + key).digest())
+        return amount - removed
 
 
 class Inner(msgspec.Struct, array_like=True, tag=1, gc=False):
@@ -104,12 +115,17 @@ class Inner(msgspec.Struct, array_like=True, tag=1, gc=False):
         for each in filter(None, self.slots):
             entries += int.from_bytes(each[1:9])
             total += int.from_bytes(each[9:41], signed=True)
+        return Summary(entries, total, self.digest())
+
+    def digest(self) -> bytes:
         head = b"\x08" + len(self.prefix).to_bytes(2) + self.prefix.encode()
-        return Summary(entries, total, sha256(head + b"".join(self.slots)).digest())
+        return sha256(head + b"".join(self.slots)).digest()
 
     def link(self, path: str, child: Summary) -> None:
-        digit = int(path[-1], 16)
-        self.slots[digit] = digit.to_bytes() + child.encode() if child.entries else b""
+        self.set_slot(_PLACES[path[-1]], *child)
+
+    def set_slot(self, digit: int, entries: int, total: int, digest: bytes) -> None:
+        self.slots[digit] = _slot(digit, entries, total.to_bytes(32, signed=True), digest) if entries else b""
 
 
 Node = Bucket | Inner
@@ -136,13 +152,15 @@ def root_of(top: bytes | None) -> bytes:
     return sha256(b"\x09" + (b"" if top is None else node_of(top).summary().encode())).digest()
 
 
-class _Visit(NamedTuple):
-    """A node to which the changes of `keys` are yet to be made. None: its children are done."""
+class _Visit(msgspec.Struct, gc=False):
+    """A node that is being changed, with the count and sum of its entries: now, and in its parent's slot."""
 
-    parent: Inner | None
     path: str
     node: Node
-    keys: list[bytes] | None
+    entries: int
+    sum: int
+    linked_entries: int = 0
+    linked_sum: int = 0
 
 
 class IndexTree:
@@ -178,54 +196,84 @@ class IndexTree:
         return entries, total
 
     def update(self, changes: Changes) -> None:
-        """Make changes, and hash each affected node once."""
+        """Make changes, and hash each affected node once. Counts and sums are adjusted, not added up again."""
         if not changes:
             return
         top = self.read("")
-        visits = [_Visit(None, "", Bucket([], [], []) if top is None else node_of(top), sorted(changes))]
-        while visits:
-            parent, path, node, keys = visits.pop()
-            if keys is not None and isinstance(node, Inner):
-                node = self._widened(node, keys)
-                visits += [_Visit(parent, path, node, None), *self._descend(node, keys)]
-                continue
-            if isinstance(node, Bucket):
-                for key in keys or ():
-                    node.change(key, changes[key])
-                if len(node.keys) > TREE_BUCKET_ENTRIES_MAX:
-                    visits += _split(parent, path, node)
-                    continue
-            summary = self._store(path, node)
-            if parent is not None:
-                parent.link(path, summary)
+        node = Bucket([], [], []) if top is None else node_of(top)
+        visit = _Visit("", node, *node.summary()[:2])
+        above: list[tuple[_Visit, Inner]] = []
+        for key in sorted(changes):
+            digits = key.hex()
+            while not digits.startswith(visit.path):
+                visit = self._leave(visit, *above.pop())
+            while isinstance(node := visit.node, Inner):
+                if not digits.startswith(node.prefix):
+                    node = self._widen(visit, node.prefix, digits)
+                above.append((visit, node))
+                visit = self._enter(node, digits[: len(node.prefix) + 1])
+            visit.sum += node.change(key, changes[key])
+            visit.entries = len(node.keys)
+        while above:
+            visit = self._leave(visit, *above.pop())
+        self._store("", visit.node, visit.entries)
 
-    def _widened(self, node: Inner, keys: list[bytes]) -> Inner:
-        """The node, or a new parent of it if some keys lack its prefix."""
-        first, last = keys[0].hex(), keys[-1].hex()
-        if first.startswith(node.prefix) and last.startswith(node.prefix):
-            return node
-        parent = Inner(_common(min(first, node.prefix), max(last, node.prefix)), [b""] * 16)
-        path = node.prefix[: len(parent.prefix) + 1]
-        parent.link(path, self._store(path, node))
+    def _enter(self, parent: Inner, path: str) -> _Visit:
+        if not (slot := parent.slots[_PLACES[path[-1]]]):
+            return _Visit(path, Bucket([], [], []), 0, 0)
+        entries, total = _totals_in_slot(slot)
+        total = int.from_bytes(total, signed=True)
+        return _Visit(path, node_of(self.read(path)), entries, total, entries, total)
+
+    def _leave(self, visit: _Visit, above: _Visit, parent: Inner) -> _Visit:
+        """Store a node, and link it to `parent`, the node of `above`. Returns `above`."""
+        path, entries = visit.path, visit.entries
+        parent.set_slot(_PLACES[path[-1]], entries, visit.sum, self._store(path, visit.node, entries))
+        above.entries += entries - visit.linked_entries
+        above.sum += visit.sum - visit.linked_sum
+        return above
+
+    def _widen(self, visit: _Visit, prefix: str, digits: str) -> Inner:
+        """Replace an inner node by a new parent of it, for a key that lacks its prefix."""
+        parent = Inner(_common(min(digits, prefix), max(digits, prefix)), [b""] * 16)
+        path = prefix[: len(parent.prefix) + 1]
+        parent.link(path, Summary(visit.entries, visit.sum, self._store(path, visit.node, visit.entries)))
+        visit.node = parent
         return parent
 
-    def _descend(self, node: Inner, keys: list[bytes]) -> Iterator[_Visit]:
-        for path, start, end in _branches(node.prefix, keys):
-            child = node_of(self.read(path)) if node.slots[int(path[-1], 16)] else Bucket([], [], [])
-            yield _Visit(node, path, child, keys[start:end])
+    def _store(self, path: str, node: Node, entries: int) -> bytes:
+        """Store a node, and return its hash.
 
-    def _store(self, path: str, node: Node) -> Summary:
-        """Store a node. One with a single child or few entries is first replaced by its children."""
-        summary = node.summary()
-        if isinstance(node, Inner) and (
-            summary.entries <= TREE_BUCKET_ENTRIES_MAX or node.slots.count(b"") == len(node.slots) - 1
-        ):
+        A bucket with too many entries is split. An inner node with a single child or few entries is replaced
+        by its children.
+        """
+        if isinstance(node, Bucket):
+            if entries > TREE_BUCKET_ENTRIES_MAX:
+                node = self._split(node)
+        elif entries <= TREE_BUCKET_ENTRIES_MAX or node.slots.count(b"") == len(node.slots) - 1:
             children = [node_of(self.read(each)) for each in node.paths]
             self._changed.update(dict.fromkeys(node.paths))
             node = children[0] if len(children) == 1 else _merged(children)
-            summary = node.summary()
-        self._changed[path] = _encode(node) if summary.entries else None
-        return summary
+        self._changed[path] = _encode(node) if entries else None
+        return node.digest()
+
+    def _split(self, bucket: Bucket) -> Inner:
+        """The inner node that replaces a bucket. The nodes below it are stored."""
+        top = _inner_over(bucket)
+        full, below = [(top, bucket)], list[tuple[Inner, str, Node]]()
+        while full:
+            parent, bucket = full.pop()
+            for path, start, end in _branches(parent.prefix, bucket.keys):
+                part = bucket.part(start, end)
+                if end - start > TREE_BUCKET_ENTRIES_MAX:
+                    full.append((inner := _inner_over(part), part))
+                    below.append((parent, path, inner))
+                else:
+                    below.append((parent, path, part))
+        for parent, path, node in reversed(below):
+            self._changed[path] = _encode(node)
+            parent.link(path, node.summary())
+        return top
 
 
 def _common(first: str, last: str) -> str:
@@ -243,11 +291,9 @@ def _branches(prefix: str, keys: list[bytes]) -> Iterator[tuple[str, int, int]]:
         start = end
 
 
-def _split(parent: Inner | None, path: str, bucket: Bucket) -> Iterator[_Visit]:
-    node = Inner(_common(bucket.keys[0].hex(), bucket.keys[-1].hex()), [b""] * 16)
-    yield _Visit(parent, path, node, None)
-    for below, start, end in _branches(node.prefix, bucket.keys):
-        yield _Visit(node, below, bucket.part(start, end), None)
+def _inner_over(bucket: Bucket) -> Inner:
+    """An inner node for the entries of a bucket, yet without children."""
+    return Inner(_common(bucket.keys[0].hex(), bucket.keys[-1].hex()), [b""] * 16)
 
 
 def _merged(children: list[Node]) -> Bucket:
