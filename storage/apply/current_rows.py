@@ -1,7 +1,8 @@
 """Cache of documents' current rows, of which every write needs one.
 
 It keeps documents that were written again lately, because many of them will be once more. New documents are
-not cached, so that a bulk load does not fill it; `TableState.last_key` shows of most that they are new.
+not cached, so that a bulk load does not fill it; `TableState.last_key` shows of most that they are new. Others are
+looked up once in an entry, although its checks, its indexes and its write each ask for them.
 """
 
 from __future__ import annotations
@@ -21,14 +22,23 @@ class CurrentRows:
         self._disk = disk
         self._young: dict[bytes, bytes] = {}
         self._old: dict[bytes, bytes] = {}
+        self._read: dict[bytes, bytes | None] = {}
+        """What the disk has answered since the last entry."""
 
     def get(self, key: bytes) -> bytes | None:
         """The stored row, without changes of the current entry."""
+        if key in self._read:
+            return self._read[key]
         row = self._young.get(key) or self._old.get(key)
-        return self._disk.get(key) if row is None else row
+        if row is None:
+            if len(self._read) >= limits.RECENT_CURRENT_ROWS:
+                self._read.clear()
+            row = self._read[key] = self._disk.get(key)
+        return row
 
     def written(self, again: dict[bytes, bytes]) -> None:
         """The entry was written; `again` has its rows of documents that existed before."""
+        self._read.clear()
         if len(self._young) >= limits.RECENT_CURRENT_ROWS:
             self._old, self._young = self._young, {}
         self._young.update(again)

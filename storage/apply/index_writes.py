@@ -7,10 +7,11 @@ values.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
 from stele.format.index_keys import encode
+from stele.format.index_tree import tag_of
+from stele.format.limits import HASH_SIZE_BYTES
 from stele.rules.errors import ConstraintViolated, RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import tree_key
@@ -19,7 +20,6 @@ from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.index.change_log import DocumentChange, Entry
 from storage.index.definition import Index, IndexValueTooLarge
-from storage.index.provable import Leaves
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Refused, Violated
 
@@ -31,6 +31,8 @@ class TableChange(NamedTuple):
 
     table: TableState
     indexes: tuple[Index, ...]
+    written: dict[str, Operation]
+    """The last operation on each document."""
     documents: list[DocumentChange]
     amounts: dict[tuple[int, str], int]
     """By the number of a provable index and a document's key."""
@@ -71,20 +73,20 @@ def _change_tree(
     state: LedgerState, transition: Transition, change: TableChange, place: int, seq: int
 ) -> None:
     table, index = change.table, change.indexes[place]
-    leaves, erased = Leaves(table.id, partial(transition.block, state)), 0
     entries: dict[bytes, tuple[int, bytes] | None] = {}
+    erased = 0
     for each in change.documents:
-        key = each.key
-        current = rows.decode_current(transition.current_rows[table.current_prefix + key.encode()])
+        key, encoded = each.key, each.key.encode()
         if before := each.before[place]:
             entries[tree_key(before, key)] = None
         if after := each.after[place]:
-            tag = leaves.tag(
-                key, seq, rows.decode_revision(transition.newest(table, key, current)), index.number
-            )
+            # The entry for the state map ends with the hash of the revision's leaf.
+            hashed = state.unsealed[table.key_hash_prefix + encoded][-HASH_SIZE_BYTES:]
+            tag = tag_of(change.written[key].salt, hashed, index.number)
             entries[tree_key(after, key)] = change.amounts[index.number, key], tag
         if index.has_passed(key):  # An import writes revisions that are erased already.
-            erased += (current.op == rows.CURRENT_ERASED) - (key in change.were_erased)
+            is_erased = transition.current_rows[table.current_prefix + encoded][-1] == rows.CURRENT_ERASED
+            erased += is_erased - (key in change.were_erased)
     transition.indexes.change_tree(index, seq, entries, erased)
 
 
@@ -95,7 +97,7 @@ def _changes_of_table(
     nothing = (b"",) * len(indexes)
     documents: list[DocumentChange] = []
     holders: dict[bytes, str] = {}
-    change = TableChange(table, indexes, documents, {}, set())
+    change = TableChange(table, indexes, written, documents, {}, set())
     for key, operation in written.items():
         after: tuple[Entry, ...] = nothing
         if operation.op == "put":
