@@ -53,6 +53,7 @@ _LOSS_ACCEPTED = "000001.log"
 """An operator creates this file to open a database without its lost logs. RocksDB then deletes it."""
 _LOGGED_KEY = re.compile(rb"(?<=')[0-9A-F]+(?=' seq:)")
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
+_WINDOW_BITS_DEFAULT = -14
 
 
 class Batch:
@@ -130,6 +131,10 @@ class Engine:
         # Nearly all rows end up in the last level, which is rewritten least. Zstandard makes them a fifth
         # smaller than LZ4, and a read that is not cached 10 us longer.
         self._options.set_bottommost_compression_type(DBCompressionType.zstd())
+        self._options.set_bottommost_compression_options(_WINDOW_BITS_DEFAULT, limits.ZSTD_LEVEL, 0, 0, True)
+        # With a filter, most lookups need not search the memtables.
+        self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
+        self._options.set_memtable_whole_key_filtering(True)
         families = {RAFT_FAMILY: _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)}
         access = AccessType.read_only() if read_only else AccessType.read_write()
         try:

@@ -1,8 +1,8 @@
 """Cache of documents' current rows, of which every write needs one.
 
 It keeps documents that were written again lately, because many of them will be once more. New documents are
-not cached, so that a bulk load does not fill it; `TableState.last_key` shows of most that they are new. Others are
-looked up once in an entry, although its checks, its indexes and its write each ask for them.
+not cached, so that a bulk load does not fill it; `TableState.last_key` shows of most that they are new.
+Other rows are read once in an entry, although rules, indexes and the write each need them.
 """
 
 from __future__ import annotations

@@ -196,7 +196,7 @@ class IndexTree:
         return entries, total
 
     def update(self, changes: Changes) -> None:
-        """Make changes, and hash each affected node once. Counts and sums are adjusted, not added up again."""
+        """Make changes, and hash each affected node once. Counts and sums change by differences."""
         if not changes:
             return
         top = self.read("")
