@@ -45,7 +45,9 @@ LOG_SCAN_ENTRIES_MAX = 4_096
 """Records read from disk in one scan while a follower is far behind."""
 
 LOG_RETAINED_ENTRIES = 4_096
-"""Entries kept although every member has them, so that a late message still finds its predecessor."""
+LOG_RETAINED_ENTRIES_SIZE_BYTES_MAX = 4 << 20
+"""Entries kept although every member has them, so that a late message still finds its predecessor. Entries
+that are deleted before the store flushes them are never written to its table files."""
 
 LOG_COMPACTION_STEP_ENTRIES = 4_096
 """Deletions smaller than this are not worth a range tombstone."""
@@ -56,7 +58,7 @@ LOG_RETAINED_SIZE_BYTES_MAX = 256 << 20
 LOG_PINNED_FACTOR = 8
 """The log may grow to this many times that size while a member catches up from a snapshot."""
 
-LOG_COMPACTION_STEP_SIZE_BYTES = 8 << 20
+LOG_COMPACTION_STEP_SIZE_BYTES = 4 << 20
 """Deletions of this size are worth a range tombstone, however few entries they are."""
 
 CATCH_UP_RATE_BYTES_S = 32 << 20

@@ -52,7 +52,10 @@ class Compaction:
         a snapshot), and entries that `request` names, however few.
         """
         log, state = self._log, self._state
-        index = min(state.retain_index, state.last_applied) - limits.LOG_RETAINED_ENTRIES
+        held = min(state.retain_index, state.last_applied)
+        index = held - limits.LOG_RETAINED_ENTRIES
+        if log.sizes.total > limits.LOG_RETAINED_ENTRIES_SIZE_BYTES_MAX:
+            index = max(index, min(held, log.sizes.first_within(limits.LOG_RETAINED_ENTRIES_SIZE_BYTES_MAX)))
         if not self._keeps_for_all and log.sizes.total > self._retained_size_bytes:
             index = max(index, self._outgrown_before())
         unwanted = self._unwanted_before()

@@ -225,6 +225,8 @@ class Committer:
         self._expected = 0
         self._sweep: asyncio.TimerHandle | None = None
         self._closed = False
+        self.single_queued_s = -math.inf
+        """When the newest single command was queued, on the event loop's clock."""
 
     @property
     def pending_commands(self) -> int:
@@ -428,8 +430,10 @@ class Committer:
         self, encoded: bytes, tx: bytes | None, queue: deque[_Pending], key: str | None = None
     ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self._loop.create_future()
-        deadline_s = self._loop.time() + self._timeout_s
-        item = _Pending(encoded, tx, future, deadline_s, streamed=queue is self._streamed, key=key)
+        now_s = self._loop.time()
+        if queue is self._single:
+            self.single_queued_s = now_s
+        item = _Pending(encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key)
         queue.append(item)
         self._pending_size_bytes += len(encoded)
         if item.streamed:

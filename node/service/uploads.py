@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from node import limits
+from node.ledger.pacing import Pacer
 from node.problems import Problem
 from node.service.attachments import Owner, live_part
 from node.service.writer import Stamp, Writer, committed, refusal
@@ -53,6 +54,7 @@ class _Digest:
 
     state: hashlib._Hash = field(default_factory=hashlib.sha256)
     chunks: int = 0
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Open(NamedTuple):
@@ -90,6 +92,7 @@ class Uploads:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
+        self._pacer = Pacer(writer.committer)
         self._digests: dict[tuple[bytes, FileKeys], _Digest] = {}
 
     async def begin(
@@ -153,10 +156,9 @@ class Uploads:
         if upload.files.part(key) is None:
             draft = self._draft(owner, record.principal, [(key, payload)], (upload.still_open,))
             command = await self._writer.prepare(draft, stamp, context=b"")
-            # As a bulk load, so that other writes go first.
-            outcome = await (await self._writer.committer.submit_patiently(command))
+            outcome = await self._pacer.commit(command, len(payload))
             if not isinstance(outcome, Refused):
-                self._hash(upload, HASHED_PER_CHUNK_MAX)
+                await self._hash(upload, HASHED_PER_CHUNK_MAX, {number: content})
                 return
             if outcome.reason != "write-once":
                 raise _unknown(upload.keys.id) if outcome.reason == "version-mismatch" else refusal(outcome)
@@ -267,7 +269,7 @@ class Uploads:
         if missing := record.chunks - len(upload.files.chunks(upload.keys)):
             detail = f"upload {upload.keys.id} lacks {missing} chunks; begin it again to get their numbers"
             raise Problem("upload-incomplete", detail)
-        while (digest := self._hash(upload, 1)).chunks < record.chunks:
+        while (digest := await self._hash(upload, 1, {})).chunks < record.chunks:
             if asyncio.get_running_loop().time() > until_s:
                 raise Problem("check-incomplete", "the file's digest is being computed; repeat the commit")
             async with self._writer.reads.turn():
@@ -277,20 +279,20 @@ class Uploads:
             detail = f"the chunks of upload {upload.keys.id} do not have the announced SHA-256; it is aborted"
             raise Problem("upload-mismatch", detail, field="sha256")
 
-    def _hash(self, upload: Open, chunks_max: int) -> _Digest:
-        """Add the next stored chunks to an upload's digest. Chunks never change."""
+    async def _hash(self, upload: Open, chunks_max: int, known: Mapping[int, bytes]) -> _Digest:
+        """Add the next stored chunks to an upload's digest. `known` has some by number; they never change."""
         place = upload.files.ledger_id, upload.keys
         digest = self._digests[place] = self._digests.pop(place, _Digest())
         if len(self._digests) > DIGESTS_KEPT_MAX:
             del self._digests[next(iter(self._digests))]
-        for _ in range(chunks_max):
-            part = upload.files.part(upload.keys.chunk(digest.chunks))
-            if part is None:
-                break
-            if part.erased_by is not None:
-                raise _unknown(upload.keys.id)
-            digest.state.update(chunk_content(part.payload))
-            digest.chunks += 1
+        async with digest.turn:
+            for _ in range(chunks_max):
+                content = known.get(digest.chunks) or _stored_chunk(upload, digest.chunks)
+                if content is None:
+                    break
+                state = digest.state.copy()  # The thread goes on if the request is cancelled.
+                await asyncio.to_thread(state.update, content)
+                digest.state, digest.chunks = state, digest.chunks + 1
         return digest
 
     def _draft(
@@ -336,6 +338,14 @@ class Uploads:
                 "all files together with the data of a new document"
             )
             raise Problem("write-once", detail)
+
+
+def _stored_chunk(upload: Open, number: int) -> bytes | None:
+    """The content of a chunk, if it is stored. Raises Problem (upload-unknown) if it is erased."""
+    part = upload.files.part(upload.keys.chunk(number))
+    if part is not None and part.erased_by is not None:
+        raise _unknown(upload.keys.id)
+    return None if part is None else chunk_content(part.payload)
 
 
 def _current_content(owner: Owner) -> tuple[bytes, int]:

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-from binascii import a2b_base64, b2a_base64
 from typing import Final, NamedTuple
 
 import msgspec
@@ -45,7 +44,15 @@ _is_media_type = re.compile(f"{_WORD}/{_WORD}(; ?{_WORD}={_WORD})*").fullmatch
 _part_of = re.compile(rf"[ucm]\.([0-9]+\.[0-9a-f]{{64}})\.({ID_PATTERN})(\.[0-9]{{4}})?").fullmatch
 _MANIFEST_ENDED = "the file's document is erased; superseded file: "
 _superseded_in = re.compile(f"{_MANIFEST_ENDED}(?:none|({ID_PATTERN}))").search
-_CHUNK_START, _CHUNK_END = b'{"data":"', b'"}'
+
+
+class _Chunk(msgspec.Struct):
+    """msgspec converts bytes to base64, twice as fast as binascii."""
+
+    data: bytes
+
+
+_decode_chunk = msgspec.json.Decoder(_Chunk).decode
 
 
 class Manifest(msgspec.Struct, frozen=True):
@@ -134,12 +141,12 @@ def superseded_ids(reason: str) -> list[str] | None:
 
 def chunk_payload(content: bytes) -> bytes:
     """The canonical document of a chunk."""
-    return _CHUNK_START + b2a_base64(content, newline=False) + _CHUNK_END
+    return msgspec.json.encode(_Chunk(content))
 
 
 def chunk_content(payload: bytes) -> bytes:
     """The inverse of `chunk_payload`."""
-    return a2b_base64(memoryview(payload)[len(_CHUNK_START) : -len(_CHUNK_END)])
+    return _decode_chunk(payload).data
 
 
 def check_file_name(name: str) -> str:
