@@ -433,7 +433,9 @@ class Committer:
         now_s = self._loop.time()
         if queue is self._single:
             self.single_queued_s = now_s
-        item = _Pending(encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key)
+        item = _Pending(
+            encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key
+        )
         queue.append(item)
         self._pending_size_bytes += len(encoded)
         if item.streamed:

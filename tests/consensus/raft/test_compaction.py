@@ -40,6 +40,19 @@ def test_the_log_is_cut_only_behind_what_every_member_holds(tmp_path: Path) -> N
     assert bench.state.last_applied == 42
 
 
+def test_large_entries_are_deleted_once_every_member_holds_them(tmp_path: Path) -> None:
+    bench = replicating(tmp_path)
+    for _ in range(12):
+        propose(bench, payload=bytes(1 << 20))
+        bench.ready()
+        bench.acknowledge("n1")
+    bench.ready()
+    assert bench.state.log.first_index == 1
+    bench.acknowledge("n2")
+    bench.wait(TIMING.heartbeat_s * 1.1)
+    assert 0 < bench.state.log.sizes.total <= limits.LOG_RETAINED_ENTRIES_SIZE_BYTES_MAX
+
+
 @pytest.mark.usefixtures("_keep_little")
 def test_a_follower_cuts_its_log_no_further_than_it_has_applied(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
