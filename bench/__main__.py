@@ -25,6 +25,7 @@ from bench import (
     disk,
     etcd,
     flights,
+    instructions,
     limits,
     memory,
     move,
@@ -122,6 +123,21 @@ def bank_command(
     else:
         cases = bank.chosen(only)
         _with_stele(lambda stele: bank.run(stele, cases, seconds or limits.BANK_SECONDS, _show), data)
+
+
+@app.command(name="instructions")
+def instructions_command(*, only: str = "", against: str | None = None) -> None:
+    """Count the instructions of a put, a transfer and a SELECT by key in one node and its client.
+
+    Needs valgrind. Heartbeats, seals, replication to followers, helper processes and the kernel do not count.
+
+    Parameters
+    ----------
+    only: count only this case, such as "put"
+    against: also count the node and client of this commit, and print the ratios
+    """
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder:
+        instructions.run(only, against, Path(folder), _show)
 
 
 @app.command(name="balance")

@@ -130,7 +130,7 @@ async def opened(
         return result
 
     async with Client(endpoint) as client:
-        ledger = await _open_bank(client, case.name.replace(" ", "-").replace("_", "-"))
+        ledger = await open_bank(client, case.name.replace(" ", "-").replace("_", "-"))
         if provable:
             await ledger.query(PROVABLE_INDEX)
         if pyqldb is not None:
@@ -144,7 +144,7 @@ async def opened(
     check_books(case, all_turns, total, postings)
 
 
-async def _open_bank(client: Client, name: str) -> Ledger:
+async def open_bank(client: Client, name: str) -> Ledger:
     await client.create_ledger(name)
     ledger = client.ledger(name)
     await ledger.create_table("accounts", ACCOUNT_FIELDS)

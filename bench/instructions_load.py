@@ -1,0 +1,211 @@
+"""The process that `bench instructions` runs under valgrind: one node and its clients.
+
+Node and clients have an event loop each, and take turns on one thread. So requests always arrive in the same
+groups, and each instruction belongs to one side. No timer fires while instructions are counted, which leaves
+out heartbeats and seals. Each caller has its own client, so that its writes are requests of their own.
+"""
+
+import asyncio
+import gc
+import math
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+from weakref import WeakSet
+
+import uvloop
+
+from bench import bank_stele, limits, processes
+from bench.bank_load import Transfer, transfers
+from bench.connection import BenchmarkError
+from bench.documents import DOCUMENT, key
+from bench.instructions import APPLY, CLIENT, HANDLING
+from consensus import limits as consensus_limits
+from node.app import Node, freeze_objects
+from node.config import Config
+from node.telemetry import configure_logging
+from node.trust.keys.signing_keys import create_log_key
+from stele.client import Client, Ledger
+from storage.apply.machine import LedgerMachine
+
+T = TypeVar("T")
+_NEVER_S = 86_400.0
+
+
+class Case(NamedTuple):
+    call: Callable[[Ledger, Iterator[Transfer]], Awaitable[object]]
+    callers: int = limits.BANK_CLIENTS
+    operations_a_call: int = 1
+    rounds: int = 2
+
+
+def _without_conflicts() -> Iterator[Transfer]:
+    """Transfers between pairs of accounts in turn. The retry of a conflict would wait for a timer."""
+    for each in transfers(busy=False):
+        payer = limits.BANK_ACCOUNTS - 2 * (1 + each.posting % limits.BANK_TRANSFERS_A_REQUEST)
+        yield each._replace(payer=payer, payee=payer + 1)
+
+
+async def _put(ledger: Ledger, work: Iterator[Transfer]) -> None:
+    await ledger.put("documents", key(next(work).payer), DOCUMENT)
+
+
+CASES = {
+    "put": Case(_put),
+    "transfer": Case(bank_stele.FORMS["update"]),
+    "select": Case(bank_stele.FORMS["select"]),
+    "transfer in a batch": Case(bank_stele.FORMS["write_many"], 1, limits.BANK_TRANSFERS_A_REQUEST, rounds=1),
+    "transact": Case(bank_stele.FORMS["transact"], 8),
+    "put alone": Case(_put, 1, rounds=4),
+}
+
+
+class _Loop(uvloop.Loop):
+    """An event loop whose timers can be stopped."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._started: WeakSet[asyncio.TimerHandle] | None = WeakSet()
+
+    def call_later(self, delay: float, *arguments: Any, **options: Any) -> asyncio.TimerHandle:  # type: ignore[override]
+        if self._started is None:
+            return super().call_later(delay if delay <= 0 else _NEVER_S, *arguments, **options)
+        timer = super().call_later(delay, *arguments, **options)
+        if delay > 0:
+            self._started.add(timer)
+        return timer
+
+    def stop_timers(self) -> None:
+        for timer in [*(self._started or ())]:
+            timer.cancel()
+        self._started = None
+
+    def turn(self) -> None:
+        """Run a fixed number of iterations, which is enough to handle what has arrived."""
+        self.call_soon(self._count_down, limits.INSTRUCTIONS_TURN_ITERATIONS)
+        self.run_forever()
+
+    def _count_down(self, left: int) -> None:
+        if left:
+            self.call_soon(self._count_down, left - 1)
+        else:
+            self.stop()
+
+
+class Lockstep:
+    """Runs the two loops in turns, and notes to whom the instructions between two marks belong."""
+
+    def __init__(self) -> None:
+        self.node, self.clients = _Loop(), _Loop()
+        self.marks: list[tuple[str, str, int]] = []
+        self.case: tuple[str, int] | None = None
+        """The case that is being counted, and its number of operations."""
+
+    def mark(self, part: str) -> None:
+        """End a span of instructions. Those of an empty `part` do not count."""
+        if self.case is not None:
+            os.getppid()
+            self.marks.append((self.case[0], part, self.case[1]))
+
+    def finish(self, loop: _Loop, work: Coroutine[Any, Any, T]) -> T:
+        task = loop.create_task(work)
+        deadline_s = time.monotonic() + limits.INSTRUCTIONS_STEP_TIMEOUT_S
+        while time.monotonic() < deadline_s:
+            self.clients.turn()
+            self.mark(CLIENT)
+            if task.done():
+                return task.result()
+            self.node.turn()
+            self.mark(HANDLING)
+            if self.case is None:
+                time.sleep(limits.INSTRUCTIONS_PAUSE_S)  # For threads and query workers.
+        raise BenchmarkError("the node did not answer")
+
+    def mark_apply(self) -> None:
+        apply = LedgerMachine.apply
+
+        def marked(machine: LedgerMachine, index: int, payload: bytes) -> Any:
+            self.mark(HANDLING)
+            outcomes = apply(machine, index, payload)
+            self.mark(APPLY)
+            return outcomes
+
+        LedgerMachine.apply = marked  # type: ignore[method-assign, assignment]
+
+
+async def _start(folder: Path, port: int) -> Node:
+    create_log_key(folder / "log-key.pem")
+    node = Node(
+        Config(
+            node_id="n0",
+            data_dir=folder / "data",
+            log_key_file=folder / "log-key.pem",
+            http_port=port,
+            raft_port=port + 1,
+            insecure=True,
+            seal_interval_s=0,
+            commit_delay_s=0,
+            scrub_rows_per_s=0,
+        )
+    )
+    await node.start()
+    return node
+
+
+async def _open(port: int) -> list[Ledger]:
+    clients = [Client(f"http://127.0.0.1:{port}") for _ in range(limits.BANK_CLIENTS)]
+    bank = await bank_stele.open_bank(clients[0], "bank")
+    await bank.create_table("documents")
+    await bank.query("SELECT * FROM accounts BY id WHERE id = ?", "0")
+    return [each.ledger(bank.name) for each in clients]
+
+
+async def _round(case: Case, ledgers: list[Ledger], work: Iterator[Transfer]) -> None:
+    await asyncio.gather(*[case.call(each, work) for each in ledgers[: case.callers]])
+
+
+def _instrument() -> None:
+    """Let valgrind begin to count. It takes commands only while this process computes."""
+    command = ["vgdb", f"--pid={os.getpid()}", "--max-invoke-ms=0", "instrumentation", "on"]
+    with subprocess.Popen(command, stdout=sys.stderr) as vgdb:
+        while vgdb.poll() is None:
+            sum(range(10_000))
+            time.sleep(limits.INSTRUCTIONS_PAUSE_S)
+    if vgdb.returncode:
+        raise BenchmarkError("vgdb could not reach valgrind")
+
+
+def main(folder: Path, names: list[str]) -> None:
+    configure_logging("error", "n0")
+    consensus_limits.SYNCED_AT_ONCE_S_MAX = math.inf  # type: ignore[misc]  # Under valgrind, disks seem slow.
+    both, port, work = Lockstep(), processes.free_ports(0, 1), _without_conflicts()
+    both.mark_apply()
+    node = both.finish(both.node, _start(folder, port))
+    ledgers = both.finish(both.clients, _open(port))
+    both.node.stop_timers()
+    both.clients.stop_timers()
+    for name in names:  # Open connections, fill caches, and let the interpreter specialize the code.
+        for _ in range(limits.INSTRUCTIONS_WARM_UP_ROUNDS * CASES[name].rounds):
+            both.finish(both.clients, _round(CASES[name], ledgers, work))
+    freeze_objects()
+    gc.disable()
+    _instrument()
+    for name in names:
+        case = CASES[name]
+        both.case = name, case.rounds * case.callers * case.operations_a_call
+        both.mark("")
+        for _ in range(case.rounds):
+            both.finish(both.clients, _round(case, ledgers, work))
+    both.case = None
+    both.finish(both.node, node.services.workers.close())
+    both.finish(both.node, node.services.canonicalizer.close())
+    print("\n".join("\t".join(map(str, each)) for each in both.marks), flush=True)
+    os._exit(0)  # An orderly shutdown needs timers.
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), sys.argv[2:])
