@@ -26,6 +26,7 @@ from bench import (
     etcd,
     flights,
     instructions,
+    large_table,
     limits,
     memory,
     move,
@@ -158,6 +159,24 @@ def balance_command(
     if documents < limits.BALANCE_DOCUMENTS_MIN:
         raise BenchmarkError(f"--documents must be at least {limits.BALANCE_DOCUMENTS_MIN}")
     _with_stele(lambda stele: balance.run(stele, documents, samples, _show), data)
+
+
+@app.command(name="large-table")
+def large_table_command(
+    *,
+    documents: Documents = limits.LARGE_TABLE_DOCUMENTS,
+    against: str | None = None,
+    data: Path | None = None,
+) -> None:
+    """Measure `stele bulk` into a table with a provable index, a GROUP BY, and `stele verify`.
+
+    Parameters
+    ----------
+    documents: number of rows to load
+    against: also measure the code of this commit
+    data: folder for the clusters' data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: large_table.run(stele, documents, against, _show), data)
 
 
 @app.command(name="memory")

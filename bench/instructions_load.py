@@ -171,7 +171,7 @@ async def _round(case: Case, ledgers: list[Ledger], work: Iterator[Transfer]) ->
 def _instrument() -> None:
     """Let valgrind begin to count. It takes commands only while this process computes."""
     command = ["vgdb", f"--pid={os.getpid()}", "--max-invoke-ms=0", "instrumentation", "on"]
-    with subprocess.Popen(command, stdout=sys.stderr) as vgdb:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as vgdb:
         while vgdb.poll() is None:
             sum(range(10_000))
             time.sleep(limits.INSTRUCTIONS_PAUSE_S)
