@@ -8,6 +8,7 @@ from binascii import unhexlify
 from collections.abc import Sequence
 from functools import cached_property
 from hashlib import sha256
+from operator import itemgetter
 from typing import NamedTuple
 
 import msgspec
@@ -23,7 +24,6 @@ from storage.outcomes import Committed, Refused, Violated
 U64 = struct.Struct(">Q")
 ROOT_SIZE_BYTES = 32
 _CURRENT = struct.Struct(">QQIB")
-_unpack_current_start = struct.Struct(">QQ").unpack_from
 _REVISION = struct.Struct(">QIBQQ16s32s")
 _OPERATION_AT = struct.calcsize(">QI")
 REVISION_HEAD_SIZE_BYTES = _REVISION.size
@@ -62,14 +62,15 @@ state_entry = struct.Struct(f">QQ{HASH_SIZE_BYTES}s").pack
 revision."""
 
 
+current_fields = _CURRENT.unpack
+"""The fields of a `Current` as a plain tuple, which is quicker to make."""
+
+current_version_and_seq = struct.Struct(">QQ").unpack_from
+"""The part of a current row that the next revision needs."""
+
+
 def decode_current(row: bytes) -> Current:
-    return Current._make(_CURRENT.unpack(row))
-
-
-def current_version_and_seq(row: bytes) -> tuple[int, int]:
-    """The part of a current row that the next revision needs."""
-    version, seq = _unpack_current_start(row)
-    return version, seq
+    return Current._make(current_fields(row))
 
 
 class RevisionRow(NamedTuple):
@@ -333,6 +334,8 @@ PACKED_TIME_AT = struct.calcsize(">1s16sQ")
 """Offset of the time in a packed header: 8 bytes, microseconds since the epoch."""
 _LEAF_START = b'{"commitment":"'
 _COMMITMENT_END = len(_LEAF_START) + 2 * HASH_SIZE_BYTES
+_commitment_of = itemgetter(slice(len(_LEAF_START), _COMMITMENT_END))
+_end_of = itemgetter(slice(_COMMITMENT_END, None))
 
 
 def transaction_block(
@@ -354,8 +357,8 @@ def transaction_block(
     return StoredBlock(
         head if len(leaves) == 1 else head + revision_root,
         information,
-        unhexlify(b"".join([leaf[len(_LEAF_START) : _COMMITMENT_END] for leaf in leaves])),
-        tuple([leaf[_COMMITMENT_END:] for leaf in leaves]),
+        unhexlify(b"".join(map(_commitment_of, leaves))),
+        tuple(map(_end_of, leaves)),
     )
 
 

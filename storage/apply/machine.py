@@ -233,18 +233,20 @@ class LedgerMachine:
     def _apply_command(self, transition: Transition, command: Command, index: int) -> Outcome:
         if refused := malformed(command):
             return refused
-        if isinstance(command, CreateLedger):
-            return self._create_ledger(transition, command)
-        if isinstance(command, SeparateCopies):
-            return self._separate_copies(transition, command, index)
-        if isinstance(command, RequireVersion):
-            return self._require_version(transition, command)
+        if not isinstance(command, Transact):  # Most are, and a test that fails is slow for a Struct.
+            if isinstance(command, CreateLedger):
+                return self._create_ledger(transition, command)
+            if isinstance(command, SeparateCopies):
+                return self._separate_copies(transition, command, index)
+            if isinstance(command, RequireVersion):
+                return self._require_version(transition, command)
+            if isinstance(command, Import):
+                state = self.ledgers.get(command.ledger)
+                return import_blocks(state, transition, command, index, self._begin_import, self._remove)
         state = self.ledgers.get(command.ledger)
-        if isinstance(command, Import):
-            return import_blocks(state, transition, command, index, self._begin_import, self._remove)
         if state is None:
             return Refused("ledger-unknown", f"there is no ledger {command.ledger!r}")
-        if not isinstance(command, Seal | CloseTime) and command.ledger_id not in (b"", state.row.id):
+        if not isinstance(command, (Seal, CloseTime)) and command.ledger_id not in (b"", state.row.id):
             replaced = LedgerReplaced(state.name, command.ledger_id, state.row.id)
             return Refused("ledger-replaced", str(replaced))
         if isinstance(command, Replay):
@@ -257,6 +259,11 @@ class LedgerMachine:
             return _ID_USED
         if state.row.move and (refused := move_refusal(state, transition, command, state.row.move)):
             return refused
+        if isinstance(command, (Transact, Erase)):
+            outcome = _write(state, transition, command, index)
+            if isinstance(outcome, Refused) or outcome.repeated:
+                transition.record_unwritten(state, command.tx, outcome)
+            return outcome
         if isinstance(command, ApprovalCommand):
             change = change_request(state, transition, command, index)
             if isinstance(change, Refused | LedgerChanged):
@@ -267,11 +274,6 @@ class LedgerMachine:
                 else _write(state, transition, change, index)
             )
             return end_request(state, transition, change.tx, made)
-        if isinstance(command, Transact | Erase):
-            outcome = _write(state, transition, command, index)
-            if isinstance(outcome, Refused) or outcome.repeated:
-                transition.record_unwritten(state, command.tx, outcome)
-            return outcome
         if isinstance(command, CatalogueChange | BuildIndex):
             return change_catalogue(state, transition, command)
         if isinstance(command, Seal):

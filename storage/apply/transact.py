@@ -39,7 +39,7 @@ from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
 _sha256 = hashlib.sha256
-_op_of, _table_of = attrgetter("op"), attrgetter("table")
+_op_of, _table_of, _payload_of = attrgetter("op"), attrgetter("table"), attrgetter("payload")
 
 
 def transact(state: LedgerState, transition: Transition, command: Transact) -> Committed | Refused:
@@ -62,8 +62,8 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
 
 
 def _commit_updates(state: LedgerState, transition: Transition, command: Updating) -> Committed | Refused:
-    for operation in command.operations:
-        if refused := _write_refusal(state, operation.table):
+    for name in dict.fromkeys(map(_table_of, command.operations)):
+        if refused := _write_refusal(state, name):
             return refused
     operations = evaluated(state, transition, command)
     if isinstance(operations, Refused):  # A failed condition explains more.
@@ -72,7 +72,7 @@ def _commit_updates(state: LedgerState, transition: Transition, command: Updatin
     outcome = commit(state, transition, whole, range(len(operations)))
     if isinstance(outcome, Refused) or outcome.repeated:
         return outcome
-    documents = tuple([each.payload for each in operations])
+    documents = tuple(map(_payload_of, operations))
     return Updated(outcome.seq, outcome.at, outcome.tx, outcome.versions, documents=documents)
 
 
@@ -119,7 +119,8 @@ def commit(
         return refused
     missing: tuple[Missing, ...] = ()
     forbidden: tuple[tuple[int, Refused], ...] = ()
-    if isinstance(command, Load):
+    is_load = isinstance(command, Load)
+    if is_load:
         signed = [command.signed[index] for index in indexes] if command.signed else ()
         lines = lines_refused(state, transition, operations, signed)
         if isinstance(lines, Refused):
@@ -131,7 +132,7 @@ def commit(
             operations = [operation for at, operation in enumerate(operations) if at not in lines]
             indexes = [index for at, index in enumerate(indexes) if at not in lines]
     changes = changes_of(state, transition, operations) if state.indexed else ()
-    if isinstance(changes, Refused) and isinstance(command, Load):
+    if is_load and isinstance(changes, Refused):
         lines = forbidden_lines(state, transition, operations)
         forbidden += tuple([(indexes[at], each) for at, each in lines.items()])
         operations = [operation for at, operation in enumerate(operations) if at not in lines]
@@ -139,7 +140,7 @@ def commit(
         changes = changes_of(state, transition, operations)
     # Only now: a line may delete a document that only a forbidden line would have created.
     if (
-        isinstance(command, Load)
+        is_load
         and "delete" in map(_op_of, operations)
         and (found := missing_documents(state, transition, operations))
     ):
@@ -151,8 +152,9 @@ def commit(
     if isinstance(changes, Refused):
         return changes
     # A transaction of QLDB's drivers that only defines or redacts gets a block for its statements.
-    is_kept = command.information.startswith(b'{"qldb":') and not transition.legacy.omits_qldb_definitions
-    if not (operations or command.system or is_kept):
+    if not (operations or command.system) and (
+        transition.legacy.omits_qldb_definitions or not command.information.startswith(b'{"qldb":')
+    ):
         return Committed(
             state.size - 1, state.last_at, command.tx, (), repeated=True, missing=missing, forbidden=forbidden
         )
@@ -197,12 +199,13 @@ def refusal(
     for operation in operations:
         if operation.table != checked:
             checked = operation.table
-            refused = _write_refusal(state, checked) or _restoring_refusal(state.tables[checked])
-            if refused is not None:
+            if refused := _write_refusal(state, checked):
                 return refused
-            entry = state.tables[checked].entry
-            has_rules = has_rules or restricts_writes(entry)
-            is_declared = is_declared or restricts_revisions(entry)
+            table = state.tables[checked]
+            if table.kept_indexes and (refused := _restoring_refusal(table)):
+                return refused
+            has_rules = has_rules or restricts_writes(table.entry)
+            is_declared = is_declared or restricts_revisions(table.entry)
         if operation.op == "delete":
             deletes = True
     for operation in command.system:
@@ -251,9 +254,11 @@ def _table_refusal(state: LedgerState, name: str) -> Refused | None:
 
 
 def _write_refusal(state: LedgerState, name: str) -> Refused | None:
-    if (refused := _table_refusal(state, name)) or not state.tables[name].entry.system:
-        return refused
-    return Refused("rule-refused", f"table {name!r} is a system table, which only the cluster writes")
+    table = state.tables.get(name)
+    if table is not None and table.entry.state == "active" and not table.entry.system:
+        return None
+    detail = f"table {name!r} is a system table, which only the cluster writes"
+    return _table_refusal(state, name) or Refused("rule-refused", detail)
 
 
 def _system_refusal(state: LedgerState, transition: Transition, operation: Operation) -> Refused | None:

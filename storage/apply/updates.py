@@ -31,7 +31,7 @@ def evaluated(
         if operation.op == "update":
             table = state.tables[operation.table]
             before = written[place] if place in written else _stored(transition, table, operation.key)
-            if isinstance(before, Refused):
+            if not isinstance(before, bytes):
                 return before
             if not before:
                 return Missing(len(found)).refused(*place)
@@ -45,7 +45,7 @@ def evaluated(
                 after = updated(table.entry.declaration, before, decode_change(operation.payload))
             except ConstraintViolated as error:
                 return Violated(error.code, str(error.within(*place)), field=error.field, rule=error.rule)
-            operation = Operation("put", *place, after, operation.salt)
+            operation = Operation("put", operation.table, operation.key, after, operation.salt)
         written[place] = operation.payload
         found.append(operation)
     return tuple(found)
@@ -54,14 +54,15 @@ def evaluated(
 def _stored(transition: Transition, table: TableState, key: str) -> bytes | Refused:
     """A document's content, or the refusal of its update."""
     encoded = key.encode()
-    current = transition.current(table, table.current_prefix + encoded)
+    current = transition.current_row(table, table.current_prefix + encoded)
     if current is None:
         return Missing(0).refused(table.name, key)
-    if current.op == _DELETE:
-        return Missing(0, current.version, current.seq).refused(table.name, key)
-    if current.op != _PUT:
+    version, seq, leaf_index, op = rows.current_fields(current)
+    if op == _DELETE:
+        return Missing(0, version, seq).refused(table.name, key)
+    if op != _PUT:
         return Refused("document-missing", f"the content of document {key!r} was erased")
-    place = encoded + b"\0" + keys.revision_suffix(current.seq, current.leaf_index)
+    place = encoded + b"\0" + keys.revision_suffix(seq, leaf_index)
     row = transition.revision(table.revisions_prefix + place)
     if row is None:
         raise InvariantBroken(f"the newest revision of {key!r} in table {table.id!r} is missing")

@@ -81,7 +81,9 @@ def _check(command: Command) -> None:
         # Only a load matches the signatures with the lines that are left after its duplicates.
         if command.signed and command.stream is not None and not isinstance(command, Load):
             raise _Malformed("signed lines of a stream belong to a bulk load")
-        if command.operations:
+        if len(command.operations) == 1:
+            check_document_key(command.operations[0].key)
+        elif command.operations:
             check_document_keys([each.key for each in command.operations])
         if command.system:
             _check_system(command)

@@ -43,6 +43,8 @@ _Scalar = str | bool | None | Annotated[int, msgspec.Meta(ge=-INTEGER_MAX, le=IN
 _Plain4 = dict[str, _Scalar] | list[_Scalar] | _Scalar
 _Plain3 = dict[str, _Plain4] | list[_Plain4] | _Scalar
 _Plain2 = dict[str, _Plain3] | list[_Plain3] | _Scalar
+_Plain1 = dict[str, _Plain2] | list[_Plain2] | _Scalar
+_Plain0 = dict[str, _Plain1] | list[_Plain1] | _Scalar
 
 PlainObject = dict[str, _Plain3]
 """A type for msgspec. An object decoded as one from ASCII text without points is plain (`plain_values`)."""
@@ -67,7 +69,7 @@ def _spell(number: object) -> msgspec.Raw:
     return msgspec.Raw(text.encode())
 
 
-_plain_decode = msgspec.json.Decoder(dict[str, _Plain2] | list[_Plain2]).decode
+_plain_decode = msgspec.json.Decoder(dict[str, _Plain0] | list[_Plain0]).decode
 _decode_raw = msgspec.json.Decoder(msgspec.Raw).decode
 _fast_encoder = msgspec.json.Encoder(order="sorted", enc_hook=_spell)
 _fast_encode = _fast_encoder.encode
@@ -75,7 +77,7 @@ _fast_encode_lines = _fast_encoder.encode_lines
 _surrogate = re.compile("[\ud800-\udfff]").search
 
 # As integers: bytes.count is several times faster with them.
-_BACKSLASH, _POINT, _COLON = b"\\.:"
+_BACKSLASH, _POINT, _COLON, _QUOTE = b'\\.:"'
 
 # In this range msgspec writes an exponent and ECMA-262 (7.1.12.1) does not.
 _SPELLED_FRACTION_MIN = 1e-6
@@ -145,6 +147,11 @@ def canonicalize(value: object) -> bytes:
     return _write(_checked(value, "", 1))
 
 
+def encode_parsed(value: object) -> bytes:
+    """JSON of a value from `parse`, without checking it again. It need not be canonical."""
+    return _fast_encode(value)
+
+
 def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[bytes] | None:
     """The canonical bytes of many plain values, as `parse` would return for each.
 
@@ -187,7 +194,7 @@ def _is_plain(value: object, depth: int) -> bool:
     for name, member in value.items():  # type: ignore[attr-defined]
         if type(name) is not str or not (name.isascii() or max(name) <= _LAST_BEFORE_SURROGATES):
             return False
-        if not _is_plain(member, depth + 1):
+        if type(member) is not str and not _is_plain(member, depth + 1):
             return False
     return True
 
@@ -208,7 +215,11 @@ def _parse_fast(data: bytes) -> tuple[object, bytes] | None:
 
 def _read_plain(data: bytes) -> object:
     """The value, if decoding proves that it is plain; None otherwise."""
-    if not may_be_plain(data):
+    if not data.isascii():
+        return None
+    # A fraction makes the decoder fail, which costs more than it saves. A point after an odd number of quotes
+    # is most likely in a string.
+    if (point := data.find(_POINT)) >= 0 and not data.count(_QUOTE, 0, point) % 2:
         return None
     try:
         return _plain_decode(data)

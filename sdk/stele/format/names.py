@@ -37,7 +37,7 @@ def check_ledger_name(name: str) -> str:
 
 def check_table_name(name: str) -> str:
     """Return `name` if it is a valid table name; raise InvalidName otherwise."""
-    return _check_name(name, "table")
+    return name if _name_matches(name) else _check_name(name, "table")
 
 
 def check_index_name(name: str) -> str:
@@ -47,6 +47,8 @@ def check_index_name(name: str) -> str:
 
 def check_document_key(key: str) -> str:
     """Return `key` if it is a valid document key; raise InvalidName otherwise."""
+    if key.isascii() and key.isprintable() and 2 < len(key) <= DOCUMENT_KEY_SIZE_BYTES_MAX and "/" not in key:
+        return key
     if not key:
         raise InvalidName("key", KEY_RULE, "is empty")
     # A character has at most 4 bytes, so short keys need not be encoded to check their size. Surrogates are

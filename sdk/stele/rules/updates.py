@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal, Inexact, InvalidOperation
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -28,6 +29,7 @@ FIELDS_MAX = 100
 
 _EXACT = Context(prec=400, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[Inexact, InvalidOperation])
 _is_ion_decimal = re.compile(r"-?[0-9]{1,200}\.[0-9]{0,200}").fullmatch
+_path_of = itemgetter(0)
 _decode = msgspec.json.Decoder(Document).decode
 
 
@@ -44,14 +46,17 @@ decode_change = msgspec.json.Decoder(Change).decode
 
 def fault_of(change: Change) -> str | None:
     """Why no document can be updated in this way, if that is so."""
-    paths = sorted([*[path for path, _ in (*change.add, *change.set)], *change.remove])
+    paths = [*map(_path_of, change.add + change.set), *change.remove]
     if not 0 < len(paths) <= FIELDS_MAX:
         return f"an update names 1 to {FIELDS_MAX} fields"
-    for place, path in enumerate(paths):
+    paths.sort()
+    previous: Path = ()
+    for path in paths:
         if not path or path[0] == ION:
             return f"an update cannot change the whole document, or its member {ION}"
-        if place and path[: len(paths[place - 1])] == paths[place - 1]:
-            return f"field {_shown(paths[place - 1])} is named twice, also by its parts"
+        if previous and path[: len(previous)] == previous:
+            return f"field {_shown(previous)} is named twice, also by its parts"
+        previous = path
     for path, amount in change.add:
         if number_in(amount) is None:
             return f"the amount for field {_shown(path)} is neither a number nor the text of one"
@@ -112,17 +117,21 @@ def _ion_entries(document: Document, path: Path, rule: str) -> Document:
 def _declared(declaration: Declaration | None, path: Path) -> Field | None:
     found, fields = None, () if declaration is None else declaration.fields
     for name in path:
-        found = next((each for each in fields if each.name == name), None)
-        fields = () if found is None else found.fields
+        for found in fields:
+            if found.name == name:
+                break
+        else:
+            return None
+        fields = found.fields
     return found
 
 
 def _add(document: Document, path: Path, amount: Decimal, field: Field | None) -> None:
-    holder, name = _holder(document, path, "add") or {}, path[-1]
+    holder, name = document if len(path) == 1 else _holder(document, path, "add") or {}, path[-1]
     value = holder.get(name)
     if value is None:
         raise _violation(path, "add", "is missing or null: set it first")
-    entry = _ion_entries(document, path, "add").get(name)
+    entry = _ion_entries(document, path, "add").get(name) if ION in document else None
     is_decimal = field is not None and field.type == "DECIMAL"
     before = number_in(value)
     if field is None and ION in document and before is not None:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable
 from datetime import UTC, date, datetime
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal, Inexact, InvalidOperation
+from functools import lru_cache
 from math import isfinite
 from typing import Any
 
@@ -132,9 +133,12 @@ _KINDS: tuple[tuple[Any, str], ...] = (
 
 
 def _number(value: Any) -> Decimal:
-    if isinstance(value, bool) or not isinstance(value, int | float | Decimal):
+    if type(value) is Decimal:
+        number = value
+    elif isinstance(value, bool) or not isinstance(value, (int, float, Decimal)):
         raise Unfit(f"is {kind_of(value)}")
-    number = Decimal(float.__repr__(value) if isinstance(value, float) else value)
+    else:
+        number = Decimal(float.__repr__(value) if isinstance(value, float) else value)
     if not number.is_finite():
         raise Unfit("is not finite")
     return number
@@ -158,12 +162,19 @@ def _decimal_text(field: Field, value: Any) -> str:
     elif number.adjusted() >= before:
         raise Unfit(f"has more than {before} digits before the point")
     try:
-        return f"{_EXACT.quantize(number, Decimal((0, (1,), -field.scale))):f}"
+        return f"{_EXACT.quantize(number, _quantum(field.scale)):f}"
     except (Inexact, InvalidOperation):
         raise Unfit(f"has more than {field.scale} decimals: round it first") from None
 
 
+@lru_cache(PRECISION_MAX + 1)
+def _quantum(scale: int) -> Decimal:
+    return Decimal((0, (1,), -scale))
+
+
 def _integer(value: Any) -> int:
+    if type(value) is int and -INTEGER_MAX <= value <= INTEGER_MAX:
+        return value
     number = _number(value)
     if not -INTEGER_MAX <= number <= INTEGER_MAX:
         raise Unfit(f"is beyond ±{INTEGER_MAX}: declare DECIMAL({PRECISION_MAX}, 0) for larger numbers")
