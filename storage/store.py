@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from stele.format.erasure import Erasure, parse_erasure
+from stele.format.expiring_key import is_expiring
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.names import is_table_id, split_table_id, table_name
 from stele.format.state_map import StateProof, key_hash
@@ -239,6 +240,11 @@ class Store:
             raise BlockUnknown(seq, state.size)
         return View(self.engine, state, seq)
 
+    def view_if_present(self, ledger: str, seq: int) -> View | None:
+        """As `view`, but None if there is no such ledger or block."""
+        state = self.machine.ledgers.get(ledger)
+        return View(self.engine, state, seq) if state is not None and 0 <= seq < state.size else None
+
     def sealed_index(self, ledger: str, table: str, index: str) -> SealedIndex | None:
         """As `storage.index.sealed.sealed_index`. Raises LedgerUnknown."""
         return sealed_index(self.engine, self._state(ledger), table, index)
@@ -436,6 +442,8 @@ class Store:
 
     def has_legacy_request(self, ledger: str, idempotency_key: str) -> bool:
         """Whether a request with this key was committed in store format 5 or 6, whose digests are longer."""
+        if is_expiring(idempotency_key):  # Clients make such keys, and did not in those formats.
+            return False
         state = self.machine.ledgers.get(ledger)
         row = state and self.engine.get(keys.idempotency(state.number, keys.request_hash(idempotency_key)))
         if not row:

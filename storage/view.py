@@ -518,8 +518,9 @@ class View:
     def _table_state(self, name: str) -> TableState | None:
         """The table that had a name at the view's block. Its entry may be newer."""
         self._state.check_not_deleted()
-        now = self._state.tables.get(name)
-        if now is None or self.seq >= self._state.size - 1:
+        tables = self._state.tables
+        now = tables.get(name)
+        if now is None or self.seq >= tables[CATALOGUE_TABLE].last_seq:
             return now
         if now.active and max(now.number, now.entry.undropped_seq or 0) <= self.seq:
             return now

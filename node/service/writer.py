@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Literal, Protocol, TypeVar
 
 from msgspec import UNSET
@@ -146,21 +145,21 @@ class Writer:
 
         The holder of a table lock passes its own `submit`. Raises what Committer.submit raises.
         """
-        submit, turns = partial(self._unless_abandoned, submit or self.committer.submit), self.sessions.turns
+        submit, turns = submit or self.committer.submit, self.sessions.turns
         if isinstance(turn, Transaction):  # It took its turns when it read.
             if turn.waiter is not None:
                 turn.waiter.is_committing = True
             try:
-                outcome = await submit(command)
+                outcome = await self._unless_abandoned(submit, command)
             finally:
                 self.sessions.end_turns(turn)
             if isinstance(outcome, Refused):
                 turns.note_conflict(command, outcome.condition)
             return outcome
         if turn is None or not turns:
-            return await submit(command)
+            return await self._unless_abandoned(submit, command)
         async with turns.shared([command]):
-            return await submit(command)
+            return await self._unless_abandoned(submit, command)
 
     def _unless_abandoned(self, submit: Submit, command: Transact | Definition) -> asyncio.Future[Outcome]:
         """Submit a command, unless `resolve_outcome` has reported while it waited that it never commits."""
@@ -415,8 +414,7 @@ class Writer:
 
     def view_after(self, ledger: str, block: Committed) -> View | None:
         """The ledger as of a committed block; None if it was deleted meanwhile."""
-        info = self.store.ledger(ledger)
-        return None if info is None or info.size <= block.seq else self.store.view(ledger, block.seq)
+        return self.store.view_if_present(ledger, block.seq)
 
 
 def creation(

@@ -53,12 +53,12 @@ class Quotas:
     def admit(self, command: Command) -> None:
         """Raise QuotaExceeded, or Overloaded while the command may repeat one that is not applied yet."""
         wanted = command.wanted if isinstance(command, RequestApproval) else command
-        if not isinstance(wanted, Transact | _CHANGING_TABLES):
+        if not isinstance(wanted, (Transact, _CHANGING_TABLES)):
             return
-        info = self._store.ledger(wanted.ledger)
-        if info is None or not info.quota_size_bytes or wanted.ledger_id not in (b"", info.id):
+        state = self._store.machine.ledgers.get(wanted.ledger)
+        if state is None or not state.row.quota_size_bytes or wanted.ledger_id not in (b"", state.row.id):
             return
-        refusal = _why_refused(wanted, self._store.machine.ledgers[info.name])
+        refusal = _why_refused(wanted, state)
         if refusal is None:
             return
         # A repeated write must get its first answer: a refusal would claim that nothing was written.

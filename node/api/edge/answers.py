@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, MutableMapping, Sequence
 from email.utils import formatdate
+from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, Generic, TypeAlias, TypeVar, cast
 
@@ -16,6 +17,8 @@ from node.api.edge.problems import SERVER
 from node.api.edge.route import JSON, NDJSON, Call
 from node.problems import Problem
 from stele.format.times import format_time
+from stele.rules.declaration import Declaration
+from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.value_types import declared_types
 from stele.wire.members import as_sent
 from storage.view import Revision, View
@@ -68,7 +71,7 @@ class WholeAnswer(Generic[Shown]):
 
     def head(self) -> bytes:
         """The status line and headers. Raises ValueError for a line break in a header."""
-        given = "".join([f"{name}: {value}\r\n" for name, value in self.headers.items()])
+        given = "\r\n".join([*map(": ".join, self.headers.items()), ""])
         if given.count("\n") != len(self.headers):
             raise ValueError("a line break in a header")
         start = _STATUS_LINES[self.status]
@@ -224,6 +227,12 @@ def types_member(view: View, table: str, written_seq: int | None = None) -> byte
         declaration = None if info is None else info.declaration
     else:
         declaration = view.declarations(table).of_revision(written_seq, view.seq)
+    return declared_types_member(declaration)
+
+
+@lru_cache(DECLARATIONS_CACHED)
+def declared_types_member(declaration: Declaration | None) -> bytes:
+    """As `types_member`, for a declaration."""
     types = declared_types(declaration)
     return b"" if types is None else b',"types":' + encode(types)
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -136,10 +135,10 @@ class Bodies:
         is_document: bool = False,
     ) -> list[bytes]:
         """As `canonical_parts`. `table` is as in `Declared`; None if nothing is written. Raises Problem."""
-        read = partial(self._canonicalizer.parts, call, text, size_bytes_max, is_transaction=is_transaction)
+        read = self._canonicalizer.parts
         try:
             try:
-                parts = await read()
+                parts = await read(call, text, size_bytes_max, is_transaction=is_transaction)
             except CanonicalError as error:
                 if table is None or error.code not in NUMBER_ERRORS:
                     raise
@@ -147,7 +146,10 @@ class Bodies:
                 found = {name: each for name in names if (each := self._declaration_of(call.names[0], name))}
                 if not found:
                     raise
-                parts = await read(declared=Declared(found, table, is_document))
+                declared = Declared(found, table, is_document)
+                parts = await read(
+                    call, text, size_bytes_max, is_transaction=is_transaction, declared=declared
+                )
         except CanonicalError as error:
             raise document_problem(error, size_bytes_max) from error
         if len(text) > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:  # It has waited for its turn.
@@ -161,18 +163,19 @@ class Bodies:
         """
         if call.body is not None:
             return call.body
-        # Kept in case there is another leader before the write is proposed, and the request is forwarded.
-        call.body = await self._read(call)
-        return call.body
-
-    async def _read(self, call: Call) -> bytes:
         check_encoding(call)
         content, size_bytes_max = call.request.content, call.route.body_size_bytes_max
         if content.is_eof() and not content.exception():
             body = content.read_nowait(-1)
             if len(body) > size_bytes_max:
                 raise _too_large(size_bytes_max)
-            return body
+        else:
+            body = await self._await_body(call, size_bytes_max)
+        # Kept in case there is another leader before the write is proposed, and the request is forwarded.
+        call.body = body
+        return body
+
+    async def _await_body(self, call: Call, size_bytes_max: int) -> bytes:
         length = call.request.content_length
         if length is not None and length > size_bytes_max:
             raise _too_large(size_bytes_max)

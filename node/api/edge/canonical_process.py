@@ -15,7 +15,7 @@ import msgspec
 
 from node import limits
 from node.api.edge.long_numbers import Declared, converted_body, operations_in
-from stele.format.canonical import canonicalize, parse_object
+from stele.format.canonical import encode_parsed, parse_object
 from stele.format.errors import CanonicalError
 
 _REQUEST_HEAD = struct.Struct(">?QQQ")
@@ -66,7 +66,7 @@ def canonical_parts(
         found = [bytes(each.data) for part in (batch, *batch.transactions) for each in part.operations]
     except msgspec.ValidationError:
         found = []  # The caller decodes the outline, and reports the error.
-    return [canonical, canonicalize(value), *(data for data in found if data.startswith(b"{"))]
+    return [canonical, encode_parsed(value), *[data for data in found if data.startswith(b"{")]]
 
 
 def ask(

@@ -52,12 +52,13 @@ class ConnectionsServer(Protocol):
 class Request(web.BaseRequest):
     """A request whose answer has `Connection: close` while the node drains, or if it asks to upgrade."""
 
+    _protocol: Connection
+
     @property
     def keep_alive(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
         # aiohttp's parser loses input behind a declined upgrade, and would resume within another request.
-        if self._message.upgrade:
-            return False
-        return super().keep_alive and cast(Connection, self.protocol).is_kept
+        message = self._message
+        return not (message.upgrade or message.should_close) and self._protocol.is_kept
 
 
 class Connection(BoundedHeads):
@@ -143,7 +144,7 @@ class Connection(BoundedHeads):
     @property
     def is_kept(self) -> bool:
         """Whether the connection stays open after the present answer, if the client wants that."""
-        server = cast("ConnectionsServer | None", self._manager)
+        server: ConnectionsServer | None = self._manager  # type: ignore[assignment]
         # Pipelined requests were sent before the client could know that the connection closes.
         return server is not None and (not server.is_draining or bool(self._messages))
 

@@ -45,10 +45,12 @@ class BoundedHeads(web.RequestHandler):
         self.received_size_bytes += len(data)
         if self._is_refused:
             return  # The connection closes after the refusal.
-        if data:
+        if not data:
+            self._parse(b"")  # aiohttp resumes the parser.
+        elif len(data) > _PART_SIZE_BYTES or self._unparsed or self._reading_paused or self._messages:
             self._unparsed += data
         else:
-            self._parse(b"")  # aiohttp resumes the parser.
+            self._parse(data)
         while self._unparsed and not self._reading_paused and len(self._messages) < _WAITING_REQUESTS_MAX:
             part = bytes(self._unparsed[:_PART_SIZE_BYTES])
             del self._unparsed[:_PART_SIZE_BYTES]

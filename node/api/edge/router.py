@@ -145,6 +145,8 @@ class Router:
     def __init__(self, routes: Iterable[Route]) -> None:
         self._root = _Place()
         self._known: dict[tuple[str, str], tuple[Route, tuple[str, ...], str]] = {}
+        self._known_whole: dict[tuple[str, str], tuple[Route, tuple[str, ...]]] = {}
+        """Paths that end in a fixed segment."""
         for route in routes:
             self._add(route)
 
@@ -170,18 +172,27 @@ class Router:
         Raises Problem (route-unknown, method-not-allowed, invalid-name).
         """
         # Most requests differ only in the last name, so the route of the prefix is cached.
-        before, _, last = path.rpartition("/")
-        known = self._known.get((call.method, before))
+        method, (before, _, last) = call.request.method, path.rpartition("/")
+        known = self._known.get((method, before))
         if known is not None and last:
             call.route, names, parameter = known
             call.names = (*names, _decode_name(parameter, last))
             return
-        call.route, found = self._walk(call.method, path)
+        if (whole := self._known_whole.get((method, path))) is not None:
+            call.route, call.names = whole
+            return
+        call.route, found = self._walk(method, path)
         call.names = tuple([_decode_name(parameter, segment) for parameter, segment in found])
-        if call.route.path.endswith("}") and found[-1][0] != _REST:
+        if "tx" in call.route.parameters:
+            return  # It is used for a few requests, and would evict the others.
+        if not call.route.path.endswith("}"):
+            if len(self._known_whole) >= KNOWN_PATHS_MAX:
+                self._known_whole.clear()
+            self._known_whole[method, path] = call.route, call.names
+        elif found[-1][0] != _REST:
             if len(self._known) >= KNOWN_PATHS_MAX:
                 self._known.clear()
-            self._known[call.method, before] = call.route, call.names[:-1], found[-1][0]
+            self._known[method, before] = call.route, call.names[:-1], found[-1][0]
 
     def _walk(self, method: str, path: str) -> tuple[Route, list[tuple[str, str]]]:
         """Return the route of a path, and the undecoded names with their parameters."""

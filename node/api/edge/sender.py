@@ -25,7 +25,7 @@ def stamp(call: Call, writer: Writer) -> Stamp:
     header, which is ignored on other requests. Raises Problem (invalid-header) if it is invalid or used.
     """
     at_us = writer.stamps.now_us()
-    given = None if call.header(FORWARDED) is None else call.header(FORWARDED_ID)
+    given = call.header(FORWARDED_ID) if FORWARDED in call.request.headers else None
     call.tx = writer.stamps.transaction_id(at_us) if given is None else _reserve(writer, call.names[0], given)
     return call.tx, at_us
 

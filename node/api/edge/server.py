@@ -11,6 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from time import perf_counter
 from typing import cast
 
@@ -33,7 +34,7 @@ from node.api.edge.failures import problem_of
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.logged_reads import with_reads_logged
-from node.api.edge.parameters import Query, parse_query
+from node.api.edge.parameters import parse_query
 from node.api.edge.preconditions import refuse_if_ignored
 from node.api.edge.problems import SERVER, problem_response_to
 from node.api.edge.route import FORWARDED, Call
@@ -72,6 +73,10 @@ _REQUEST_ID = re.compile(f"[!-~]{{1,{REQUEST_ID_LENGTH_MAX}}}")
 _NO_ROUTE = "(none)"
 
 _NAMED_AND_MISSING = frozenset(("ledger-unknown", "table-unknown", "block-unknown", "checkpoint-unknown"))
+
+_SHORT_QUERY_LENGTH_MAX = 64
+_parse_short_query = lru_cache(1_024)(parse_query)
+"""Most requests have no parameters, or only the id of their ledger."""
 
 _SMALL_INPUT_SIZE_BYTES = 8 << 10
 _FATAL = (InvariantBroken, StorageFailed, ReplicationBroken)
@@ -121,7 +126,8 @@ class Dispatcher:
                 if not isinstance(error, _FATAL):
                     drop_tracebacks(error)
         finally:
-            drop_tracebacks(request.content.exception())
+            if (broken := request.content.exception()) is not None:
+                drop_tracebacks(broken)
             self._in_flight -= 1
             self.gate.release(call)
             if call.reserved_bytes:
@@ -132,7 +138,8 @@ class Dispatcher:
             headers["X-Request-Id"] = call.request_id
             headers["Server"] = SERVER
             headers.update(call.shown_headers())
-            call.add_cors_headers(headers)
+            if call.cors_headers is not None:
+                call.add_cors_headers(headers)
         self.metrics.request(*_label(call), response.status, perf_counter() - started)
         return response
 
@@ -206,7 +213,8 @@ class Dispatcher:
         Raises NotLeader for a read that only the leader can answer, and what the handler raises.
         """
         handle = self.handlers[call.route.operation_id]
-        if call.route.transacts and call.names and (key := call.header("Idempotency-Key")) and key.isascii():
+        key = call.request.headers.get("Idempotency-Key")
+        if key and key.isascii() and call.route.transacts and call.names:
             call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
         try:
             return await handle(call)
@@ -228,15 +236,13 @@ class Dispatcher:
             # A server must also accept the absolute form of a target (RFC 9112, section 3.2.2).
             target = call.request.rel_url.raw_path_qs
         call.raw_path = target
-        path, question_mark, query = target.partition("?")
+        path, _, query = target.partition("?")
         self.router.resolve(call, path)
         await self.gate.admit(call)
         _check_own_ledger(call)
         check_context_is_taken(call)
-        if question_mark and query:
-            call.query = parse_query(call.route.query, query)
-        else:
-            call.query = _without_query(call.route.query)
+        parse = _parse_short_query if len(query) <= _SHORT_QUERY_LENGTH_MAX else parse_query
+        call.query = parse(call.route.query, query)
         refuse_if_ignored(call)
 
     async def _failed(self, call: Call, error: Exception) -> web.StreamResponse:
@@ -285,21 +291,8 @@ def _may_exist_elsewhere(call: Call, error: Exception) -> bool:
 
 def _check_own_ledger(call: Call) -> None:
     """Refuse writes to the cluster's own ledgers. Raises Problem (system-ledger)."""
-    if call.only_reads or call.route.of_system_ledger:
-        return
-    if not OWN_LEDGERS.isdisjoint(call.names[:1]):
+    if call.names and call.names[0] in OWN_LEDGERS and not (call.only_reads or call.route.of_system_ledger):
         raise Problem("system-ledger", f"{call.names[0]} belongs to the cluster, and can only be read")
-
-
-_query_defaults: dict[type[Query], Query] = {}
-
-
-def _without_query(kind: type[Query]) -> Query:
-    """The default parameters. Raises Problem when one is required."""
-    found = _query_defaults.get(kind)
-    if found is None:
-        found = _query_defaults[kind] = parse_query(kind, "")
-    return found
 
 
 def _label(call: Call) -> tuple[str, str]:

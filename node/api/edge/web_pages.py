@@ -7,6 +7,7 @@ requests of any web page. The sites in `cors_origins` may call the API, but not 
 from __future__ import annotations
 
 import ipaddress
+from functools import lru_cache
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -18,6 +19,7 @@ from node.problems import Problem
 
 PREFLIGHT_CACHED_S = 600
 
+_HOSTS_CACHED = 16
 _API_PATHS = ("/v1/", "/version", "/openapi.json")
 
 
@@ -38,6 +40,7 @@ class WebPages:
         self._gate = gate
         self._is_local = is_loopback(config.http_host)
         self._names = {urlsplit(each.http_url).hostname for each in config.peers}
+        self._is_known = lru_cache(_HOSTS_CACHED)(self._is_own)
         self._cors_headers = {
             each: {"Access-Control-Allow-Origin": each, "Access-Control-Expose-Headers": "*"}
             for each in config.cors_origins
@@ -45,9 +48,10 @@ class WebPages:
 
     def check(self, call: Call) -> None:
         """Check the headers Origin and Host, and set `call.cors_headers`. Raises Problem (cross-origin)."""
-        host = call.header("Host") or ""
+        headers = call.request.headers
+        host = headers.get("Host", "")
         # Browsers send the page's site with its writes (RFC 6454, section 7).
-        origin = call.header("Origin")
+        origin = headers.get("Origin")
         if self._cors_headers and call.request.raw_path.startswith(_API_PATHS):
             call.cors_headers = self._cors_headers.get(origin or "", {})
         if origin is not None and origin.partition("://")[2] != host and not call.cors_headers:
@@ -55,7 +59,7 @@ class WebPages:
             raise Problem("cross-origin", detail, field="Origin")
         # With DNS rebinding, the site's name resolves to this machine, and Origin equals Host. So Host must
         # be a known name of this node.
-        if self._is_local and self._gate.is_open and not self._is_own(host):
+        if self._is_local and not self._is_known(host) and self._gate.is_open:
             raise Problem(
                 "cross-origin",
                 f"{host[:255]!r} is not a name of this node, which accepts requests without credentials: use "

@@ -110,8 +110,14 @@ def draft_of(
     canonical: bytes,
 ) -> Transact:
     """The command of a transaction, without its id and time. Raises Problem."""
-    operations = tuple([_operation(stamps, payloads, *each) for each in enumerate(wanted.operations)])
-    conditions = tuple([_condition(wanted, index) for index in range(len(wanted.conditions))])
+    operations = tuple(
+        [_operation(stamps, payloads, index, each) for index, each in enumerate(wanted.operations)]
+    )
+    conditions = (
+        tuple([_condition(wanted, index) for index in range(len(wanted.conditions))])
+        if wanted.conditions
+        else ()
+    )
     whole = [each for each in wanted.operations if not isinstance(each, schemas.UpdateBody)]
     signed, has_updates = _signatures(whole), len(whole) < len(operations)
     if signed and has_updates:
@@ -155,8 +161,8 @@ def committed_body(store: Store, command: Transact, block: Committed, *, has_val
         )
         for index, each in enumerate(command.operations)
     ]
-    head = block.tx.hex().encode(), block.seq, format_time(block.at).encode()
-    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]}' % (*head, b",".join(revisions))
+    tx, at = block.tx.hex().encode(), format_time(block.at).encode()
+    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]}' % (tx, block.seq, at, b",".join(revisions))
 
 
 def _operation(
@@ -187,12 +193,13 @@ def _signatures(
     operations: Sequence[schemas.PutBody | schemas.DeleteBody],
 ) -> tuple[SignedOperation | None, ...]:
     """The signatures of each operation; empty if none is signed."""
-    if all(each.signed is UNSET for each in operations):
+    given = [each.signed for each in operations]
+    if given.count(UNSET) == len(given):
         return ()
     return tuple(
         [
             None if isinstance(signed, UnsetType) else SignedOperation(signed.version, signed.signed())
-            for signed in [each.signed for each in operations]
+            for signed in given
         ]
     )
 

@@ -6,12 +6,11 @@ from functools import lru_cache
 
 import msgspec
 
-from node.api.edge.answers import encode
+from node.api.edge.answers import declared_types_member, encode
 from node.api.v1.schemas import ChangeBody
 from node.problems import Problem
 from stele.rules.index_layout import IndexInvalid, parse_field
 from stele.rules.updates import Change, fault_of
-from stele.rules.value_types import declared_types
 from storage.commands import Operation
 from storage.outcomes import Committed, Updated
 from storage.store import Store
@@ -24,9 +23,9 @@ def change_of(body: ChangeBody, field: str = "") -> bytes:
     """The payload of an update. `field` is its place in the request. Raises Problem (invalid-field)."""
     try:
         change = Change(
-            tuple([(_path_of(name), amount) for name, amount in body.add.items()]),
-            tuple([(_path_of(name), value) for name, value in body.set.items()]),
-            tuple(map(_path_of, body.remove)),
+            tuple([(_path_of(name), amount) for name, amount in body.add.items()]) if body.add else (),
+            tuple([(_path_of(name), value) for name, value in body.set.items()]) if body.set else (),
+            tuple(map(_path_of, body.remove)) if body.remove else (),
         )
         fault = fault_of(change)
     except IndexInvalid as error:
@@ -41,13 +40,9 @@ def new_values(store: Store, ledger: str, block: Committed, index: int, operatio
     if isinstance(block, Updated):
         payload, declaration = block.documents[index], store.declaration(ledger, operation.table)
     else:  # The request is a repeated one.
-        info = store.ledger(ledger)
-        view = None if info is None or info.size <= block.seq else store.view(ledger, block.seq)
+        view = store.view_if_present(ledger, block.seq)
         found = None if view is None else view.version(operation.table, operation.key, block.versions[index])
         payload = b"" if found is None or found.erased_by is not None else found.payload
         table = None if view is None else view.table(operation.table)
         declaration = None if table is None else table.declaration
-    if not payload:
-        return b""
-    types = declared_types(declaration)
-    return b',"data":' + payload + (b"" if types is None else b',"types":' + encode(types))
+    return b',"data":' + payload + declared_types_member(declaration) if payload else b""
