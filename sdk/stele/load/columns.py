@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import tzinfo
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 from typing import Any, Literal, NamedTuple
 
 from stele.load.amounts import Notation
@@ -27,7 +27,7 @@ from stele.load.inference import ROWS_AT_ONCE
 from stele.rules.declaration import Declaration, Field, type_text
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from stele.rules.values import Unfit, stored_value
+from stele.rules.values import Unfit, is_stored, stored_value
 
 ColumnType = Literal["integer", "number", "boolean", "text", "time", "json"]
 Empty = Literal["absent", "null"]
@@ -58,6 +58,15 @@ class Column(NamedTuple):
     @property
     def is_text(self) -> bool:
         return self.type == "text" if self.field is None else self.field.type == "STRING"
+
+    def stored_among(self, cells: Iterable[str]) -> Iterable[str]:
+        """The cells that have the stored form of a declared field, and so need no conversion."""
+        if self.field is None or self.date_format is not None:
+            return ()
+        is_plain = self.decimal_mark in (None, ".") and not self.notation.has_credits
+        if self.field.type == "TIMESTAMP" or (self.field.type == "DECIMAL" and is_plain):
+            return filter(is_stored(self.field), cells)
+        return ()
 
     def value_of(self, cell: str) -> Any:
         """Raises ValueError, whose message continues "the cell …"."""
@@ -175,7 +184,7 @@ def documents(
                 if cell in wrong:
                     refuse(first + place, f"{cell[:80]!r} in column {column.name!r} {wrong[cell]}", column)
             converted.append(map(values.__getitem__, cells))
-        made = (dict(zip(names, row, strict=True)) for row in zip(*converted, strict=True))
+        made = map(dict, map(zip, repeat(names), zip(*converted, strict=True)))
         yield from map(_without_absent, made) if gaps and filler is _ABSENT else made
         first += len(portion)
 
@@ -188,9 +197,9 @@ def _converted(column: Column, cells: set[str]) -> tuple[dict[str, Any], dict[st
     """The value of each distinct cell, and the errors of invalid ones."""
     if column.is_text and column.date_format is None:
         return dict(zip(cells, cells, strict=True)) | {EMPTY_TEXT: ""}, {}
-    values: dict[str, Any] = {}
+    values: dict[str, Any] = {cell: cell for cell in column.stored_among(cells)}
     wrong: dict[str, str] = {}
-    for cell in cells:
+    for cell in cells.difference(values):
         try:
             values[cell] = "" if cell == EMPTY_TEXT else column.value_of(cell)
         except ValueError as error:

@@ -125,6 +125,8 @@ class TableRecords:
                     self.rule.key_of(record, number)
                 except RecordRefused as error:
                     fail(number, str(error))
+        if self._sample is None:
+            self._rules = None  # All rows obey them.
 
     def __iter__(self) -> Iterator[Record]:
         skipped = self._skipped
