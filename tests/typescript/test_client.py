@@ -59,7 +59,7 @@ def test_suites_pass_in_nodejs(application):
 
         eventually(has_keys)
         prepare(application, url, token)
-        suites = ["values.js", "operations.js", "failures.js", "proofs.js", "complete.js"]
+        suites = ["values.js", "operations.js", "failures.js", "batching.js", "proofs.js", "complete.js"]
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
 
 

@@ -98,3 +98,21 @@ async def test_an_update_that_the_browser_resends_adds_once(site, tmp_path):
             await page.goto(site)
             assert await page.evaluate(script, proxy.sockets[0].getsockname()[1]) == 1
     assert len(updates) > 1
+
+
+async def test_a_browser_batches_concurrent_writes(site, tmp_path):
+    script = """async (url) => {
+        const ledger = new (await import("stele-ledger")).Client(url).ledger("bank");
+        await ledger.put("cars", "k", { n: 0 });
+        const add = async () => (await ledger.update("cars", "k", { add: { n: 1 } })).data.n;
+        return Promise.all(Array.from({ length: 20 }, add));
+    }"""
+    methods = []
+    with ServedNode(tmp_path, {"cors_origins": (site,)}) as node:
+        node.ledger("bank")
+        async with started_browser() as browser:
+            page = await browser.new_page()
+            await page.goto(site)
+            page.on("request", lambda request: methods.append(request.method))
+            assert sorted(await page.evaluate(script, node.url)) == list(range(1, 21))
+    assert (methods.count("PATCH"), methods.count("POST")) == (1, 1)

@@ -1,5 +1,6 @@
 /** Reading the body of a response, with bounds on size and silence. */
 
+import { decode } from "./decoding.js";
 import { malformed, Unavailable } from "./errors.js";
 import type { Deadline } from "./waiting.js";
 
@@ -25,6 +26,11 @@ export async function textOf(response: Response, deadline: Deadline): Promise<st
   let text = "";
   for await (const piece of pieces(response, deadline)) text = bounded(text + piece);
   return text;
+}
+
+/** The problem document in the body of a refusal; null for a proxy's own page. */
+export function problemOf(headers: Headers, text: string): unknown {
+  return headers.get("Content-Type")?.startsWith("application/problem+json") ? decode(text) : null;
 }
 
 /** The complete lines of a stream. Unless it `mayEnd`, its last line tells the caller to stop. */

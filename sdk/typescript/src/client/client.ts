@@ -21,7 +21,8 @@ export class Client {
 
   /** `endpoints` are URLs of nodes or proxies, as an array or separated by commas. */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    checkOptions(options, "token", "trust", "signers", "memory", "onWarning", "fetch");
+    checkOptions(options, "token", "trust", "signers", "memory", "onWarning", "fetch", "batchWrites");
+    if (typeof (options.batchWrites ?? true) !== "boolean") throw invalid("batchWrites is true or false");
     if ("signal" in options) throw invalid("signal is an option of each call, not of the client");
     const { trust, signers, memory } = options;
     if ((trust !== undefined || signers || memory) && !(trust instanceof TrustPolicy)) {

@@ -17,7 +17,9 @@ export interface ClientOptions {
   timeoutMs?: number | undefined;
   /** Gets the warnings of queries and receipts; `console.warn` by default. */
   onWarning?: ((warning: string) => void) | undefined;
-  /** Replaces the global `fetch`, as for client certificates or tracing. */
+  /** Send writes together that arrive while another one is in flight; true by default. */
+  batchWrites?: boolean | undefined;
+  /** Replaces the global `fetch`, as for client certificates or tracing. A request may carry several writes. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
 }
 

@@ -1,14 +1,16 @@
 /** HTTP requests with failover, retries and deadlines. They go only to the given endpoints. */
 
-import { linesOf, textOf } from "./body.js";
+import { type Attempt, Batches, type Reply } from "./batching.js";
+import { linesOf, problemOf, textOf } from "./body.js";
 import { decode } from "./decoding.js";
-import { wellFormed } from "./encoding.js";
+import { isPlainObject, wellFormed } from "./encoding.js";
 import {
   Conflict,
   ConstraintViolation,
   errorOf,
   hasCode,
   invalid,
+  malformed,
   NotFound,
   OutcomeUnknown,
   ServerFailed,
@@ -78,12 +80,15 @@ export class Transport {
   /** Best first. A follower forwards to the leader. */
   readonly #endpoints: Set<string>;
   readonly #options: ClientOptions;
+  readonly #batches: Batches | undefined;
 
   constructor(endpoints: string | readonly string[], options: ClientOptions) {
     const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
     if (!given?.length) throw invalid("give at least one endpoint");
     this.#endpoints = new Set(given.map(parseEndpoint));
     this.#options = options;
+    if (options.batchWrites ?? true)
+      this.#batches = new Batches((attempt) => this.#fetch(attempt), ATTEMPT_TIMEOUT_MS);
   }
 
   get renewsToken(): boolean {
@@ -145,45 +150,49 @@ export class Transport {
   async #attempt<T>(call: Call, read: Reader<T>): Promise<T> {
     const { request } = call;
     const headers = await abortable(this.#headers(request), call.deadline.signal);
-    const [endpoint = ""] = this.#endpoints;
-    const url = endpoint + request.path + queryText(request.query ?? {});
+    const path = request.path + queryText(request.query ?? {});
     const leftMs = Math.max(0, call.untilMs - performance.now());
     const deadline = new Deadline(
       Math.min(request.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs),
       call.signal,
     );
+    const { method = "GET", body } = request;
+    const attempt: Attempt = { method, path, headers, body, signal: deadline.signal };
     call.retryAfterMs = 0;
+    let queue = this.#batches?.queue(attempt);
     try {
-      const response = await (this.#options.fetch ?? fetch)(url, {
-        method: request.method ?? "GET",
-        headers,
-        body: request.body ?? null,
-        signal: deadline.signal,
-        redirect: "manual",
-        cache: "no-store",
-      }).catch((cause: unknown) => {
-        deadline.signal.throwIfAborted();
-        throw connectionError(endpoint, cause);
-      });
-      request.onHeaders?.(response.headers);
-      if (response.ok) return await read(response, deadline, endpoint);
-      const text = await textOf(response, deadline);
-      const isProblem = response.headers.get("Content-Type")?.startsWith("application/problem+json");
-      const error = errorOf(isProblem ? decode(text) : null, response.status);
-      // Other problems end with an election or on another node, sooner than Retry-After can say.
-      if (response.status === 429 || error.code === "overloaded") {
-        call.retryAfterMs = Math.min(
-          RETRY_AFTER_MS_MAX,
-          1_000 * Number(response.headers.get("Retry-After")) || 0,
-        );
+      if (queue && !queue.isIdle) {
+        const reply = await queue.hold(attempt);
+        if (reply) return resultIn(reply, call, deadline);
+        queue = this.#batches?.queue(attempt);
       }
-      throw error;
+      queue?.departed(attempt);
+      deadline.signal.throwIfAborted();
+      const response = await this.#fetch(attempt);
+      request.onHeaders?.(response.headers);
+      if (response.ok) return await read(response, deadline, attempt.endpoint ?? "");
+      const text = await textOf(response, deadline);
+      throw refusal(call, response.status, response.headers, problemOf(response.headers, text));
     } catch (error) {
       deadline.close();
+      if (attempt.endpoint === undefined) throw error;
       call.mayHaveHappened ||= !isRefusal(error);
-      if (isTemporary(error) && !call.retryAfterMs) this.#demote(endpoint);
+      if (isTemporary(error) && !call.retryAfterMs) this.#demote(attempt.endpoint);
       throw error;
+    } finally {
+      queue?.ended(attempt);
     }
+  }
+
+  async #fetch(attempt: Attempt): Promise<Response> {
+    const { method, path, headers, body = null, signal } = attempt;
+    const [endpoint = ""] = this.#endpoints;
+    attempt.endpoint = endpoint;
+    const init: RequestInit = { method, headers, body, signal, redirect: "manual", cache: "no-store" };
+    return (this.#options.fetch ?? fetch)(endpoint + path, init).catch((cause: unknown) => {
+      signal.throwIfAborted();
+      throw connectionError(endpoint, cause);
+    });
   }
 
   async #headers(request: Request): Promise<Record<string, string>> {
@@ -205,6 +214,25 @@ export class Transport {
     this.#endpoints.delete(endpoint);
     this.#endpoints.add(endpoint);
   }
+}
+
+/** The result of a write that has left with others. Every such write responds with a JSON object. */
+function resultIn<T>(reply: Reply, call: Call, deadline: Deadline): T {
+  deadline.close();
+  const [headers, body] = [new Headers(reply.headers), reply.body()];
+  call.request.onHeaders?.(headers);
+  if (reply.status < 200 || reply.status >= 300) throw refusal(call, reply.status, headers, body);
+  if (!isPlainObject(body)) throw malformed("the response is not a JSON object");
+  return body as T;
+}
+
+/** The error for a response that is not a success. Sets how long the call waits before a retry. */
+function refusal(call: Call, status: number, headers: Headers, problem: unknown): SteleError {
+  const error = errorOf(problem, status);
+  // Other problems end with an election or on another node, sooner than Retry-After can say.
+  if (status === 429 || error.code === "overloaded")
+    call.retryAfterMs = Math.min(RETRY_AFTER_MS_MAX, 1_000 * Number(headers.get("Retry-After")) || 0);
+  return error;
 }
 
 function parseEndpoint(text: string): string {

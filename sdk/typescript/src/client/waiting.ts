@@ -38,7 +38,7 @@ export class Deadline {
 const listenersBySignal = new WeakMap<AbortSignal, Set<() => void>>();
 
 /** Returns a function that removes the listener. */
-function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
+export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
   if (signal?.aborted) listener();
   const listeners = (signal && listenersBySignal.get(signal)) ?? new Set();
   if (signal) listenersBySignal.set(signal, listeners.add(listener));
@@ -64,6 +64,22 @@ export async function sleep(waitMs: number, signal: AbortSignal | undefined): Pr
   await new Promise<void>((resolve) => onAbort(timer.signal, resolve));
   timer.close();
   signal?.throwIfAborted();
+}
+
+/** Run a task after all pending promise reactions. A timer would wait, in a hidden tab for a second. */
+export function soon(task: () => void): void {
+  const { setImmediate } = globalThis as { setImmediate?: (task: () => void) => unknown };
+  if (setImmediate) {
+    setImmediate(task);
+    return;
+  }
+  const { port1, port2 } = new MessageChannel();
+  port1.addEventListener("message", () => {
+    port1.close();
+    task();
+  });
+  port1.start();
+  port2.postMessage(null);
 }
 
 /** Exponential backoff with full jitter, up to a second. */
