@@ -39,8 +39,9 @@ test("each write has the outcome that it has alone", async () => {
   for (const batchWrites of [true, false]) {
     const { ledger, batches } = watched({ batchWrites });
     const key = (name) => `${name}-${batchWrites}`;
+    const first = {};
     for (const name of "abcd")
-      await ledger.put("t", key(name), { d: "1" }, { idempotencyKey: key(name) });
+      first[name] = await ledger.put("t", key(name), { d: "1" }, { idempotencyKey: key(name) });
     const found = await settled([
       ledger.put("t", key("first"), {}),
       ledger.update("t", key("a"), { add: { d: "0.10" } }),
@@ -56,7 +57,7 @@ test("each write has the outcome that it has alone", async () => {
     ]);
     assert.equal(batches.flat().length, batchWrites ? 10 : 0);
     assert(found[1].data.d instanceof Decimal);
-    assert.equal(found[2].replayed, true);
+    assert.deepEqual(found[2], first.b);
     const [{ context }] = await all(direct.history("t", key("e")));
     const shown = (each) => [Object.keys(each), each.name, each.code, each.problem?.rule, each.version];
     outcomes.push([found.map(shown), JSON.stringify(found[1].data), context]);
