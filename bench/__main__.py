@@ -130,7 +130,7 @@ def bank_command(
 def instructions_command(*, only: str = "", against: str | None = None) -> None:
     """Count the instructions of a put, a transfer and a SELECT by key in one node and its client.
 
-    Needs valgrind. Heartbeats, seals, replication to followers, helper processes and the kernel do not count.
+    Needs valgrind. Heartbeats, seals, replication to followers and the kernel do not count.
 
     Parameters
     ----------

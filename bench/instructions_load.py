@@ -25,6 +25,7 @@ from bench.connection import BenchmarkError
 from bench.documents import DOCUMENT, key
 from bench.instructions import APPLY, CLIENT, HANDLING
 from consensus import limits as consensus_limits
+from node import limits as node_limits
 from node.app import Node, freeze_objects
 from node.config import Config
 from node.telemetry import configure_logging
@@ -34,6 +35,7 @@ from storage.apply.machine import LedgerMachine
 
 T = TypeVar("T")
 _NEVER_S = 86_400.0
+_BODY_SIZE_BYTES_MAX = 1 << 20
 
 
 class Case(NamedTuple):
@@ -182,6 +184,9 @@ def _instrument() -> None:
 def main(folder: Path, names: list[str]) -> None:
     configure_logging("error", "n0")
     consensus_limits.SYNCED_AT_ONCE_S_MAX = math.inf  # type: ignore[misc]  # Under valgrind, disks seem slow.
+    node_limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX = (
+        _BODY_SIZE_BYTES_MAX  # Count what a helper process would do.
+    )
     both, port, work = Lockstep(), processes.free_ports(0, 1), _without_conflicts()
     both.mark_apply()
     node = both.finish(both.node, _start(folder, port))
@@ -202,7 +207,6 @@ def main(folder: Path, names: list[str]) -> None:
             both.finish(both.clients, _round(case, ledgers, work))
     both.case = None
     both.finish(both.node, node.services.workers.close())
-    both.finish(both.node, node.services.canonicalizer.close())
     print("\n".join("\t".join(map(str, each)) for each in both.marks), flush=True)
     os._exit(0)  # An orderly shutdown needs timers.
 

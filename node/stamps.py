@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from io import BytesIO
 
 _POOL_SIZE_BYTES = 8 << 10
 _SALT_SIZE_BYTES = 32
@@ -27,8 +28,7 @@ class Stamps:
     ) -> None:
         self._clock_ns = clock_ns
         self._entropy = entropy
-        self._pool = b""
-        self._used = 0
+        self._pool = BytesIO()
 
     def now_us(self) -> int:
         """This node's time in microseconds since the epoch. Blocks get their entry's time."""
@@ -55,12 +55,11 @@ class Stamps:
         return number.to_bytes(16, "big")
 
     def _take(self, size_bytes: int) -> bytes:
-        end = self._used + size_bytes
-        if end > len(self._pool):
-            self._pool = self._entropy(max(_POOL_SIZE_BYTES, size_bytes))
-            end = size_bytes
-        self._used = end
-        return self._pool[end - size_bytes : end]
+        taken = self._pool.read(size_bytes)
+        if len(taken) == size_bytes:
+            return taken
+        self._pool = BytesIO(self._entropy(max(_POOL_SIZE_BYTES, size_bytes)))
+        return self._pool.read(size_bytes)
 
 
 def next_id() -> bytes:

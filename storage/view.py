@@ -161,7 +161,7 @@ class View:
 
         Raises `TableUnknown`.
         """
-        return f"{version}-{self.tag(table)}"
+        return f"{version}-{self._of_id(table).tag}"
 
     def tag(self, table: str) -> str:
         """Tag that distinguishes the table from others that had its name. Raises `TableUnknown`.
@@ -551,6 +551,8 @@ class View:
 
     def _of_id(self, table: str) -> TableState:
         """A table by its name or id. Raises `TableUnknown`."""
+        if "@" not in table:
+            return self._known(table)
         name, number = split_table_id(table)
         if not number.isdecimal():
             return self._known(table)

@@ -120,7 +120,8 @@ class Registry:
     @property
     def is_recorded(self) -> bool:
         """Whether this node has applied the record that the cluster has access control."""
-        self._catch_up()
+        if ACCESS_LEDGER in self._store.machine.ledgers:
+            self._catch_up()
         return self._is_recorded
 
     @property

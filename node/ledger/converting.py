@@ -36,9 +36,11 @@ class Converting:
         changed: dict[int, Operation] = {}
         table, declaration, values = None, None, 0
         for index, operation in enumerate(command.operations):
+            if operation.op != "put":
+                continue
             if operation.table != table:
                 table, declaration = operation.table, self.store.declaration(command.ledger, operation.table)
-            if declaration is None or operation.op != "put":
+            if declaration is None:
                 continue
             values += operation.payload.count(b",")
             if values > DECLARED_VALUES_MAX:

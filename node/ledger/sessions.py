@@ -97,7 +97,8 @@ class Sessions:
     def begin(self, tx: bytes, principal: str, view: View, *, queues: bool = False) -> Transaction:
         """Open the transaction `tx` over `view`. Raises TooManySessions."""
         self._expire()
-        own = [each for each in self._open.values() if each.principal == principal]
+        are_many = len(self._open) >= SESSIONS_PER_PRINCIPAL_MAX
+        own = [each for each in self._open.values() if each.principal == principal] if are_many else []
         if len(own) >= SESSIONS_PER_PRINCIPAL_MAX:
             self._evict_idle(own, f"{len(own)} transactions of {principal!r} are open; commit some first")
         elif len(self._open) >= SESSIONS_MAX:
@@ -116,7 +117,8 @@ class Sessions:
         """
         session = self._find(tx, ledger, principal)
         async with session.turn:
-            self._find(tx, ledger, principal)
+            if self._open.get(tx) is not session:  # It has ended during the wait.
+                self._find(tx, ledger, principal)
             try:
                 yield session.transaction
             except TransactionTooLarge:

@@ -253,7 +253,7 @@ class LedgerMachine:
             return replay(state, transition, command)
         if type(command) not in PERMITTED[state.phase]:
             return Refused("ledger-importing", str(LedgerImporting(state.name)))
-        if refused := transition.legacy.refusal_of_twin(command):
+        if not isinstance(command, Transact) and (refused := transition.legacy.refusal_of_twin(command)):
             return refused
         if not transition.legacy.reuses_transaction_ids and _reuses_id(state, transition, command):
             return _ID_USED
@@ -417,7 +417,7 @@ def _has_id(ids: bytes, ledger_id: str) -> bool:
 def _write(
     state: LedgerState, transition: Transition, command: Transact | Erase, index: int
 ) -> Committed | Refused:
-    if isinstance(command, Erase):
+    if not isinstance(command, Transact):
         outcome = erase(state, transition, command, index)
         if command.ends_requests and isinstance(outcome, Committed) and not outcome.repeated:
             end_requests_to_write(state, transition, command, outcome.seq)

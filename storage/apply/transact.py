@@ -45,13 +45,13 @@ _op_of, _table_of, _payload_of = attrgetter("op"), attrgetter("table"), attrgett
 def transact(state: LedgerState, transition: Transition, command: Transact) -> Committed | Refused:
     """Commits `command` as the ledger's next block, or refuses it without effect."""
     key = command.idempotency_key
-    key_hash = b"" if key is None else keys.request_hash(key)
-    answer = None if key is None else transition.first_answer(state, key_hash)
-    if answer is not None:
-        return _repeated(state, transition, answer, command)
-    forgotten = None if key is None else key_forgotten(state.row, key)
-    if forgotten is not None:
-        return forgotten
+    key_hash = b""
+    if key is not None:
+        key_hash = keys.request_hash(key)
+        if (answer := transition.first_answer(state, key_hash)) is not None:
+            return _repeated(state, transition, answer, command)
+        if (forgotten := key_forgotten(state.row, key)) is not None:
+            return forgotten
     if isinstance(command, Updating):
         outcome = _commit_updates(state, transition, command)
     else:
@@ -66,11 +66,11 @@ def _commit_updates(state: LedgerState, transition: Transition, command: Updatin
         if refused := _write_refusal(state, name):
             return refused
     operations = evaluated(state, transition, command)
-    if isinstance(operations, Refused):  # A failed condition explains more.
+    if not isinstance(operations, tuple):  # A failed condition explains more.
         return refusal(state, transition, command, ()) or operations
     whole = msgspec.structs.replace(command, operations=operations)
     outcome = commit(state, transition, whole, range(len(operations)))
-    if isinstance(outcome, Refused) or outcome.repeated:
+    if not isinstance(outcome, Committed) or outcome.repeated:
         return outcome
     documents = tuple(map(_payload_of, operations))
     return Updated(outcome.seq, outcome.at, outcome.tx, outcome.versions, documents=documents)
@@ -221,13 +221,8 @@ def refusal(
             f"{state.size - 1}: read again, and send the read_seq that the reads return"
         )
         return Refused("condition-failed", detail)
-    if len(command.conditions) > transition.conditions_left:
-        return Refused("overloaded", "concurrent transactions have too many conditions; repeat this one")
-    transition.conditions_left -= len(command.conditions)
-    for index, condition in enumerate(command.conditions):
-        refused = _check_condition(state, transition, command.read_seq, index, condition)
-        if refused is not None:
-            return refused
+    if command.conditions and (refused := _conditions_refusal(state, transition, command)):
+        return refused
     if is_declared and not isinstance(command, Load):
         for _, violated in violations(state, transition, operations):
             return violated
@@ -242,6 +237,17 @@ def refusal(
     if missing.seq == state.size:
         missing = Missing(missing.index)  # The transaction itself would have deleted it, and is refused.
     return missing.refused(operations[missing.index].table, operations[missing.index].key)
+
+
+def _conditions_refusal(state: LedgerState, transition: Transition, command: Transact) -> Refused | None:
+    if len(command.conditions) > transition.conditions_left:
+        return Refused("overloaded", "concurrent transactions have too many conditions; repeat this one")
+    transition.conditions_left -= len(command.conditions)
+    for index, condition in enumerate(command.conditions):
+        refused = _check_condition(state, transition, command.read_seq, index, condition)
+        if refused is not None:
+            return refused
+    return None
 
 
 def _table_refusal(state: LedgerState, name: str) -> Refused | None:

@@ -59,8 +59,6 @@ class Transition:
         self.revision_rows: dict[bytes, bytes] = {}
         self.rewritten: dict[bytes, bytes] = {}
         """Those of `current_rows` that are not the first of their document."""
-        self._read_current: dict[bytes, bytes] = {}
-        """Stored current rows, empty if there is none. A write looks its row up for each of its checks."""
         self._written_answers: dict[bytes, rows.FirstAnswer | None] = {}
         self._written_lines: dict[tuple[int, bytes], list[rows.LineRun]] = {}
         # By ledger and stream, then by block. Loaded when `line_of` is first called for a stream.
@@ -205,10 +203,7 @@ class Transition:
         """Like `current`, not decoded."""
         if key > table.last_key:
             return None
-        row = self.current_rows.get(key) or self._read_current.get(key)
-        if row is None:
-            row = self._read_current[key] = self._stored_current.get(key) or b""
-        return row or None
+        return self.current_rows.get(key) or self._stored_current.get(key)
 
     def changes(self, state: LedgerState) -> Changes:
         """The keys that the ledger's newest blocks revised. All commands of the step share it."""

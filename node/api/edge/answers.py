@@ -51,7 +51,8 @@ class WholeAnswer(Generic[Shown]):
 
     async def prepare(self, request: web.BaseRequest) -> None:
         """Send the answer, and wait while the client is slow to read."""
-        transport = request.transport
+        connection = request.protocol
+        transport = connection.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client is gone")
         head = self.head()
@@ -63,10 +64,10 @@ class WholeAnswer(Generic[Shown]):
         # The connection keeps a reference to its last answer; free the body.
         self.body = b""
         if len(data) > PART_SIZE_BYTES:
-            await cast(Connection, request.protocol).write_in_parts(data, request.writer.drain)
+            await cast(Connection, connection).write_in_parts(data, request.writer.drain)
             return
         transport.write(data)
-        if request.protocol.writing_paused:
+        if connection.writing_paused:
             await request.writer.drain()
 
     def head(self) -> bytes:

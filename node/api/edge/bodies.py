@@ -111,8 +111,8 @@ class Bodies:
     async def transaction(self, call: Call, kind: type[StructType]) -> tuple[StructType, list[bytes], bytes]:
         """Decode a transaction: its structure, its documents, and the whole body.
 
-        The structure has an empty object in place of each document. Documents and body are canonical JSON.
-        Raises Problem.
+        The structure may have an empty object in place of each document. Documents and body are canonical
+        JSON. Raises Problem.
         """
         size_bytes_max = call.route.body_size_bytes_max
         parts = await self._parts(call, await self.read(call), size_bytes_max, "", is_transaction=True)
@@ -264,8 +264,11 @@ def check_encoding(call: Call) -> None:
 
     See RFC 9110, section 15.5.16, and RFC 9112, section 6.1.
     """
+    headers = call.request.headers
+    if "Content-Encoding" not in headers and "Transfer-Encoding" not in headers:
+        return
     for header, plain in (("Content-Encoding", "identity"), ("Transfer-Encoding", "chunked")):
-        encoding = call.request.headers.get(header)
+        encoding = headers.get(header)
         if encoding is not None and encoding.strip().lower() != plain:
             raise Problem(
                 "unsupported-encoding",

@@ -24,6 +24,9 @@ _REQUEST_HEAD = struct.Struct(">?QQQ")
 _ANSWER_HEAD = struct.Struct(">?Q")
 """Whether the body is refused, and the size of the rest of the answer."""
 
+_OUTLINED_SIZE_BYTES_MIN = 1 << 10
+"""The documents of a smaller transaction are decoded faster than they are removed."""
+
 
 class _Operation(msgspec.Struct):
     data: msgspec.Raw = msgspec.Raw()
@@ -50,23 +53,27 @@ def canonical_parts(
     """The canonical form of a JSON object. Raises CanonicalError.
 
     For a transaction or a batch, two items follow: the same JSON with an empty object for each document,
-    which is quick to decode, and each document. `declared` is for a body that was refused for a number.
+    which is quick to decode, and each document. A small body keeps its documents. `declared` is for a body
+    that was refused for a number.
     """
     if declared is not None:
         body = converted_body(body, declared)
     value, canonical = parse_object(body, size_bytes_max)
     if not is_transaction:
         return [canonical]
-    for operation in operations_in(value):
-        if isinstance(operation.get("data"), dict):
-            operation["data"] = {}
+    outline = canonical
+    if len(canonical) > _OUTLINED_SIZE_BYTES_MIN:
+        for operation in operations_in(value):
+            if isinstance(operation.get("data"), dict):
+                operation["data"] = {}
+        outline = encode_parsed(value)
     try:
         # Any part of canonical JSON is canonical itself.
         batch = _decode_transaction(canonical)
         found = [bytes(each.data) for part in (batch, *batch.transactions) for each in part.operations]
     except msgspec.ValidationError:
         found = []  # The caller decodes the outline, and reports the error.
-    return [canonical, encode_parsed(value), *[data for data in found if data.startswith(b"{")]]
+    return [canonical, outline, *[data for data in found if data.startswith(b"{")]]
 
 
 def ask(

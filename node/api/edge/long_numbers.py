@@ -52,15 +52,14 @@ def tables_named(body: bytes, table: str) -> set[str]:
 
 def operations_in(body: dict[str, Any]) -> list[dict[str, Any]]:
     """The operations of a transaction or a batch, as far as they are objects."""
+    found = _objects(body.get("operations"))
+    for part in _objects(body.get("transactions")):
+        found += _objects(part.get("operations"))
+    return found
 
-    def objects(listed: object) -> list[dict[str, Any]]:
-        return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
-    return [
-        each
-        for part in (body, *objects(body.get("transactions")))
-        for each in objects(part.get("operations"))
-    ]
+def _objects(listed: object) -> list[dict[str, Any]]:
+    return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
 
 def converted_body(body: bytes, declared: Declared) -> bytes:

@@ -35,9 +35,8 @@ from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
-from stele.format.block import parse_header
 from stele.format.names import table_name
-from stele.format.times import datetime_of
+from stele.format.times import format_time
 from stele.rules.errors import ConstraintViolated
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
@@ -518,20 +517,16 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
     """
     journal = store.journal(call.names[0])
     block = journal.block(seq)
-    header = parse_header(block.header)
+    commit = block.commit()
     if principal_in(block.information) != call.principal.name:
-        raise SessionUnknown(bytes.fromhex(header.tx))
+        raise SessionUnknown(commit.tx)
     call.ledger_id = journal.ledger_id
-    return answer_struct(
-        SessionCommitted(
-            tx=header.tx,
-            seq=seq,
-            at=datetime_of(header.at_us),
-            revisions=[
-                RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
-                for leaf in journal.own_leaves(block)
-            ],
-        )
+    revisions = [
+        RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
+        for leaf in journal.own_leaves(block)
+    ]
+    return answer(
+        encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})
     )
 
 

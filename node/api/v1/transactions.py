@@ -82,6 +82,8 @@ async def post_transaction(
 def check_tables(call: Call, transactions: Sequence[schemas.TransactionBody]) -> None:
     """Raise Problem (forbidden) unless the sender may send these transactions."""
     (ledger,) = call.names
+    if call.principal.may("write", ledger) and call.principal.may("read", ledger):
+        return
     operations = [each for wanted in transactions for each in wanted.operations]
     for table in {each.table for each in operations}:
         require(call.principal, "write", ledger, table)

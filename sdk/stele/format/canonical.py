@@ -176,25 +176,28 @@ def may_be_plain(text: bytes) -> bool:
     return _POINT not in text and text.isascii()
 
 
-def _is_plain(value: object, depth: int) -> bool:
+def _is_plain(value: dict[object, object] | list[object], depth: int) -> bool:
     """Whether both paths are known to write the value alike."""
-    kind = type(value)
-    if kind is str or value is None or kind is bool:
-        return True
-    if kind is int:
-        return -INTEGER_MAX <= value <= INTEGER_MAX  # type: ignore[operator]
-    if kind is float:
-        return _settled_float(value) is value and _is_written_alike(value)  # type: ignore[arg-type]
     if depth > JSON_DEPTH_MAX:
         return False
-    if kind is list:
-        return all(_is_plain(item, depth + 1) for item in value)  # type: ignore[attr-defined]
-    if kind is not dict:
-        return False
-    for name, member in value.items():  # type: ignore[attr-defined]
-        if type(name) is not str or not (name.isascii() or max(name) <= _LAST_BEFORE_SURROGATES):
-            return False
-        if type(member) is not str and not _is_plain(member, depth + 1):
+    items: Iterable[object] = value
+    if type(value) is dict:
+        items = value.values()
+        for name in value:
+            if type(name) is not str or not (name.isascii() or max(name) <= _LAST_BEFORE_SURROGATES):
+                return False
+    for item in items:
+        if type(item) is str:
+            continue
+        if type(item) is int:
+            is_plain = -INTEGER_MAX <= item <= INTEGER_MAX
+        elif type(item) is dict or type(item) is list:
+            is_plain = _is_plain(item, depth + 1)
+        elif type(item) is float:
+            is_plain = _settled_float(item) is item and _is_written_alike(item)
+        else:
+            is_plain = item is None or type(item) is bool
+        if not is_plain:
             return False
     return True
 

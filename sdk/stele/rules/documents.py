@@ -50,6 +50,7 @@ class DocumentRules:
         self.declaration = declaration
         self._check_members = _object_test(declaration.fields, declaration.closed, (ION,))
         self._checks = _compiled_checks(declaration)
+        self._fields = [(each, _needs_no_conversion(each)) for each in declaration.fields]
 
     def check(self, document: Document) -> None:
         """Check a document in its stored form. Raises ConstraintViolated."""
@@ -74,7 +75,14 @@ class DocumentRules:
 
         It takes what `stored_value` does, and checks nothing else.
         """
-        return self.converted(document, stored_value)
+        found = dict(document)
+        try:
+            for field, is_done in self._fields:
+                if (value := found.get(field.name)) is not None and not is_done(value):
+                    found[field.name] = _converted(field, value, stored_value, field.name)
+        except _Violation as violation:
+            raise violation.complete() from None
+        return found
 
     def typed(self, document: Mapping[str, Any]) -> Document:
         """A copy with Decimal, date and datetime in such fields, where the values fit."""
@@ -130,6 +138,11 @@ def _converted(field: Field, value: Any, convert: Convert, step: str | int) -> A
 
 # A test returns a true value if all is well. Otherwise it returns a false one, or raises _Violation.
 _Test = Callable[[Any], object]
+
+
+def _needs_no_conversion(field: Field) -> _Test:
+    """A test for values that `stored_value` would return unchanged. A FLOAT may become an integer."""
+    return (lambda value: False) if field.type in ("OBJECT", "ARRAY", "FLOAT") else is_stored(field)
 
 
 def _test(field: Field, is_closed: bool) -> _Test:
