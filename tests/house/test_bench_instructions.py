@@ -8,7 +8,6 @@ from bench import instructions
 from bench.connection import BenchmarkError
 from bench.instructions import APPLY, CLIENT, HANDLING, LEADER
 from tests.house.tree import ROOT
-from tests.required import lacking
 
 
 def dumped(folder, *totals):
@@ -40,9 +39,8 @@ def test_without_valgrind_the_error_names_it(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
+@pytest.mark.skipif(shutil.which("valgrind") is None, reason="valgrind is not installed")
 def test_a_write_is_applied_and_a_read_is_not(tmp_path):
-    if shutil.which("valgrind") is None:
-        lacking("valgrind is not installed")
     counts = instructions.counted([ROOT, ROOT / "sdk"], ["put", "select"], tmp_path / "counts")
     assert all(10_000 < counts["put"][part] < 10_000_000 for part in (HANDLING, APPLY, CLIENT))
     assert (counts["select"][APPLY], counts["select"][HANDLING] > 10_000) == (0, True)
