@@ -49,6 +49,7 @@ from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
+from chaos.trials.shared_client import SharedClient
 from chaos.trials.trial import Trial
 from chaos.workloads.bulk import load_again_and_again
 from chaos.workloads.client import LEDGER, TABLE, Client, new_session
@@ -74,6 +75,7 @@ TRIALS: tuple[type[Trial], ...] = (
     QldbTransfers,
     RecentPast,
     Revocations,
+    SharedClient,
 )
 
 

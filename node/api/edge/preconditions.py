@@ -108,19 +108,20 @@ def idempotency_key(call: Call) -> str | None:
     return values[0]
 
 
-def request_digest(call: Call, canonical_body: bytes) -> bytes:
+def request_digest(call: Call, canonical_body: bytes, route_path: str | None = None) -> bytes:
     """Identify a request, to recognize its repetition: 16 bytes of SHA-256.
 
     The digest covers principal, method, path, preconditions and canonical body. Names are decoded first, so
     that different escapes of a path are the same request. Each part is preceded by its length, so that
     different requests have different input. Store formats 5 and 6 had no principals, and kept all 32 bytes.
+    With `route_path`, it is the digest that the request would have on that route.
     """
     headers = call.request.headers
     parts = [
         # Another principal must not learn the answer by guessing the key.
         call.principal.name,
         call.method,
-        call.route.path,
+        route_path or call.route.path,
         *call.names,
         headers.get("If-Match", ""),
         headers.get("If-None-Match", ""),

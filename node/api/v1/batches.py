@@ -6,14 +6,17 @@ import asyncio
 
 import msgspec
 
+from consensus.errors import ConsensusError
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer
 from node.api.edge.bodies import Bodies
 from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
+from node.api.edge.gate import Gate, too_fast
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.route import Call, Routes
 from node.api.v1 import schemas
+from node.api.v1.repeats import as_repeat
 from node.api.v1.transactions import accepted, check_tables, committed_body, draft_of, log_updates
 from node.problems import Problem
 from node.service.writer import Writer
@@ -42,13 +45,13 @@ class _Texts(msgspec.Struct):
     body_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
 )
 async def post_batch(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, gate: Gate
 ) -> WholeAnswer[schemas.BatchOutcomes]:
     """Commit many transactions in order, each in a block of its own or not at all.
 
     If one is malformed or forbidden, none is committed. Each has an idempotency key, so that it can be sent
-    again in a batch after a lost response or a `retryable` problem. Beyond 8 MiB, the response has no further
-    `data` of updates.
+    again, in a batch or alone, after a lost response or a `retryable` problem. Each counts for the sender's
+    rate limit. Beyond 8 MiB, the response has no further `data` of updates.
     """
     batch, documents, canonical = await bodies.transaction(call, schemas.BatchBody)
     if sum(len(each.operations) + len(each.conditions) for each in batch.transactions) > BATCH_OPERATIONS_MAX:
@@ -70,11 +73,37 @@ async def post_batch(
             field = ".".join(filter(None, (place, problem.members.get("field"))))
             raise Problem(problem.slug, f"{place}: {problem.detail}", field=field) from problem
         commands.append(await writer.prepare(draft, writer.new_stamp(), context=context))
-    await log_updates(call, commands)
-    outcomes = await writer.submit_batch(commands)
+    allowed = commands[: gate.count_writes(call, len(commands))]
+    await log_updates(call, allowed)
+    outcomes = await writer.submit_batch(allowed)
+    await _find_repeats(call, writer, commands, outcomes, texts)
+    outcomes += [too_fast(call)] * (len(commands) - len(allowed))
     if (info := writer.store.ledger(call.names[0])) is not None and query.wanted_ledger in (b"", info.id):
         call.ledger_id = info.id
     return answer(b'{"outcomes":[%b]}' % b",".join(_encoded(writer, commands, outcomes)))
+
+
+async def _find_repeats(
+    call: Call,
+    writer: Writer,
+    commands: list[Transact],
+    outcomes: list[Outcome | Exception],
+    texts: list[msgspec.Raw],
+) -> None:
+    """Replace the refusals of transactions that were committed alone with their first outcomes."""
+    repeats = {
+        index: repeat
+        for index, outcome in enumerate(outcomes)
+        if (repeat := as_repeat(call, writer, commands[index], outcome, texts[index])) is not None
+    }
+    if not repeats:
+        return
+    try:
+        found = await writer.submit_batch([*repeats.values()])
+    except ConsensusError as error:  # Others may be committed, so the whole request must not fail.
+        found = [error] * len(repeats)
+    for (index, repeat), outcome in zip(repeats.items(), found, strict=True):
+        commands[index], outcomes[index] = repeat, outcome
 
 
 def _encoded(writer: Writer, commands: list[Transact], outcomes: list[Outcome | Exception]) -> list[bytes]:

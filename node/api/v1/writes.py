@@ -14,12 +14,12 @@ from node.api.edge.answers import Response, WholeAnswer, begin_stream, encode
 from node.api.edge.bodies import Bodies
 from node.api.edge.carried import CarriedRequest, inherited_headers
 from node.api.edge.connection import Connection
-from node.api.edge.parameters import field_problem
+from node.api.edge.parameters import LedgerQuery, field_problem
 from node.api.edge.problems import problem_response
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.config import Config
 from node.problems import Problem
-from stele.wire.writes import Writes
+from stele.wire.writes import SingleWrite, Writes
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/writes")
 
@@ -43,13 +43,17 @@ class Dispatch:
     body_size_bytes_max=limits.WRITES_SIZE_BYTES_MAX,
     content=Content(NDJSON),
 )
-async def post_writes(call: Call, bodies: Bodies, dispatch: Dispatch, config: Config) -> Response:
+async def post_writes(
+    call: Call, query: LedgerQuery, bodies: Bodies, dispatch: Dispatch, config: Config
+) -> Response:
     """Send independent writes of documents, transactions and commits together.
 
     Each is checked, counted and answered as if it had been sent alone with this request's credentials. They
     run concurrently. A write without a line in the response may have happened.
     """
     writes = _parsed(await bodies.read(call)).writes
+    if query.wanted_ledger:
+        writes = [_of_ledger(each, query.wanted_ledger) for each in writes]
     lines, inherited = _Lines(call, len(writes)), inherited_headers(call)
     tasks: list[asyncio.Task[None]] = []
     started_size_bytes, is_counted = 0, True
@@ -84,6 +88,13 @@ def _parsed(body: bytes) -> Writes:
         raise field_problem(error) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Problem("invalid-json", f"the body is not JSON: {error}") from error
+
+
+def _of_ledger(write: SingleWrite, ledger_id: bytes) -> SingleWrite:
+    """A write with the parameter `ledger_id`. That is its only valid parameter, so it may have it already."""
+    if write.target.partition("?")[2]:
+        return write
+    return msgspec.structs.replace(write, target=f"{write.target.rstrip('?')}?ledger_id={ledger_id.hex()}")
 
 
 async def _answer(dispatch: Dispatch, request: CarriedRequest, index: int, lines: _Lines) -> None:

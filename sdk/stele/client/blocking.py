@@ -289,6 +289,7 @@ class BlockingClient(Bridged):
         headers: Mapping[str, str] | None = None,
         only_these: bool = False,
         typed: bool = True,
+        batch_writes: bool = True,
     ) -> None:
         client = Client(
             endpoints,
@@ -300,6 +301,7 @@ class BlockingClient(Bridged):
             headers=headers,
             only_these=only_these,
             typed=typed,
+            batch_writes=batch_writes,
         )
         super().__init__(client, LoopThread(client.close, timeout_s))
 

@@ -40,7 +40,8 @@ class Client(AccessControl):
     returns the current one. It is called before each request, so it should keep a token until shortly before
     its expiry. `tls`: for a private certificate authority or a client certificate:
     `ssl.create_default_context(cafile="ca.pem")`. `typed`: return declared decimals and times as Decimal,
-    date and datetime, and not as their stored texts.
+    date and datetime, and not as their stored texts. `batch_writes`: send writes together that arrive while
+    another one is in flight. Each keeps its own outcome.
 
         async with Client(["http://127.0.0.1:7400"], trust=TrustPolicy(key)) as client:
             document = await client.ledger("cars").get("default", "VIN-1")
@@ -58,13 +59,20 @@ class Client(AccessControl):
         headers: Mapping[str, str] | None = None,
         only_these: bool = False,
         typed: bool = True,
+        batch_writes: bool = True,
     ) -> None:
         addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         source = token if callable(token) else None
         if token is not None and source is None:
             headers = {**(headers or {}), "Authorization": f"Bearer {checked_token(token)}"}
         self._transport = Transport(
-            addresses, timeout_s=timeout_s, headers=headers, tls=tls, learns=not only_these, token=source
+            addresses,
+            timeout_s=timeout_s,
+            headers=headers,
+            tls=tls,
+            learns=not only_these,
+            token=source,
+            batch_writes=batch_writes,
         )
         self._trust = None if trust is None else TrustPolicy.of(trust)
         self._memory = memory if memory is not None else InProcessMemory()

@@ -75,6 +75,19 @@ TRANSACTIONS_OPEN_MAX = 200
 WINDOW_REQUESTS_MIN = 32
 """One principal's share of the connections of a node with the lowest limit of open files."""
 
+BATCH_HOLD_S = 0.01
+"""How long after it has left a request holds back later writes, so that they leave together."""
+
+BATCHED_WRITE_SIZE_BYTES_MAX = 16 * 1024
+BATCHED_PATH_LENGTH_MAX = 4 * 1024
+"""A write with a larger body or a longer path goes alone."""
+
+BATCH_SIZE_BYTES_MAX = 256 * 1024
+"""A batch ends with the write that reaches this size. Nodes, and nginx by default, take 1 MiB."""
+
+BATCHES_PAUSE_S = 60.0
+"""How long writes go alone after a batch was refused, as by a node of an older version."""
+
 ANSWER_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """One answer that is not a stream. The largest are pages of documents."""
 

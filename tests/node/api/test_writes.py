@@ -72,3 +72,30 @@ def test_each_write_is_authorized_and_counted(limited):
     assert set(others) == {201, "rate-limited"}
     assert 8 <= others.count(201) < 30
     assert limited.send(None, "POST", "/v1/ledgers/shop/writes", {"writes": writes}).status == 401
+
+
+def transactions(*keys):
+    return [{"operations": [{"op": "put", "table": "cars", "key": "a", "data": {}}], **key} for key in keys]
+
+
+def test_each_transaction_of_a_batch_is_counted(limited):
+    token = limited.token("bob", "writer", ledger="shop")
+    body = {"transactions": transactions(*[{"idempotency_key": f"k{n}"} for n in range(60)])}
+    found = limited.send(token, "POST", "/v1/ledgers/shop/batches", body).json["outcomes"]
+    committed = sum("committed" in each for each in found)
+    assert 8 <= committed < 30
+    assert {each["problem"]["type"] for each in found[committed:]} == {"urn:stele:problem:rate-limited"}
+
+
+def test_a_batch_repeats_a_transaction_that_came_alone(node, ledger):
+    base, key = f"/v1/ledgers/{ledger}", 'k"\\'
+    alone = node.ask("POST", f"{base}/transactions", *transactions({"read_seq": 0}), {"Idempotency-Key": key})
+    body = {"transactions": transactions({"idempotency_key": key, "read_seq": 0}, {"idempotency_key": key})}
+    same, other = node.ask("POST", f"{base}/batches", body).json["outcomes"]
+    assert same == {"committed": alone.json}
+    assert other["problem"]["type"].endswith("idempotency-key-reused")
+
+
+def test_the_ledger_id_of_the_request_applies_to_each_write(node, unwritten):
+    answer = node.ask("POST", f"/v1/ledgers/{unwritten}/writes?ledger_id={'0' * 32}", {"writes": [put("a")]})
+    assert outcomes(answer) == ["ledger-replaced"]

@@ -68,7 +68,7 @@ async def write_batch(
         found |= dict(zip(pending, outcomes, strict=True))
         uncertain.update(pending if answer.follows_doubt else ())
         pending = [place for place in pending if _may_pass(found[place])]
-        uncertain.update(pending)
+        uncertain.update(place for place in pending if not _is_rate_limited(found[place]))
         wait_s = retry.wait_s(None, attempt)
         if not pending or time.monotonic() + wait_s > until_s:
             break
@@ -101,6 +101,10 @@ def _outcomes(answer: Answer, expected: int) -> list[Committed | SteleError]:
 
 def _may_pass(outcome: Committed | SteleError) -> bool:
     return isinstance(outcome, SteleError) and outcome.retryable
+
+
+def _is_rate_limited(outcome: Committed | SteleError) -> bool:
+    return isinstance(outcome, SteleError) and outcome.slug == "rate-limited"
 
 
 def _final(outcome: Committed | SteleError, key: str, *, is_uncertain: bool) -> Committed | SteleError:

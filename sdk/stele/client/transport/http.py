@@ -31,6 +31,7 @@ from stele.client.errors import (
 )
 from stele.client.limits import ATTEMPT_TIMEOUT_S, CONNECT_TIMEOUT_S, TRANSACTIONS_OPEN_MAX
 from stele.client.transport import retry
+from stele.client.transport.batching import Batches, Destination, Queue, Reply
 from stele.client.transport.connections import Connections, sent_once
 from stele.client.transport.credentials import TokenSource, current_token
 from stele.client.transport.hang_detection import SilenceWatch
@@ -134,9 +135,11 @@ class _Call:
         self._last: BaseException | None = None
         self.uncertain = False
         self.has_begun = False
+        self.is_unsent = False
+        """Whether the present attempt has ended while it waited for a batch."""
 
     def __enter__(self) -> None:
-        return None
+        self.is_unsent = False
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -146,7 +149,7 @@ class _Call:
         cause = error.error if isinstance(error, retry.RetryLater) else error
         if isinstance(cause, OutcomeUnknown) or _is_of_gateway(cause):
             self.uncertain = True
-        elif not isinstance(cause, (SteleError, *retry.NEVER_CONNECTED)):
+        elif not self.is_unsent and not isinstance(cause, (SteleError, *retry.NEVER_CONNECTED)):
             # Disconnected or cancelled after the request may have been sent.
             self.uncertain = True
         if isinstance(cause, asyncio.CancelledError):
@@ -203,12 +206,16 @@ class Transport:
         tls: ssl.SSLContext | None = None,
         learns: bool = True,
         token: TokenSource | None = None,
+        batch_writes: bool = True,
     ) -> None:
         """`learns`: also use nodes that the cluster names, and prefer the leader.
 
         `token` is called before each request.
         """
         self._token = token
+        self._batch_writes = batch_writes
+        self._batches = Batches()
+        self._request_id = {k: v for k, v in (headers or {}).items() if k.lower() == "x-request-id"}
         self.route = Route(endpoints, learns=learns)
         self.timeout_s = timeout_s
         self._connections = Connections(headers, tls)
@@ -218,6 +225,7 @@ class Transport:
 
     async def close(self) -> None:
         watch, self._watch = self._watch, None
+        await self._batches.close()
         if watch is not None:
             await watch.close()
         await self._connections.close()
@@ -236,6 +244,7 @@ class Transport:
         if self._watch is None or self._watch.session is not session:
             self._watch = SilenceWatch(session, self.route)
             self._window = Window()  # Requests of a former event loop or process never leave theirs.
+            self._batches = Batches()
             self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
         return self._watch
 
@@ -292,20 +301,72 @@ class Transport:
         try:
             await self.refresh()
             with call:
-                answer = await self._once(request)
+                answer = await self._once(call, request)
         except BaseException as error:
             window.leave(turn, error)
             raise
         window.leave(turn, None)
         return replace(answer, follows_doubt=True) if call.uncertain else answer
 
-    async def _once(self, request: Request) -> Answer:
+    async def _once(self, call: _Call, request: Request) -> Answer:
         async with asyncio.timeout(request.attempt_timeout_s):
-            response = await self._response(request, None)
+            authorization = await self._authorization()
+            queue = self._queue(request, authorization)
+            if queue is None:
+                return await self._alone(request, authorization)
+            reply = None if queue.is_idle else await self._in_batch(call, request, queue)
+            if reply is None:
+                return await queue.alone(request.method, request.path, self._alone(request, authorization))
+        url, answer = reply
+        self.route.answered(url, answer.headers.get("X-Stele-Node"))
+        if not 200 <= answer.status < 300:
+            raise self._refusal(url, answer)
+        return answer
+
+    async def _alone(self, request: Request, authorization: str | None) -> Answer:
+        response = await self._response(request, None, authorization)
+        try:
+            return Answer(response.status, response.headers, await read_body(response))
+        finally:
+            response.close()
+
+    def _queue(self, request: Request, authorization: str | None) -> Queue | None:
+        if not self._batch_writes or not request.writes:
+            return None
+        size_bytes = len(request.body or b"")
+        return self._batches.queue(request.method, request.path, size_bytes, authorization, self._post_batch)
+
+    async def _in_batch(self, call: _Call, request: Request, queue: Queue) -> Reply | None:
+        """The response to a write that has left with others; None if it must be sent alone."""
+        headers = self._request_id | request.all_headers()
+        headers.pop("Content-Type", None)
+        held = queue.hold(request.method, request.path, request.query, headers, request.body or b"")
+        try:
+            return None if held is None else await held.replied()
+        except BaseException:
+            call.is_unsent = held is not None and held.batch is None
+            raise
+
+    @asynccontextmanager
+    async def _post_batch(
+        self, destination: Destination, body: bytes
+    ) -> AsyncIterator[tuple[str, AsyncIterator[bytes]]]:
+        ledger_path, authorization = destination
+        async with asyncio.timeout(ATTEMPT_TIMEOUT_S), asyncio.timeout(None) as patience:
+            request = Request("POST", ledger_path + "/writes", body=body)
+            response = await self._response(request, None, authorization)
             try:
-                return Answer(response.status, response.headers, await read_body(response))
+                with self.watching(response, patience):
+                    yield self._sender(response) or str(response.url.origin()), response.content.iter_any()
+            except (asyncio.CancelledError, *retry.CONNECTION_ERRORS):
+                self.broke_off(response)
+                raise
             finally:
                 response.close()
+
+    async def _authorization(self) -> str | None:
+        """The header Authorization, if there is a token function. That runs in the caller's context."""
+        return None if self._token is None else f"Bearer {await current_token(self._token)}"
 
     @asynccontextmanager
     async def open(
@@ -317,18 +378,20 @@ class Transport:
         another endpoint, if there was one. Any other status raises a typed error, wrapped in RetryLater if
         the server sent Retry-After.
         """
-        response = await self._response(request, body)
+        response = await self._response(request, body, await self._authorization())
         try:
             yield response
         finally:
             # Closes the connection unless the body was read completely.
             response.close()
 
-    async def _response(self, request: Request, body: AsyncIterator[bytes] | None) -> aiohttp.ClientResponse:
+    async def _response(
+        self, request: Request, body: AsyncIterator[bytes] | None, authorization: str | None
+    ) -> aiohttp.ClientResponse:
         """As `open`; the caller must close the response."""
-        if self._token is not None:
-            token = await current_token(self._token)
-            self._watched().session.headers["Authorization"] = f"Bearer {token}"  # Also for its probes.
+        if authorization is not None:
+            self._watched().session.headers["Authorization"] = authorization  # For its probes.
+            request = replace(request, headers={**(request.headers or {}), "Authorization": authorization})
         refusal: Exception | None = None
         tls_failure: aiohttp.ClientSSLError | None = None
         for url in self.route.order(time.monotonic(), leader_last=request.leader_last):
@@ -359,7 +422,7 @@ class Transport:
             except BaseException as error:
                 response.close()
                 if isinstance(error, Invalid) and (older := request.for_older_node(error)) is not None:
-                    return await self._response(older, None)
+                    return await self._response(older, None, authorization)
                 raise
             return response
         if refusal is not None and tls_failure is not None:
@@ -412,10 +475,12 @@ class Transport:
 
     async def _check(self, url: str, response: aiohttp.ClientResponse) -> None:
         self.route.answered(url, response.headers.get("X-Stele-Node"))
-        if 200 <= response.status < 300:
-            return
-        request_id = response.headers.get("X-Request-Id", "")
-        problem = parse_problem(response.status, await read_body(response), request_id)
+        if not 200 <= response.status < 300:
+            raise self._refusal(url, Answer(response.status, response.headers, await read_body(response)))
+
+    def _refusal(self, url: str, response: Answer) -> Exception:
+        """The error for a response that is not a success."""
+        problem = parse_problem(response.status, response.body, response.headers.get("X-Request-Id", ""))
         if problem.leader is not None:
             self.route.led_by(problem.leader)
         elif problem.slug in _ELSEWHERE:
@@ -425,8 +490,8 @@ class Transport:
         error.ledger_id = response.headers.get(LEDGER_ID)
         after_s = retry.retry_after_s(response.headers.get("Retry-After"))
         if error.retryable and after_s is not None and problem.slug not in _PASSES_SOON:
-            raise retry.RetryLater(error, after_s)
-        raise error
+            return retry.RetryLater(error, after_s)
+        return error
 
     async def refresh(self) -> None:
         """Fetch the nodes and the leader, if an answer named an unknown one."""

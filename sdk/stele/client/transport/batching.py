@@ -1,0 +1,292 @@
+"""Sends writes together that arrive while another one is in flight, as in Nagle's algorithm.
+
+A batch carries one attempt of each write, and returns each one's ordinary response. Deadlines, retries and
+errors therefore stay with the caller. A slow request holds later writes back for BATCH_HOLD_S at most.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import re
+import time
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from copy import copy
+from urllib.parse import urlencode
+
+import aiohttp
+import msgspec
+from multidict import CIMultiDict
+
+from stele.client.errors import ServerFailed, SteleError
+from stele.client.limits import (
+    ANSWER_SIZE_BYTES_MAX,
+    BATCH_HOLD_S,
+    BATCH_SIZE_BYTES_MAX,
+    BATCHED_PATH_LENGTH_MAX,
+    BATCHED_WRITE_SIZE_BYTES_MAX,
+    BATCHES_PAUSE_S,
+)
+from stele.client.transport import retry
+from stele.client.transport.response import Answer
+from stele.wire.writes import WRITES_PER_REQUEST_MAX, SingleWrite, WriteResponse, is_write
+
+Destination = tuple[str, str | None]
+"""The path of a ledger, and the header Authorization if the client has a token function."""
+
+Post = Callable[[Destination, bytes], AbstractAsyncContextManager[tuple[str, AsyncIterator[bytes]]]]
+"""Sends the body of a batch. Yields the endpoint that responds with success, and the parts of its body."""
+
+Reply = tuple[str, Answer]
+"""An endpoint and its response, which may have any status."""
+
+_LEDGER_PATH = re.compile("(/v1/ledgers/[^/]+)(/.*)")
+_encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder(WriteResponse).decode
+
+
+class Batches:
+    """The batches of one client, in one event loop."""
+
+    def __init__(self) -> None:
+        self.paused_until_s = 0.0
+        self.tasks: set[asyncio.Task[None]] = set()
+        self._queues: weakref.WeakValueDictionary[Destination, Queue] = weakref.WeakValueDictionary()
+
+    def queue(
+        self, method: str, path: str, size_bytes: int, authorization: str | None, post: Post
+    ) -> Queue | None:
+        """The queue for a request; None if it always goes alone."""
+        if size_bytes > BATCHED_WRITE_SIZE_BYTES_MAX or len(path) > BATCHED_PATH_LENGTH_MAX:
+            return None
+        parts = _LEDGER_PATH.fullmatch(path)
+        if parts is None or not is_write(method, parts[2]) or time.monotonic() < self.paused_until_s:
+            return None
+        destination = parts[1], authorization
+        queue = self._queues.get(destination)
+        if queue is None:
+            queue = self._queues[destination] = Queue(self, destination, post)
+        return queue
+
+    async def close(self) -> None:
+        """End the batches in flight, as if their connections had been closed."""
+        loop = asyncio.get_running_loop()
+        tasks = [task for task in self.tasks if task.get_loop() is loop]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+class Held:
+    """One attempt of a write, from the time that it joins a queue."""
+
+    __slots__ = ("batch", "encoded", "is_commit", "reply")
+
+    def __init__(self, encoded: bytes, *, is_commit: bool) -> None:
+        self.encoded = encoded
+        self.is_commit = is_commit
+        self.reply: asyncio.Future[Reply | None] = asyncio.get_running_loop().create_future()
+        self.batch: _Batch | None = None
+        """Set while the write may have reached a node."""
+
+    async def replied(self) -> Reply | None:
+        """Wait for the response. None: nothing was written, and the caller must send the write alone."""
+        try:
+            return await self.reply
+        except asyncio.CancelledError:
+            if self.batch is not None:
+                self.batch.end_if_abandoned()
+            raise
+
+
+class Queue:
+    """Decides when the writes to one destination leave."""
+
+    def __init__(self, batches: Batches, destination: Destination, post: Post) -> None:
+        self.batches = batches
+        self.post = post
+        self.destination = destination
+        self._loop = asyncio.get_running_loop()
+        self._held: list[Held] = []
+        self._in_flight = 0
+        self._latest: object = None
+        self._latest_only_commits = False
+        self._held_until_s = 0.0
+        self._flushing: asyncio.Handle | None = None
+        self._is_flushing_soon = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._in_flight and self._flushing is None
+
+    async def alone(self, method: str, path: str, sending: Awaitable[Answer]) -> Answer:
+        """Await a single request. Writes that arrive meanwhile are held."""
+        self.departed(sending, only_commits=_is_commit(method, path))
+        try:
+            return await sending
+        finally:
+            self.ended(sending)
+
+    def hold(
+        self, method: str, path: str, query: Mapping[str, str] | None, headers: dict[str, str], body: bytes
+    ) -> Held | None:
+        """Add a write; None if it is not valid Unicode, and so cannot be part of a batch."""
+        target = path.removeprefix(self.destination[0]) + (f"?{urlencode(query)}" if query else "")
+        try:
+            held = Held(
+                _encode(SingleWrite(method, target, headers, body.decode())),
+                is_commit=_is_commit(method, path),
+            )
+        except UnicodeError:
+            return None
+        self._held.append(held)
+        # Other writes may be waiting for a busy document that only this commit releases.
+        is_awaited = held.is_commit and not self._latest_only_commits
+        if is_awaited or self._latest is None or len(self._held) == WRITES_PER_REQUEST_MAX:
+            self.flush_soon()
+        elif self._flushing is None:
+            self._flushing = self._loop.call_at(self._held_until_s, self._flush)
+        return held
+
+    def departed(self, request: object, *, only_commits: bool) -> None:
+        self._latest_only_commits = only_commits
+        self._in_flight += 1
+        self._latest, self._held_until_s = request, self._loop.time() + BATCH_HOLD_S
+
+    def ended(self, request: object) -> None:
+        self._in_flight -= 1
+        if request is self._latest:
+            self._latest = None
+            if self._held:
+                self.flush_soon()
+
+    def flush_soon(self) -> None:
+        """Send the held writes after the tasks that are ready now, whose next writes then join them."""
+        if self._is_flushing_soon:
+            return
+        if self._flushing is not None:
+            self._flushing.cancel()
+        self._flushing, self._is_flushing_soon = self._loop.call_soon(self._flush), True
+
+    def _flush(self) -> None:
+        self._is_flushing_soon = False
+        held, self._held, self._flushing = [each for each in self._held if not each.reply.done()], [], None
+        if len(held) == 1 or time.monotonic() < self.batches.paused_until_s:
+            for each in held:
+                each.reply.set_result(None)
+            return
+        first = size_bytes = 0
+        for place, each in enumerate(held):
+            size_bytes += len(each.encoded)
+            is_full = place + 1 - first == WRITES_PER_REQUEST_MAX or size_bytes >= BATCH_SIZE_BYTES_MAX
+            if is_full or each is held[-1]:
+                _Batch(self, held[first : place + 1])
+                first, size_bytes = place + 1, 0
+
+
+class _Batch:
+    """One request with several writes. It runs in its own task, so that no caller can cancel it for all."""
+
+    def __init__(self, queue: Queue, writes: list[Held]) -> None:
+        self._queue = queue
+        self._writes = writes
+        queue.departed(self, only_commits=all(each.is_commit for each in writes))
+        # An empty context, because the request belongs to none of the callers.
+        self._task = asyncio.create_task(
+            self._run(), name="stele client batch", context=contextvars.Context()
+        )
+        queue.batches.tasks.add(self._task)
+        self._task.add_done_callback(self._ended)
+
+    def end_if_abandoned(self) -> None:
+        """Close the connection once no caller waits, as for a single request."""
+        if all(each.reply.done() for each in self._writes):
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        writes = self._writes = [each for each in self._writes if not each.reply.done()]
+        if not writes:
+            return
+        for each in writes:
+            each.batch = self
+        body = b'{"writes":[%b]}' % b",".join([each.encoded for each in writes])
+        try:
+            async with self._queue.post(self._queue.destination, body) as (url, parts):
+                await self._read(url, parts)
+        except Exception as error:
+            if _is_refused_whole(error):
+                self._send_alone(error)
+            else:
+                self._fail(error)
+
+    async def _read(self, url: str, parts: AsyncIterator[bytes]) -> None:
+        rest = bytearray()
+        async for part in parts:
+            complete, line_feed, begun = part.rpartition(b"\n")
+            if line_feed:
+                for line in b"".join((rest, complete)).split(b"\n"):
+                    self._deliver(url, line)
+                rest.clear()
+                self._queue.flush_soon()
+            rest += begun
+            if len(rest) > ANSWER_SIZE_BYTES_MAX:
+                raise _unusable(f"a line is larger than {ANSWER_SIZE_BYTES_MAX} bytes")
+
+    def _deliver(self, url: str, line: bytes) -> None:
+        try:
+            response = _decode(line)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise _unusable(str(error)) from error
+        if not 0 <= response.index < len(self._writes):
+            raise _unusable(f"there is no write {response.index}")
+        reply = self._writes[response.index].reply
+        if not reply.done():
+            answer = Answer(response.status, CIMultiDict(response.headers), bytes(response.body))
+            reply.set_result((url, answer))
+
+    def _send_alone(self, refusal: Exception) -> None:
+        if retry.slug_of(refusal) not in ("unauthenticated", "forbidden"):
+            self._queue.batches.paused_until_s = time.monotonic() + BATCHES_PAUSE_S
+        for each in self._writes:
+            each.batch = None
+            if not each.reply.done():
+                each.reply.set_result(None)
+
+    def _fail(self, error: Exception) -> None:
+        for each in self._writes:
+            if not each.reply.done():
+                each.reply.set_exception(_own_copy(error))
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._queue.batches.tasks.discard(task)
+        self._fail(aiohttp.ClientPayloadError("the response ended before the outcome of this write"))
+        self._writes = []  # They reference this batch.
+        self._queue.ended(self)
+
+
+def _is_commit(method: str, path: str) -> bool:
+    return method == "POST" and path.endswith("/commit")
+
+
+def _is_refused_whole(error: Exception) -> bool:
+    """Whether a node or proxy has refused a batch before any work, but may accept its writes alone."""
+    cause = error.error if isinstance(error, retry.RetryLater) else error
+    problem = cause.problem if isinstance(cause, SteleError) else None
+    if problem is None:
+        return False
+    return problem.slug == "upgrade-incomplete" or (problem.status < 500 and problem.status != 429)
+
+
+def _own_copy(error: Exception) -> Exception:
+    """An error for one caller, who adds its idempotency key to it."""
+    if isinstance(error, retry.RetryLater):
+        return retry.RetryLater(copy(error.error), error.after_s)
+    return copy(error) if isinstance(error, SteleError) else error
+
+
+def _unusable(reason: str) -> ServerFailed:
+    error = ServerFailed(f"the answer is not what this client expects: {reason}")
+    error.may_have_happened = True
+    return error
