@@ -29,6 +29,7 @@ from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
 from chaos.trials.recent_past import RecentPast
 from chaos.trials.revocations import Revocations
+from chaos.trials.shared_client import SharedClient
 from chaos.trials.trial import Trial
 
 PLANTED = Path(__file__).with_name("planted")
@@ -51,6 +52,7 @@ TRIALS: dict[type[Trial], str] = {
     QldbTransfers: "commit_called_a_conflict",
     RecentPast: "",
     Revocations: "revoked_token_counts",
+    SharedClient: "outcomes_in_order_of_arrival",
 }
 """With a bug (planted/sitecustomize.py) that they find. The others look for what only faults can show."""
 FURTHER_BUGS = ((Keeping, "context_outlives_document"), (Keeping, "context_not_kept"))

@@ -41,7 +41,7 @@ async def test_a_write_that_never_had_its_turn_is_not_uncertain() -> None:
     full, ended = asyncio.Event(), asyncio.Event()
 
     async def hang(request: web.Request) -> web.StreamResponse:
-        arrived.append(request.path)
+        arrived.extend((await request.json()).get("writes", [request.path]))
         if len(arrived) == WINDOW_REQUESTS_MAX:
             full.set()
         await ended.wait()

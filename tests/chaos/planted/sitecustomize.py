@@ -237,6 +237,19 @@ def chunks_forgotten() -> None:
     files.parts_left = lambda *of: [each for each in parts_left(*of) if not each.startswith("c.")]
 
 
+def outcomes_in_order_of_arrival() -> None:
+    """The lines for writes that came together are numbered as they end."""
+    from node.api.v1.writes import _Lines
+
+    add = _Lines.add
+
+    def numbered(self: Any, index: int, response: Any) -> None:
+        self.added = getattr(self, "added", -1) + 1
+        add(self, self.added, response)
+
+    _Lines.add = numbered  # type: ignore[method-assign]
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio

@@ -24,6 +24,7 @@ from node.service.statements import Done, Statements
 from tests.cluster.members import Members
 from tests.cluster.settled import settled
 from tests.node.api import test_garbage as garbage
+from tests.node.api.test_writes import lines_of, put
 from tests.node.qldb.driver import Driver
 from tests.node.served import STARTED_WITHIN_S, ServedNode
 from tests.ports import free_port
@@ -331,6 +332,14 @@ def test_a_refusal_of_an_older_leader_may_be_due_to_its_version(
     refused = follower.ask("POST", "/v1/ledgers/books/query", unknown)
     assert refused.status == 422
     assert f"the leader, {leader.config.node_id}, has an older version" in refused.json["detail"]
+
+
+def test_writes_travel_together_through_a_follower(cluster: list[ServedNode]) -> None:
+    leader, follower = leader_and_follower(cluster)
+    writes = [put("together"), put("malformed", "{")]
+    lines = lines_of(follower.ask("POST", "/v1/ledgers/books/writes", {"writes": writes}))
+    assert [each["status"] for each in lines] == [201, 400]
+    assert {each["headers"]["X-Stele-Node"] for each in lines} == {leader.config.node_id}
 
 
 def test_a_bulk_load_streams_through_a_follower(cluster: list[ServedNode]) -> None:
