@@ -20,6 +20,7 @@ from stele.client.times import is_future, time_text
 from stele.client.trust.policy import parse_key
 from stele.format.deprecation import moved
 from stele.format.wording import plural
+from stele.index_workers import usable_cores
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.report.changes import named_blocks
 from stele.verify.errors import Mismatch, Unsigned
@@ -131,7 +132,7 @@ def verify(
         session = replace(session, verifier_key=key)
         with session.open(first_use=True) as client:
             session.trusted_key(client, str(what))
-            report = verify_journal(client.ledger(str(what)), observer=TERMINAL)
+            report = verify_journal(client.ledger(str(what)), observer=TERMINAL, cores=usable_cores())
     warn_of_future_blocks(report.last_at)
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
@@ -220,7 +221,7 @@ def verify_export_file(
             "not forgery"
         )
     try:
-        return VerifiedExport(file, trust, observer=TERMINAL)
+        return VerifiedExport(file, trust, observer=TERMINAL, cores=usable_cores())
     except Unsigned:
         complain("if the keys were rotated after the policy was made, run `stele policy update`")
         raise

@@ -15,10 +15,10 @@ from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.errors import InputError
+from stele.index_workers import IndexWorkers
 from stele.load.sources import Source, opened
 from stele.observer import LOGGING, Meter, Observer, Warn, log_warning
 from stele.spilled_puts import SpilledPuts
-from stele.spilled_rows import SpilledRows
 from stele.verify.contents import rereading
 from stele.verify.errors import Incomplete
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
@@ -40,15 +40,23 @@ def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> Sign
     return ledger.checkpoint()
 
 
-def verify_journal(journal: BlockingLedger, *, observer: Observer = LOGGING) -> ExportReport:
-    """Verify all blocks, and erasures that overtake this. Raises VerificationFailed, VerificationError."""
+def verify_journal(journal: BlockingLedger, *, observer: Observer = LOGGING, cores: int = 1) -> ExportReport:
+    """Verify all blocks, and erasures that overtake this. Raises VerificationFailed, VerificationError.
+
+    With several `cores`, child processes recompute large provable indexes.
+    """
+    with IndexWorkers(cores) as workers:
+        return _verified(journal, observer, workers)
+
+
+def _verified(journal: BlockingLedger, observer: Observer, workers: IndexWorkers) -> ExportReport:
     checkpoint = present_checkpoint(journal, observer.warn)  # Raises unless it extends the one remembered.
     key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
     lines = journal.export(0, checkpoint.size)
     first = next(lines, b"")
     head = ExportHead.parse(first)
     verifier = ExportVerifier(
-        key, replaced=SpilledPuts(), reread=rereading(journal.export), new_rows=SpilledRows
+        key, replaced=SpilledPuts(), reread=rereading(journal.export), new_replay=workers.new_replay
     )
     with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
         verifier.feed(first)
@@ -79,20 +87,25 @@ class VerifiedExport:
         trust: TrustPolicy | Policy | None,
         *,
         observer: Observer = LOGGING,
+        cores: int = 1,
     ) -> None:
-        """Without `trust`, only internal consistency is checked. Raises InputError, VerificationError."""
+        """Without `trust`, only internal consistency is checked. Raises InputError, VerificationError.
+
+        With several `cores`, child processes recompute large provable indexes.
+        """
         self.path = os.fspath(path)
         self._digests: list[bytes] = []
         with (
             opened(self.path) as source,
             observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
+            IndexWorkers(cores) as workers,
         ):
             self.report = verify_export(
                 self._recorded(source, bar),
                 trust,
                 replaced=SpilledPuts(),
                 reread=self._blocks if source.rewindable else None,
-                new_rows=SpilledRows,
+                new_replay=workers.new_replay,
             )
 
     def _blocks(self, from_seq: int, to_seq: int) -> Iterator[bytes]:

@@ -20,7 +20,7 @@ from stele.verify.corrections import Corrections, after, named_corrections
 from stele.verify.erasures import Erasures
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.history import CATALOGUE, History
-from stele.verify.index_replay import Content, NewRows
+from stele.verify.index_replay import Content, NewReplay, NewRows
 from stele.verify.index_roots import NO_ROOTS, IndexRoots, RootCounts
 from stele.verify.lifetimes import Lifetimes
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
@@ -56,11 +56,12 @@ class Chain:
         replaced: ReplacedPuts | None = None,
         reread: Reread | None = None,
         new_rows: NewRows = dict,
+        new_replay: NewReplay | None = None,
     ) -> None:
         """`ledger` is the ledger id in hex. `history`: remember every key (see History).
 
         `signers`: signatures that the reader demands of revisions. `replaced`: an empty store for History.
-        `reread` and `new_rows` are those of `ExportVerifier`.
+        `reread`, `new_rows` and `new_replay` are those of `ExportVerifier`.
 
         Roots of the state and of indexes are recomputed only with `history` and if `first_seq` is 0.
         """
@@ -80,7 +81,7 @@ class Chain:
         self.lifetimes = Lifetimes(self.approvals)
         """Filled only with `history`."""
         self.state = StateReplay(ledger) if history and first_seq == 0 else None
-        self.indexes = IndexRoots(self.history, new_rows) if self.history and self.state else None
+        self.indexes = IndexRoots(self.history, new_rows, new_replay) if self.history and self.state else None
         self._reread = reread
         self.corrections: Corrections = ()
         self._first_seq = first_seq

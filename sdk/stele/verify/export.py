@@ -23,7 +23,7 @@ from stele.verify.errors import (
     UnknownForm,
     VerificationError,
 )
-from stele.verify.index_replay import NewRows
+from stele.verify.index_replay import NewReplay, NewRows
 from stele.verify.index_roots import NO_ROOTS, RootCounts
 from stele.verify.limits import EXPORT_START_SIZE_BYTES_MAX, PROGRESS_EVERY_BLOCKS
 from stele.verify.merkle import TreeBuilder
@@ -95,6 +95,7 @@ def verify_export(
     replaced: ReplacedPuts | None = None,
     reread: Reread | None = None,
     new_rows: NewRows = dict,
+    new_replay: NewReplay | None = None,
     progress: Callable[[int, int], None] | None = None,
 ) -> ExportReport:
     """Verify an export, given its lines in order.
@@ -105,7 +106,13 @@ def verify_export(
     if reread is None and isinstance(lines, Sequence):
         reread = rereading(lambda from_seq, to_seq: lines[from_seq : to_seq + 1])
     verifier = ExportVerifier(
-        trust, ledger_id=ledger_id, history=history, replaced=replaced, reread=reread, new_rows=new_rows
+        trust,
+        ledger_id=ledger_id,
+        history=history,
+        replaced=replaced,
+        reread=reread,
+        new_rows=new_rows,
+        new_replay=new_replay,
     )
     for line in lines:
         verifier.feed(line)
@@ -125,7 +132,8 @@ class ExportVerifier:
     Memory: one line at a time, and with `history` one entry per key (see `stele.verify.history`) and 16 bytes
     per withheld revision. Also one entry per replaced put, unless `replaced` is a new
     `stele.spilled_puts.SpilledPuts`, which keeps them in a temporary file. Likewise, the trees of provable
-    indexes are in memory unless `new_rows` is `stele.spilled_rows.SpilledRows`.
+    indexes are in memory unless `new_rows` is `stele.spilled_rows.SpilledRows`, or `new_replay` keeps them
+    elsewhere (`stele.index_workers`).
 
     No contents are kept. If a table gets a provable index after its first document, `reread` supplies the
     earlier blocks again. Without it, the roots that cover them are counted as not recomputed.
@@ -140,6 +148,7 @@ class ExportVerifier:
         replaced: ReplacedPuts | None = None,
         reread: Reread | None = None,
         new_rows: NewRows = dict,
+        new_replay: NewReplay | None = None,
     ) -> None:
         self._trust = trust if trust is None or isinstance(trust, VerifierKey) else policy_of(trust)
         self._ledger_id = ledger_id
@@ -147,6 +156,7 @@ class ExportVerifier:
         self._replaced = replaced
         self._reread = reread
         self._new_rows = new_rows
+        self._new_replay = new_replay
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
         self.unknown: UnknownForm | None = None
         """The first unknown record. Only hashes are checked from there on, and `finish` raises an error."""
@@ -184,6 +194,7 @@ class ExportVerifier:
                 replaced=self._replaced,
                 reread=self._reread,
                 new_rows=self._new_rows,
+                new_replay=self._new_replay,
             )
             self._begun = start, chain, signed
             return

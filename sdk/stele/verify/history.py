@@ -52,7 +52,9 @@ class History:
 
     def newest_put(self, table: str, key: str) -> tuple[int, int] | None:
         """The version and block of a key's newest revision; None unless it is a put."""
-        version, seq, put_at_us = _unpacked(self._newest.get(table, {}).get(key, 0))
+        if (packed := self._newest.get(table, {}).get(key)) is None:
+            return None
+        version, seq, put_at_us = _unpacked(packed)
         return None if put_at_us is None else (version, seq)
 
     def newest_puts(self, table: str) -> Iterator[tuple[str, int]]:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import NamedTuple, Protocol, TypeAlias
+
+import msgspec
 
 from stele.format.index_tree import IndexTree, tag_of
 from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import Provable
+from stele.verify.errors import Mismatch
 
 _PENDING_DOCUMENTS_MAX = 10_000
-_HIDDEN = b""
-"""In place of the tree key of a document whose content is not shown."""
+_decode_batch = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
 
 class Rows(Protocol):
@@ -34,59 +37,110 @@ class Content(NamedTuple):
     payload: bytes
 
 
-class IndexReplay:
+class TreeChanges(msgspec.Struct, array_like=True):
+    """Documents to remove, and then to add: each with its key in the tree, its amount as text and its tag."""
+
+    removed: list[str] = []
+    added: dict[str, tuple[bytes, str, bytes]] = {}
+
+
+class ReplayedTree:
     """A tree, and the tree key of each document. It starts empty."""
+
+    def __init__(self, new_rows: NewRows) -> None:
+        self._nodes, self._tree_keys, self._batches = new_rows(), new_rows(), new_rows()
+        self._tree = IndexTree(self._nodes.get)
+        self._unsorted = 0
+        """The `_batches` that are not yet in `_tree_keys`. Only removals need those, and are often rare."""
+
+    def root(self) -> bytes:
+        return self._tree.root
+
+    def change(self, changes: TreeChanges) -> None:
+        entries: dict[bytes, tuple[int, bytes] | None] = {}
+        if changes.removed:
+            self._sort()
+            entries = dict.fromkeys(filter(None, map(self._tree_keys.get, changes.removed)))
+            self._tree_keys.update(dict.fromkeys(changes.removed))
+        if changes.added:
+            entries.update({place: (int(amount), tag) for place, amount, tag in changes.added.values()})
+            batch = msgspec.msgpack.encode({key: each[0] for key, each in changes.added.items()})
+            self._batches.update({str(self._unsorted): batch})
+            self._unsorted += 1
+        self._tree.update(entries)
+        self._nodes.update(self._tree.take_changed())
+
+    def _sort(self) -> None:
+        for number in map(str, range(self._unsorted)):
+            self._tree_keys.update(_decode_batch(self._batches.get(number) or b""))
+            self._batches.update({number: None})
+        self._unsorted = 0
+
+
+class IndexReplay:
+    """The documents of an index, whose changes reach its tree in batches. It starts empty."""
 
     def __init__(self, created_seq: int, new_rows: NewRows) -> None:
         self._created_seq = created_seq
-        self._nodes, self._tree_keys = new_rows(), new_rows()
-        self._tree = IndexTree(self._nodes.get)
-        self._pending_keys: dict[str, bytes | None] = {}
-        self._pending_entries: dict[bytes, tuple[int, bytes] | None] = {}
-        self._hidden = 0
+        self._new_rows = new_rows
+        self._pending = TreeChanges()
+        self._hidden: set[str] = set()
+        """Documents whose content is not shown."""
         self.unfit: set[str] = set()
         """Documents that the index cannot hold: their block replaces them, or the build has failed."""
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
         """Add a document that is not in the index; None is erased or withheld content."""
         if content is None:
-            self._hidden += 1
-            self._stage(key, _HIDDEN)
+            self._hidden.add(key)
             return
         try:
             tree_key, amount = provable.entry(key, Document(content.payload))
         except RuleBroken:
             self.unfit.add(key)
             return
-        self._pending_entries[tree_key] = amount, tag_of(content.salt, content.leaf_hash, self._created_seq)
-        self._stage(key, tree_key)
+        added = self._pending.added
+        added[key] = tree_key, str(amount), tag_of(content.salt, content.leaf_hash, self._created_seq)
+        if len(added) >= _PENDING_DOCUMENTS_MAX:
+            self._flush()
 
     def remove(self, key: str) -> None:
         """Remove a document that was added."""
         if key in self.unfit:
             self.unfit.remove(key)
-            return
-        tree_key = self._pending_keys[key] if key in self._pending_keys else self._tree_keys.get(key)
-        if tree_key:
-            self._pending_entries[tree_key] = None
-        else:
-            self._hidden -= 1
-        self._stage(key, None)
+        elif key in self._hidden:
+            self._hidden.remove(key)
+        elif self._pending.added.pop(key, None) is None:
+            self._pending.removed.append(key)
+            if len(self._pending.removed) >= _PENDING_DOCUMENTS_MAX:
+                self._flush()
 
     def root(self) -> bytes | None:
         """The root; None while the index has a document whose content is not shown."""
         if self._hidden:
             return None
         self._flush()
-        return self._tree.root
+        return self._tree.root()
 
-    def _stage(self, key: str, tree_key: bytes | None) -> None:
-        self._pending_keys[key] = tree_key
-        if max(len(self._pending_keys), len(self._pending_entries)) >= _PENDING_DOCUMENTS_MAX:
-            self._flush()
+    def check(self, root: str, what: str) -> bool:
+        """Raise Mismatch for another root, in hex. False if a content is not shown, so that it is unknown."""
+        if not self._hidden:
+            self._flush(root, what)
+        return not self._hidden
 
-    def _flush(self) -> None:
-        self._tree.update(self._pending_entries)
-        self._nodes.update(self._tree.take_changed())
-        self._tree_keys.update(self._pending_keys)
-        self._pending_keys, self._pending_entries = {}, {}
+    @cached_property
+    def _tree(self) -> ReplayedTree:
+        return ReplayedTree(self._new_rows)
+
+    def _flush(self, root: str | None = None, what: str = "") -> None:
+        changes, self._pending = self._pending, TreeChanges()
+        self._apply(changes, root, what)
+
+    def _apply(self, changes: TreeChanges, root: str | None, what: str) -> None:
+        self._tree.change(changes)
+        if root is not None and (expected := self._tree.root().hex()) != root:
+            raise Mismatch(what, expected=expected, found=root)
+
+
+NewReplay: TypeAlias = Callable[[int], IndexReplay]
+"""Returns the replay of the index that a block has created."""

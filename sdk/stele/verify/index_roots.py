@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple, TypeAlias
 
 import msgspec
@@ -15,7 +16,7 @@ from stele.verify import shape
 from stele.verify.catalogue import rules_checked
 from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import History
-from stele.verify.index_replay import Content, IndexReplay, NewRows
+from stele.verify.index_replay import Content, IndexReplay, NewReplay, NewRows
 
 Contents: TypeAlias = Callable[[str], Iterable[tuple[str, Content | None]]]
 """Given a table's id, each key whose newest revision is a put, with its content if that is shown."""
@@ -65,9 +66,9 @@ class _Index:
 class IndexRoots:
     """Follows provable indexes and their root documents. All methods raise VerificationError."""
 
-    def __init__(self, history: History, new_rows: NewRows) -> None:
+    def __init__(self, history: History, new_rows: NewRows, new_replay: NewReplay | None = None) -> None:
         self._history = history
-        self._new_rows = new_rows
+        self._new_replay = new_replay or partial(IndexReplay, new_rows=new_rows)
         self._sealed_seq = 0
         self._indexes: dict[str, list[_Index]] = {}
         self._documents: dict[str, dict[str, RootDocument | None]] = {}
@@ -110,7 +111,7 @@ class IndexRoots:
             if definition.roots not in self._documents:
                 raise Malformed(f"block {seq}: {index} names {definition.roots!r}, not a roots table")
             if not self._history.has_keys(table.id):
-                index.replay = IndexReplay(definition.created_seq, self._new_rows)
+                index.replay = self._new_replay(definition.created_seq)
             self._indexes.setdefault(table.id, []).append(index)
             self.tables.add(table.id)
 
@@ -192,17 +193,16 @@ class IndexRoots:
         if not is_rewritten:
             return
         recomputed, not_recomputed = self.counts
-        if root is None or (expected := self._replay(index, seq, contents).root()) is None:
-            self.counts = RootCounts(recomputed, not_recomputed + 1)
-        elif expected.hex() == root.root:
+        what = f"block {seq}: root of {index}"
+        if root is not None and self._replay(index, seq, contents).check(root.root, what):
             self.counts = RootCounts(recomputed + 1, not_recomputed)
         else:
-            raise Mismatch(f"block {seq}: root of {index}", expected=expected.hex(), found=root.root)
+            self.counts = RootCounts(recomputed, not_recomputed + 1)
 
     def _replay(self, index: _Index, seq: int, contents: Contents) -> IndexReplay:
         replay = index.replay
         if replay is None:
-            replay = index.replay = IndexReplay(index.definition.created_seq, self._new_rows)
+            replay = index.replay = self._new_replay(index.definition.created_seq)
             erased = self._erased.get(index.table_id, ())
             for key, content in contents(index.table_id):
                 if key not in erased:

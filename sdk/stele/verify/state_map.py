@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from functools import lru_cache
 from hashlib import sha256
 from typing import Final, NamedTuple
 
@@ -16,7 +17,7 @@ from msgspec import UnsetType
 
 from stele.verify import shape
 from stele.verify.errors import InvalidProof, Malformed
-from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX
+from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
 
 _ROW_SIZE_BYTES: Final = 80
 _HASH_SIZE_BYTES: Final = 32
@@ -41,12 +42,16 @@ def place_of(ledger_id: str, table_id: str, key: str) -> bytes:
 
     `ledger_id` is 32 hex digits, `table_id` as in leaves ("name@seq"). Raises Malformed.
     """
-    ledger = shape.decode_hex(ledger_id, _LEDGER_ID_SIZE_BYTES, "ledger id")
     try:
-        table, encoded_key = table_id.encode(), key.encode()
+        return sha256(_place_prefix(ledger_id, table_id) + key.encode()).digest()
     except UnicodeEncodeError:
         raise Malformed("table id or key: text with a lone surrogate") from None
-    return sha256(b"\x04" + ledger + len(table).to_bytes(4, "big") + table + encoded_key).digest()
+
+
+@lru_cache(TABLES_CACHED_MAX)
+def _place_prefix(ledger_id: str, table_id: str) -> bytes:
+    ledger, table = shape.decode_hex(ledger_id, _LEDGER_ID_SIZE_BYTES, "ledger id"), table_id.encode()
+    return b"\x04" + ledger + len(table).to_bytes(4, "big") + table
 
 
 def verify_state(proof: object, place: bytes, state_root: bytes) -> StateRow | None:
@@ -170,15 +175,17 @@ class _Node:
         """Insert a row, replacing an older one of the same key."""
         node = self
         node.hashed = None
-        path = int.from_bytes(row[:_HASH_SIZE_BYTES], "big")
         while node.children:
-            node = node.children[path >> (_HASH_BITS - 2 - depth) & 3]
+            node = node.children[row[depth >> 3] >> (6 - depth % 8) & 3]
             node.hashed = None
             depth += 2
-        at = bisect_left(node.rows, row[:_HASH_SIZE_BYTES])
-        same = at < len(node.rows) and node.rows[at].startswith(row[:_HASH_SIZE_BYTES])
-        node.rows[at : at + same] = [row]
-        node.divide(depth)
+        place, rows = row[:_HASH_SIZE_BYTES], node.rows
+        at = bisect_left(rows, place)
+        if at < len(rows) and rows[at].startswith(place):
+            rows[at] = row
+        else:
+            rows.insert(at, row)
+            node.divide(depth)
 
     def divide(self, depth: int) -> None:
         if len(self.rows) <= BUCKET_ROWS_MAX:
@@ -195,7 +202,7 @@ class _Node:
     def root(self, depth: int) -> bytes:
         if self.hashed is None:
             if self.children:
-                below = b"".join(child.root(depth + 2) for child in self.children)
+                below = b"".join([child.hashed or child.root(depth + 2) for child in self.children])
                 self.hashed = sha256(b"\x03" + below).digest()
             else:
                 self.hashed = _bucket(b"".join(self.rows), depth)
