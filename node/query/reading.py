@@ -48,7 +48,8 @@ class Wanted(msgspec.Struct, frozen=True):
 
     Four requests about an `index` return no documents. `is_survey` asks for its contents, for which the node
     may read `rows` documents. `watched` are ranges to add to the transaction's read set. `is_hold` asks to
-    make it readable as of `past`. `totalled` are ranges whose count and sum it asks for.
+    make it readable as of `past`. `totalled` are ranges whose count and sum it asks for; with
+    `group_fields`, for each value of so many first fields, in pages that continue if `place` is not empty.
 
     `is_declaration` asks only for the declaration of `past` (`declaration_of`).
     """
@@ -69,6 +70,7 @@ class Wanted(msgspec.Struct, frozen=True):
     is_hold: bool = False
     totalled: tuple[tuple[bytes, bytes], ...] = ()
     is_declaration: bool = False
+    group_fields: int = 0
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -96,6 +98,8 @@ class Page(msgspec.Struct, frozen=True):
     """Whether the index can show the past."""
     total: tuple[int, str] | None = None
     """The count and the sum in units, if the index has them. MessagePack has no integers beyond 64 bits."""
+    subtotals: list[tuple[bytes, int, str]] | None = None
+    """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
@@ -175,7 +179,13 @@ class Tables(dict[str | Past, Documents]):
         indexes = _Indexes(schema, self._ask, wanted.past)
         reader = _Reader(wanted, self._read_pages, self._values, schema.declaration, indexes)
         found = IndexedTable(
-            reader.all, reader.one, reader.within, size, is_counted=is_counted, total=indexes.total
+            reader.all,
+            reader.one,
+            reader.within,
+            size,
+            is_counted=is_counted,
+            total=indexes.total,
+            subtotals=indexes.subtotals,
         )
         found.indexes = indexes
         return found
@@ -229,6 +239,21 @@ class _Indexes:
             return 0, 0
         (page,) = self._ask([Wanted(self._table.name, index=index, totalled=tuple(wanted))])
         return None if page.total is None else (page.total[0], int(page.total[1]))
+
+    def subtotals(
+        self, index: str, ranges: Sequence[index_keys.Range], fields: int
+    ) -> list[tuple[bytes, int, int]] | None:
+        found: list[tuple[bytes, int, int]] = []
+        wanted = Wanted(self._table.name, index=index, totalled=tuple(ranges), group_fields=fields)
+        while ranges:
+            (page,) = self._ask([wanted])
+            if page.subtotals is None:
+                return None
+            found += [(group, count, int(units)) for group, count, units in page.subtotals]
+            if page.place is None:
+                break
+            wanted = replace(wanted, totalled=(), place=page.place)
+        return found
 
     def is_watched(self, index: str) -> bool:
         return self._indexes[index].is_watched and not self._held  # The past does not change.

@@ -11,9 +11,11 @@ import msgspec
 from msgspec.json import encode
 
 from node.service.proofs import PlacedLeaves
-from stele.format.index_tree import Bucket, Inner, cuts, opened
+from stele.format.index_keys import Range
+from stele.format.index_tree import Bucket, Inner, Node, cuts, opened
 from stele.verify.range_shape import KeyRange, RangeRequest
 from storage.index.sealed import SealedIndex
+from storage.index.subtotals import group_of, opened_for_groups
 from storage.journal.blocks import Journal
 from storage.view import View
 
@@ -46,20 +48,29 @@ class RangeNodes:
         request, rows = self.request, 0
         for bounds in request.ranges:
             low, high = bytes.fromhex(bounds.low), bytes.fromhex(bounds.high)
-            nodes = opened(self.index.read, low, high, rows=request.rows, descending=request.descending)
-            for path, node in nodes:
+            for path, node in self._opened(Range(low, high)):
                 if isinstance(node, Inner):
                     yield _inner(node)
                     continue
                 within = node.within(low, high)
                 documents = range(within.start, within.stop) if request.rows else range(0)
-                yield from self._bucket(node, documents, _neighbours(path, bounds, within))
+                keys = _neighbours(path, bounds, within)
+                if request.group_fields and group_of(path, request.group_fields) is None:
+                    keys.update(range(within.start, within.stop))
+                yield from self._bucket(node, documents, keys)
                 rows += len(documents)
                 if request.limit is not None and rows >= request.limit:
                     return
 
-    def _bucket(self, node: Bucket, documents: range, neighbours: set[int]) -> Iterator[bytes]:
-        shown = {at for at in (*documents, *neighbours) if 0 <= at < len(node.keys)}
+    def _opened(self, wanted: Range) -> Iterator[tuple[str, Node]]:
+        read, request = self.index.read, self.request
+        if not request.group_fields:
+            return opened(read, *wanted, rows=request.rows, descending=request.descending)
+        nodes = opened_for_groups(read, wanted, request.group_fields, descending=request.descending)
+        return ((each.path, each.node) for each in nodes)
+
+    def _bucket(self, node: Bucket, documents: range, keys: set[int]) -> Iterator[bytes]:
+        shown = {at for at in (*documents, *keys) if 0 <= at < len(node.keys)}
         places = yield from self._places(node, documents)
         hashes = b64encode(b"".join([each for at, each in enumerate(node.hashes) if at not in shown]))
         yield b'{"amounts":%b,"hashes":"%b","shown":[' % (encode([*map(str, node.amounts)]), hashes)

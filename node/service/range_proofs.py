@@ -121,6 +121,12 @@ class RangeProofs:
             prover, info = self._proofs.prover(ledger, sealed), view.table(table)
             if info is None or index.definition.roots is None:
                 raise IndexUnknown(table, name)
+            if request.group_fields > (fields := len(index.definition.fields)):
+                raise Problem(
+                    "invalid-field",
+                    f"group_fields exceeds the {fields} fields of index {name!r}",
+                    field="group_fields",
+                )
             root = prover.index_root(index.definition.roots, root_key(index.definition))
             since_seq = max(request.signed_since_seq, _approved_since_seq(view, table)) if request.rows else 0
             nodes = RangeNodes(index, request, self._store.journal(ledger), view, table, since_seq)

@@ -23,6 +23,7 @@ from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
 from stele.format.block import commitment, leaf_bytes
+from stele.format.index_keys import Range
 from stele.format.merkle import leaf_hash
 from stele.format.names import is_table_id, make_table_id, table_name
 from stele.format.times import format_time
@@ -32,6 +33,7 @@ from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
 from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
+from storage.index.subtotals import Addend, Subtotals
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
 from storage.view import Revision, RevisionPlace, TableInfo, View
 
@@ -40,6 +42,9 @@ FORMER_INDEX_COST_AT_ONCE = 1_000
 
 TOTALS_AT_ONCE = 16
 """Ranges, or writes of a transaction, that one turn adds to a total."""
+
+SUBTOTAL_STEPS_AT_ONCE = 64
+"""Nodes of a tree, or changed documents, that one turn adds to subtotals."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
@@ -60,6 +65,9 @@ class StatementReads:
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
     """The views of the past, which hold their indexes."""
     _authors: dict[int, Authors] = field(default_factory=dict, init=False)
+    _subtotals: dict[tuple[str, str], Subtotals | None] = field(default_factory=dict, init=False)
+    _addends: Iterator[list[Addend] | None] | None = field(default=None, init=False)
+    """The rest of the subtotals that are being read."""
 
     async def check(self) -> None:
         """Raise Problem if the sender may no longer read what the statement has read."""
@@ -78,6 +86,8 @@ class StatementReads:
         finally:
             self.view.release_indexes()
             self._former.clear()
+            self._subtotals.clear()
+            self._addends = None
 
     async def _survey(self, wanted: Wanted, index: str) -> Page:
         async with self.views.reads.turn():
@@ -100,7 +110,7 @@ class StatementReads:
                 is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), statement, keys)
-            elif page.total is not None and page.total[0]:  # It covers documents whose keys are not known.
+            elif page.subtotals or (page.total and page.total[0]):  # The keys of its documents are not known.
                 notes.examined(self.view.ledger, self._table(wanted.table), statement, None)
             return page
 
@@ -184,6 +194,8 @@ class StatementReads:
     async def _by_index(self, wanted: Wanted, index: str) -> Page:
         if wanted.is_survey:
             return await self._survey(wanted, index)
+        if wanted.group_fields:
+            return await self._next_subtotals(wanted, index)
         if wanted.totalled:
             return await self._total(wanted.table, index, wanted.totalled)
         if wanted.watched and self.transaction is not None:
@@ -217,6 +229,29 @@ class StatementReads:
                 count, units = count + part[0], units + part[1]
             if len(taken) < TOTALS_AT_ONCE:
                 return Page([], total=(count, str(units)))
+
+    async def _next_subtotals(self, wanted: Wanted, index: str) -> Page:
+        async with self.views.reads.turn():
+            if not wanted.place:
+                self._addends = self._begin_subtotals(wanted, index)
+            steps = [None] if self._addends is None else [*islice(self._addends, SUBTOTAL_STEPS_AT_ONCE)]
+        if None in steps:
+            return Page([])
+        found = [(group, count, str(units)) for step in steps for group, count, units in step or ()]
+        return Page([], place=b"+" if len(steps) == SUBTOTAL_STEPS_AT_ONCE else None, subtotals=found)
+
+    def _begin_subtotals(self, wanted: Wanted, index: str) -> Iterator[list[Addend] | None] | None:
+        table, transaction = wanted.table, self.transaction
+        if transaction is not None and transaction.writes_to(table):
+            return None
+        if (table, index) not in self._subtotals:
+            self._subtotals[table, index] = Subtotals.of(self.views.store, self.view, table, index)
+        if (subtotals := self._subtotals[table, index]) is None:
+            return None
+        if transaction is not None:
+            for low, high in wanted.totalled:
+                transaction.remember_index(table, index, low, high, None, descending=False)
+        return subtotals.addends([Range(*each) for each in wanted.totalled], wanted.group_fields)
 
     async def _current(self, view: View, wanted: Wanted) -> tuple[list[Revision], str | None]:
         if wanted.key is not None:

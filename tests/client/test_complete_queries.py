@@ -114,6 +114,8 @@ def generated(chance):
             (f"id, {second}", f"ORDER BY {second} {way}, {page}"),
             ("id", f"ORDER BY {page}"),
             (f"{second}, SUM(amount)", f"GROUP BY {second}"),
+            (f"{first}, COUNT(*), SUM(amount)", f"GROUP BY {first}"),
+            (f"{first}, {second}, COUNT(*)", f"GROUP BY {second}, {first}"),
         ]
     )
     return f"SELECT {columns} FROM {{0}} AS t BY id WHERE {where} {rest}", parameters

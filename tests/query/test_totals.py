@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from node.query.codec import codec
+from stele.format.index_keys import scalars_size_bytes
 from stele.query.errors import QueryError
 from stele.query.execute.run import RunContext, Table
 from stele.query.plan.advice import advise
@@ -106,14 +107,17 @@ class Stored:
         found = self.within(ranges)
         return len(found), sum(units for _, units, _ in found)
 
+    def subtotals(self, index, ranges, fields):
+        return [(key[: scalars_size_bytes(key, fields)], 1, units) for key, units, _ in self.within(ranges)]
+
     def scan(self):
         self.reads.append(None)
         return iter(self.documents.items())
 
     def answer(self, text, parameters=(), *, way="totals", strict=False):
         self.reads, context = [], RunContext()
-        total = self.total if way == "totals" else lambda *_: None
-        table = ProvableTable(DECLARATION, self.rows, total, self.scan, None)
+        total, subtotals = (self.total, self.subtotals) if way == "totals" else [lambda *_: None] * 2
+        table = ProvableTable(DECLARATION, self.rows, total, self.scan, None, subtotals)
         table, indexes = (Table(self.scan, None), []) if way == "scan" else (table, [self.index])
         planned = plan(
             text,
@@ -187,6 +191,38 @@ def test_totals_equal_those_of_a_scan(codec_name, strict, seeds):
 
 
 @pytest.mark.parametrize("seeds", SEEDS)
+@pytest.mark.parametrize(("codec_name", "strict"), [("json", False), ("json", True), ("ion", False)])
+def test_subtotals_equal_those_of_a_scan(codec_name, strict, seeds):
+    unread = 0
+    for seed in range(2 * seeds):
+        dice = Random(f"{seed} {codec_name} {strict}")
+        table = random_table(dice, codec_name)
+        fields = table.index.fields
+        for _ in range(8):
+            where, parameters = condition(dice, fields) if dice.random() < 0.6 else ("", [])
+            keys = ", ".join(dice.sample(fields, dice.randint(1, len(fields))))
+            text = (
+                f"SELECT VALUE [{keys}, COUNT(*), SUM(#), AVG(#)] FROM t {where and 'WHERE'} {where.lower()} "
+                f"GROUP BY {keys} {dice.choice(['', 'HAVING COUNT(*) > 1'])}"
+            ).replace("#", table.index.sum)
+            found = table.answer(text, parameters, strict=strict)
+            if not table.reads:
+                unread += 1
+                expected = table.answer(text, parameters, way="scan", strict=strict)
+                if strict and isinstance(
+                    expected[0], str
+                ):  # Any index spares the documents that it excludes.
+                    expected = table.answer(text, parameters, way="rows", strict=strict)
+                assert in_any_order(found) == in_any_order(expected), (seed, table.index, text, parameters)
+    assert unread > 5 * seeds or strict or codec_name == "ion"
+
+
+def in_any_order(answer):
+    rows, warnings = exactly(answer)
+    return sorted(map(repr, rows)), warnings
+
+
+@pytest.mark.parametrize("seeds", SEEDS)
 def test_pages_equal_those_of_a_scan_and_take_one_request(seeds):
     limited = 0
     for seed in range(2 * seeds):
@@ -228,7 +264,15 @@ def test_pages_equal_those_of_a_scan_and_take_one_request(seeds):
         ("SELECT SUM(cents) FROM t WHERE i = n", True),
         ("SELECT SUM(cents) FROM t WHERE i = 1 / 0", True),
         ("SELECT SUM(cents) FROM t LET 1 AS i WHERE i = 1", True),
-        ("SELECT SUM(cents) FROM t GROUP BY i", True),
+        ("SELECT SUM(cents) FROM t GROUP BY i ORDER BY i", False),
+        ("SELECT i FROM t GROUP BY 1 HAVING COUNT(*) > 4 ORDER BY SUM(cents) DESC, i LIMIT 2", False),
+        ("SELECT s, COUNT(*) FROM t WHERE i IN (0, 1) GROUP BY s ORDER BY s", False),
+        ("SELECT COUNT(*) FROM t WHERE i = 7 GROUP BY i", False),
+        ("SELECT s, COUNT(*) FROM t GROUP BY s", True),
+        ("SELECT COUNT(*) FROM t GROUP BY i + 1", True),
+        ("SELECT COUNT(*) FROM t GROUP BY i, b", True),
+        ("SELECT MAX(cents) FROM t GROUP BY i", True),
+        ("SELECT COUNT(*), g FROM t GROUP BY i GROUP AS g", True),
         ("SELECT SUM(t.cents) FROM t, [1, 2] AS twice", True),
         ("SELECT SUM(DISTINCT cents) FROM t", True),
         ("SELECT SUM(cents), MAX(cents) FROM t", True),

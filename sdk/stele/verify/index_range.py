@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import UNSET
 
+from stele.format.index_keys import scalars_size_bytes
 from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document
 from stele.rules.provable import Provable
@@ -74,6 +75,10 @@ class Total(NamedTuple):
     units: int
 
 
+Groups = dict[bytes, Total]
+"""By the encoded values of their first fields, the totals of all entries in a range."""
+
+
 class _Opened(NamedTuple):
     """A shown entry. `key` is in hex."""
 
@@ -90,8 +95,12 @@ class RangeVerifier:
         self._request = shape.convert(msgspec.to_builtins(request), RangeRequest, "request")
         if index.signers and request.ranges and not request.rows:
             raise Unapproved(f"totals of {index.table} show no signatures of authors: prove the rows")
+        if request.group_fields > len(index.definition.fields):
+            raise Malformed("request: group_fields", expected=f"<= {len(index.definition.fields)}")
         self.totals = [Total(0, 0)] * len(request.ranges) if index.root == _EMPTY_ROOT else []
         """One for each range that is proved to its end."""
+        self.groups: list[Groups] = [{} for _ in request.ranges] if request.group_fields else []
+        """Those of a range are complete when it has its total."""
         self.is_cut_short = False
         """Whether the request's limit has ended the proof, so that there may be more rows."""
         self._expected: list[tuple[str, bytes]] = []
@@ -154,19 +163,31 @@ class RangeVerifier:
         if sum(counts) <= INDEX_BUCKET_ENTRIES_MAX:
             raise Malformed(f"an inner node has more than {INDEX_BUCKET_ENTRIES_MAX} entries")
         content, opened = [_INNER, len(prefix).to_bytes(2), prefix.encode()], []
-        low, high = bounds.low, bounds.high
+        low, high, fields = bounds.low, bounds.high, self._request.group_fields
+        common = _group_of(prefix, fields) if fields else None
         for digit, entries, units, hashed in zip(node.digits, counts, sums, hashes, strict=True):
             path, summary = prefix + digit, _summary(entries, units, hashed)
             content += int(digit, 16).to_bytes(), summary
             is_inside = low <= path and (not high or path < high)
-            if _cuts(low, path) or _cuts(high, path) or (is_inside and self._request.rows):
+            group = (common or _group_of(path, fields)) if fields else None
+            needs_entries = self._request.rows or (fields and not group)
+            if _cuts(low, path) or _cuts(high, path) or (is_inside and needs_entries):
                 opened.append((path, summary))
             elif is_inside:
                 self._entries += entries
                 self._units += units
+                if fields:
+                    self._add_to_group(group, entries, units)
         if not prefix.startswith(self._path_of(sum(counts), sum(sums), b"".join(content))):
             raise InvalidProof("the prefix of an inner node does not begin with its path")
         self._expected += opened if self._request.descending else reversed(opened)
+
+    def _add_to_group(self, group: bytes | None, entries: int, units: int) -> None:
+        if group is None:
+            raise InvalidProof("the key of an entry lacks fields of the index")
+        groups = self.groups[len(self.totals)]
+        before = groups.get(group, (0, 0))
+        groups[group] = Total(before[0] + entries, before[1] + units)
 
     def _bucket(self, node: Bucket, bounds: KeyRange) -> list[Row]:
         amounts, hashes = [*map(int, node.amounts)], shape.decode_hashes(node.hashes, "hashes of a bucket")
@@ -180,7 +201,12 @@ class RangeVerifier:
             hashes.insert(at, each.hash)
         items = [each.to_bytes(32, signed=True) + hashes[at] for at, each in enumerate(amounts)]
         path = self._path_of(size, sum(amounts), _BUCKET + b"".join(items))
-        inside = _inside(shown, size, path, bounds, has_rows=self._request.rows)
+        fields = self._request.group_fields
+        common = _group_of(path, fields) if fields else None
+        has_keys = bool(fields) and common is None
+        inside = _inside(shown, size, path, bounds, has_rows=self._request.rows, has_keys=has_keys)
+        for at in inside if fields else ():
+            self._add_to_group(common or _group_of(shown[at].key, fields), 1, amounts[at])
         self._entries += len(inside)
         self._units += sum(amounts[inside.start : inside.stop])
         rows = [each.row for each in shown.values() if each.row is not None]
@@ -236,8 +262,23 @@ def _cuts(bound: str, path: str) -> bool:
     return bound.startswith(path) and bound != path
 
 
-def _inside(shown: dict[int, _Opened], size: int, path: str, bounds: KeyRange, *, has_rows: bool) -> range:
-    """The positions of a bucket's entries within the bounds. Exactly those that prove it must be shown."""
+def _group_of(path: str, fields: int) -> bytes | None:
+    """The encoded first fields of all keys that begin with these hex digits; None if they may differ."""
+    start = bytes.fromhex(path[: len(path) // 2 * 2])
+    try:
+        size_bytes = scalars_size_bytes(start, fields)
+    except ValueError:  # A text or decimal has not ended.
+        return None
+    return start[:size_bytes] if size_bytes <= len(start) else None
+
+
+def _inside(
+    shown: dict[int, _Opened], size: int, path: str, bounds: KeyRange, *, has_rows: bool, has_keys: bool
+) -> range:
+    """The positions of a bucket's entries within the bounds. Exactly those that prove it must be shown.
+
+    `has_keys`: so must the keys of all those entries.
+    """
     keys = [each.key for each in shown.values()]
     if any(one >= other for one, other in pairwise(keys)) or not all(each.startswith(path) for each in keys):
         raise InvalidProof("the keys of a bucket are out of order, or do not begin with its path")
@@ -252,9 +293,10 @@ def _inside(shown: dict[int, _Opened], size: int, path: str, bounds: KeyRange, *
 
     inside = range(position(bounds.low), position(bounds.high) if bounds.high else size)
     rows = set(inside if has_rows else ())
+    needed = neighbours.union(inside if has_keys else rows)
     documents = {at for at, each in shown.items() if each.row is not None}
-    if rows - documents or neighbours - shown.keys():
+    if rows - documents or needed - shown.keys():
         raise Incomplete("a bucket hides a row of the range, or an entry next to a bound")
-    if documents != rows or shown.keys() != rows | neighbours:
+    if documents != rows or shown.keys() != needed:
         raise InvalidProof("a bucket shows entries that do not belong to the proof of this range")
     return inside

@@ -51,6 +51,13 @@ class RangeRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
         Count,
         Meta(description="The reader demands signatures from this block on: prove that a row is older."),
     ] = 0
+    group_fields: Annotated[
+        Count, Meta(description="Prove count and sum for each value of so many first fields. Not with rows.")
+    ] = 0
+
+    def __post_init__(self) -> None:
+        if self.rows and self.group_fields:
+            raise ValueError("a proof has either rows or group_fields")
 
 
 class Head(msgspec.Struct, forbid_unknown_fields=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 import msgspec
@@ -11,7 +11,7 @@ from stele.format.errors import InvalidName
 from stele.format.names import check_table_name
 from stele.verify import shape
 from stele.verify.errors import Malformed, Mismatch
-from stele.verify.index_range import ProvenIndex, RangeVerifier, Row, Total
+from stele.verify.index_range import Groups, ProvenIndex, RangeVerifier, Row, Total
 from stele.verify.proof import ProofVerifier
 from stele.verify.range_shape import Head, RangeRequest
 
@@ -42,6 +42,7 @@ class ProvenRanges:
     rows: list[Row]
     totals: list[Total]
     is_cut_short: bool
+    groups: list[Groups] = field(default_factory=list)
 
 
 def parts_of(proof: object) -> list[ShownPart]:
@@ -69,4 +70,4 @@ def _verified(part: ShownPart, verifier: ProofVerifier) -> ProvenRanges:
     rows = [row for node in part.nodes for row in ranges.take(node)]
     ranges.finish()
     note = str(shape.convert(part.head, Head, "head").root["checkpoint"])
-    return ProvenRanges(note, index, part.request, rows, ranges.totals, ranges.is_cut_short)
+    return ProvenRanges(note, index, part.request, rows, ranges.totals, ranges.is_cut_short, ranges.groups)

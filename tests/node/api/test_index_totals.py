@@ -200,3 +200,20 @@ def test_the_command_creates_and_lists_it(node, ledger, books, monkeypatch, tmp_
     capfd.readouterr()
     assert run(["index", "list", ledger, "postings"]) == 0
     assert "amount" in capfd.readouterr().out
+
+
+@pytest.mark.parametrize(("account", "status"), [("a", 409), ("b", 200)])
+def test_subtotals_in_a_transaction(node, books, account, status):
+    statement = "SELECT VALUE SUM(amount) FROM postings WHERE account = 'a' GROUP BY day"
+    books.rows(CREATE)
+    books.put("k", "a", 5)
+    assert node.ask("POST", f"{books.indexes}/by_account/proof", {"ranges": []}).status == 200  # It seals.
+    session = books.begin()
+    books.put("later", account, 1)
+    assert books.rows(statement, within=session) == ["5.00"]
+    assert books.documents_read() == 0
+    books.put("own", "c", 2, within=session)
+    assert node.ask("POST", f"{books.path}{session}/commit").status == status
+    session = books.begin()
+    books.put("k", "a", 7, within=session)
+    assert books.rows(statement, within=session) == ["8.00" if account == "a" else "7.00"]

@@ -17,6 +17,7 @@ from stele.client.documents.single import ReadConsistency, view_query
 from stele.client.errors import (
     Conflict,
     NotFound,
+    NotProvable,
     ServerFailed,
     SteleError,
     VerificationFailed,
@@ -30,8 +31,8 @@ from stele.client.tables.retention import Retentions
 from stele.client.transport import retry
 from stele.client.transport.http import LEDGER_ID, Request, path_segment
 from stele.rules.table import TableEntry
-from stele.verify.index_range import ProvenIndex, RangeVerifier, Row, Total
-from stele.verify.limits import TABLES_CACHED_MAX
+from stele.verify.index_range import Groups, ProvenIndex, RangeVerifier, Row, Total
+from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX, TABLES_CACHED_MAX
 from stele.verify.range_shape import RangeRequest
 
 T = TypeVar("T")
@@ -61,6 +62,7 @@ class ProvedRanges:
         self.is_truncated = False
         self._lines = lines
         self._keep = keep
+        self._kept_size_bytes = 0
         self._what = f"the answer is not what index {index.definition.name!r} of {index.table} holds"
         self._note = note_of(head["root"])
         self._verifier = checked(self._what, self._note, partial(RangeVerifier, index, request))
@@ -70,18 +72,32 @@ class ProvedRanges:
         """Whether the request's limit has ended the proof, so that there may be more rows."""
         return self._verifier.is_cut_short
 
+    @property
+    def groups(self) -> list[Groups]:
+        """The groups of each range, if the request asks for them. Read `totals` first."""
+        return self._verifier.groups
+
     async def next_rows(self) -> list[Row] | None:
         """The next rows; None if it is proved that the answer has no more."""
         async for line in self._lines:
             node = _parsed(line)
             rows = checked(self._what, self._note, partial(self._verifier.take, node))
             if self._keep:
-                self.nodes.append(node)
+                self._keep_node(node, len(line))
             if rows:
                 return rows
         self.is_truncated = not self._verifier.is_finished
         checked(self._what, self._note, self._verifier.finish)
         return None
+
+    def _keep_node(self, node: dict[str, Any], size_bytes: int) -> None:
+        self.nodes.append(node)
+        self._kept_size_bytes += size_bytes
+        if self._kept_size_bytes > RECEIPT_SIZE_BYTES_MAX:
+            raise NotProvable(
+                f"a receipt holds at most {RECEIPT_SIZE_BYTES_MAX >> 20} MiB: ask for a narrower range",
+                code="too-large",
+            )
 
     async def totals(self) -> list[Total]:
         """Read the rest of the proof, and return count and sum of each range that it completes."""
@@ -186,7 +202,9 @@ class IndexProofs:
         body = msgspec.json.encode(replace(request, signed_since_seq=since_seq))
         path = f"{self._session.table_path(table)}/indexes/{path_segment(index)}/proof"
         sent = Request("POST", path, view | guard.wait_query(), body, only_reads=True)
-        lines = self._streamed_lines(sent) if request.rows else self._whole_lines(sent)
+        lines = (
+            self._streamed_lines(sent) if request.rows or request.group_fields else self._whole_lines(sent)
+        )
         stack.push_async_callback(lines.aclose)
         try:
             head = _parsed(await anext(lines, b"{}"))

@@ -29,6 +29,9 @@ Find = Callable[[str | None, Sequence[Range], bool], Documents]
 Total = Callable[[str, Sequence[index_keys.Range]], tuple[int, int] | None]
 """The count, and the sum in units, of disjoint ranges of a provable index. None: read the documents."""
 
+Subtotals = Callable[[str, Sequence[index_keys.Range], int], Iterable[tuple[bytes, int, int]] | None]
+"""As `Total`, for each value of so many first fields: addends of encoded values, count and sum."""
+
 
 WARNINGS_MAX = 10
 
@@ -53,6 +56,7 @@ class Table:
         *,
         is_counted: bool = False,
         total: Total = lambda index, ranges: None,
+        subtotals: Subtotals = lambda index, ranges, fields: None,
     ) -> None:
         """`read` returns all documents in key order, `get` the one with a key, if it exists.
 
@@ -65,6 +69,7 @@ class Table:
         self.size = size
         self.is_counted = is_counted
         self.total = total
+        self.subtotals = subtotals
         self._kept: list[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:

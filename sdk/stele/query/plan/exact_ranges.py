@@ -102,13 +102,39 @@ class IndexMatch:
             return None
         return found if named.is_exact or found.is_required or found == self.summed else None
 
-    def ranges(self, conditions: Iterable[Node]) -> ExactRanges | None:
-        """The ranges of the documents that meet all conditions; None if no parameters give exact ones."""
+    def group_places(self, keys: Sequence[Node]) -> tuple[int, ...] | None:
+        """The places of the keys of GROUP BY in the index; None if only the documents have their values."""
+        try:
+            places = tuple(map(self._place, keys))
+        except _Inexact:
+            return None
+        dialect, columns = self._compiler.dialect, [self._columns[each] for each in places]
+        optional = [each for each in columns if not each.is_required]
+        # Ion's values keep types and precisions that keys lack. A missing field or object may be an error.
+        if (
+            (columns and dialect.is_ion)
+            or (optional and dialect.refuses_missing)
+            or (dialect.refuses_wrong_types and any(len(each.path) > 1 for each in optional))
+        ):
+            return None
+        return places
+
+    def field(self, place: int) -> Field:
+        return self._columns[place].field
+
+    def ranges(self, conditions: Iterable[Node], grouped: Sequence[int] = ()) -> ExactRanges | None:
+        """The ranges of the documents that meet all conditions; None if no parameters give exact ones.
+
+        Each field before a `grouped` one must be grouped too, or have an equality.
+        """
         try:
             alternatives = self._all_of(conditions)
         except _Inexact:
             return None
         if self._compiler.dialect.refuses_missing and self._reads_absent(alternatives):
+            return None
+        fixed = set(range(max(grouped, default=0))).difference(grouped)
+        if not all(fixed <= _equal_places(each) for each in alternatives):
             return None
         return partial(self._ranges, alternatives) if all(map(_is_prefix, alternatives)) else None
 
@@ -235,8 +261,11 @@ def _declared(declaration: Declaration, steps: Steps) -> Column | None:
 
 def _is_prefix(tests: Sequence[_Test]) -> bool:
     """Whether all fields before the last tested one have an equality."""
-    equal = {each.place for each in tests if each.operator in _EQUALITIES}
-    return equal.issuperset(range(max([each.place for each in tests], default=0)))
+    return _equal_places(tests).issuperset(range(max([each.place for each in tests], default=0)))
+
+
+def _equal_places(tests: Sequence[_Test]) -> set[int]:
+    return {each.place for each in tests if each.operator in _EQUALITIES}
 
 
 def _composite(tests: Sequence[_Test], keys: dict[_Test, _Keys]) -> list[Range]:

@@ -18,7 +18,7 @@ class Reading:
 
     `conditions` are those that an index can serve, as in `year>?`. `wanted` are the fields of a missing
     index. `totals` is the index whose summaries answer, unless the parameters need the access. `summed` is
-    the field in SUM and AVG.
+    the field in SUM and AVG. `grouped` are the fields by which the summaries are grouped.
     """
 
     table: str
@@ -27,6 +27,7 @@ class Reading:
     wanted: tuple[str, ...]
     totals: Index | None = None
     summed: str | None = None
+    grouped: tuple[str, ...] = ()
 
     @property
     def missing_index(self) -> str | None:
@@ -38,7 +39,8 @@ class Reading:
         source = self.table if name == self.table else f"{self.table} AS {name}"
         if self.totals is not None:
             step = f"TOTAL {source} USING PROVABLE INDEX {self.totals.name}"
-            return f"{step} ({self.conditions})" if self.conditions else step
+            step += f" ({self.conditions})" if self.conditions else ""
+            return f"{step} GROUP BY {', '.join(self.grouped)}" if self.grouped else step
         index, narrowed = self.access.index, self.access.text
         verb = "SEARCH" if narrowed else "SCAN"
         if index is not None:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from stele.format.index_keys import Range
 from stele.format.limits import TREE_KEY_SIZE_BYTES_MAX
-from stele.query.execute.run import Documents, Row, Table, Total
+from stele.query.execute.run import Documents, Row, Subtotals, Table, Total
 from stele.query.plan.access_path import RANGES_MAX, Access
 from stele.query.plan.index_entries import declared_in, entries_in, in_tree
 from stele.query.plan.index_reading import distinct, documents_of, place_in_order, ranges_of
@@ -52,9 +52,10 @@ class ProvableTable(Table):
         total: Total,
         read: Callable[[], Iterator[tuple[str, Value]]],
         get: Callable[[str], Documents],
+        subtotals: Subtotals = lambda index, ranges, fields: None,
     ) -> None:
         """`read` and `get` serve the accesses without an index."""
-        super().__init__(read, get, total=total)
+        super().__init__(read, get, total=total, subtotals=subtotals)
         self._declaration = declaration
         self._entries = entries
 

@@ -206,7 +206,7 @@ class QueryPlanner:
             group = tuple([self._named_by_column(each, named, inner) for each in node.group or ()])
             if group != (node.group or ()):
                 rows, inner = self._grouped(replace(node, group=group), *before, found)
-            if totals is not None:
+            elif totals is not None:
                 rows = totals.instead_of(rows, _once_each(found, before[1]).values(), self.dialect)
             counted = self._counted_table(node, scope, found)
             rows = rows if counted is None else _counted(rows, counted, inner.width)
@@ -239,8 +239,11 @@ class QueryPlanner:
         return row_key(node.inferred.items or ANY) if is_typed else order_key
 
     def _needs(self, node: Select, scope: Scope, found: tuple[Aggregate, ...]) -> Needs | None:
-        if not isinstance(node.source, Source) or node.let or node.group is not None or node.group_name:
+        if not isinstance(node.source, Source) or node.let or node.group_name:
             return None
+        if node.group is not None:
+            keys = tuple([each.expression for each in node.group])
+            return None if self.dialect.is_unbound else Needs(found, group=keys)
         if found:
             return Needs(found)
         # The source of a subquery may be read once for all outer rows.

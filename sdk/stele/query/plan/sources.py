@@ -52,11 +52,12 @@ UNNAMED = Name("", is_quoted=True)
 class Needs(NamedTuple):
     """All that a query with one source takes from the rows that meet its conditions.
 
-    These are `aggregates` over all rows, or the first rows up to a `limit`.
+    These are `aggregates` over all rows or each `group`, or the first rows up to a `limit`.
     """
 
     aggregates: tuple[Aggregate, ...] = ()
     limit: Callable[[Row], int | None] | None = None
+    group: tuple[Node, ...] = ()
 
 
 class Wishes(NamedTuple):
@@ -251,7 +252,8 @@ class SourcePlanner:
         indexes = self._indexes.get(table, ())
         alternatives = [[_usable(arm, wishes.is_kept) for arm in arms] for arms in ors]
         matches = self._index_matches(table, terms, inner) if any(wishes.needs) else []
-        totals = totals_of(table, matches, wishes.needs.aggregates, [each.node for each in wishes.where])
+        needs, where = wishes.needs, [each.node for each in wishes.where]
+        totals = totals_of(table, matches, needs.aggregates, where, needs.group)
         access, _ = choose(indexes, found, order, alternatives)
         for each in (access, *access.arms):
             if each.index is not None:
@@ -265,9 +267,11 @@ class SourcePlanner:
         conditions = " AND ".join([each.text for each in found])
         if wanted and ors and not conditions:
             conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
-        summed = summed_field(wishes.needs.aggregates, terms, inner)
+        summed = summed_field(needs.aggregates, terms, inner)
         if totals is not None:
-            self.steps.read(Reading(table, access, conditions, (), totals.match.index, summed), own[0].name)
+            index = totals.match.index
+            grouped = tuple([index.fields[each] for each in totals.grouped])
+            self.steps.read(Reading(table, access, conditions, (), index, summed, grouped), own[0].name)
         elif access.arms:
             with self.steps.inside("MULTI-INDEX OR"):
                 for arm in access.arms:

@@ -1,4 +1,4 @@
-"""Answer COUNT, SUM and AVG from the summaries of a provable index, without reading documents."""
+"""Answer COUNT, SUM, AVG and GROUP BY from the summaries of a provable index, without documents."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
+from stele.format.index_keys import Range
 from stele.query.bind.dialect import Dialect
 from stele.query.bind.scope import Scope
 from stele.query.execute.run import Row, Rows, Table
 from stele.query.plan.exact_ranges import ExactRanges, IndexMatch
+from stele.query.plan.group_values import encoded_values, values_of
 from stele.query.plan.terms import Terms
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import Aggregate, Literal_, Node
@@ -19,28 +21,55 @@ from stele.query.values.model import Value, is_known, plain
 
 _SUMMING = ("SUM", "AVG")
 
+_Groups = Iterable[tuple[Sequence[Value], int, int]]
+"""The keys, count and sum in units of each group."""
+
 
 class Totals(NamedTuple):
-    """The ranges of an index whose count and sum give all aggregates of a query."""
+    """The ranges of an index whose count and sum give all aggregates of a query.
+
+    `grouped` has the place in the index of each key of GROUP BY.
+    """
 
     table: str
     match: IndexMatch
     ranges: ExactRanges
+    grouped: tuple[int, ...] = ()
 
     def instead_of(self, rows: Rows, aggregates: Iterable[Aggregate], dialect: Dialect) -> Rows:
-        """The row of these aggregates from the summaries where a run allows it, otherwise `rows`."""
+        """The rows of these aggregates from the summaries where a run allows it, otherwise `rows`."""
         functions = [each.function for each in aggregates]
 
         def totalled(row: Row) -> Iterable[Row]:
             table = row[0].tables[self.table]
             ranges = self.ranges(row) if isinstance(table, Table) else None
-            found = None if ranges is None else table.total(self.match.index.name, ranges)
+            found = None if ranges is None else self._groups(table, ranges)
             if found is None:
                 return rows(row)
-            count, units = found
-            return [(*row, *[self._value(each, count, units, dialect) for each in functions])]
+            return (
+                (*row, *keys, *[self._value(each, count, units, dialect) for each in functions])
+                for keys, count, units in found
+            )
 
         return totalled
+
+    def _groups(self, table: Table, ranges: list[Range]) -> _Groups | None:
+        index, places = self.match.index.name, self.grouped
+        if not places:
+            total = table.total(index, ranges)
+            return None if total is None else [((), *total)]
+        addends = table.subtotals(index, ranges, max(places) + 1)
+        if addends is None:
+            return None
+        sums: dict[tuple[bytes, ...], tuple[int, int]] = {}
+        for group, count, units in addends:
+            values = encoded_values(group) if any(places) else [group]
+            keys = tuple([values[each] for each in places])
+            before = sums.get(keys, (0, 0))
+            sums[keys] = before[0] + count, before[1] + units
+        fields = [*map(self.match.field, places)]
+        # Sorted, so that the order does not depend on which writes are sealed.
+        return ((values_of(fields, keys), *sums[keys]) for keys in sorted(sums) if sums[keys][0])
 
     def _value(self, function: str, count: int, units: int, dialect: Dialect) -> Value:
         if function == "COUNT":
@@ -54,12 +83,19 @@ class Totals(NamedTuple):
 
 
 def totals_of(
-    table: str, matches: Iterable[IndexMatch], aggregates: Sequence[Aggregate], where: Sequence[Node]
+    table: str,
+    matches: Iterable[IndexMatch],
+    aggregates: Sequence[Aggregate],
+    where: Sequence[Node],
+    group: Sequence[Node] = (),
 ) -> Totals | None:
     """The totals of the first index that has them."""
-    for match in matches if aggregates else ():
-        if all(_is_summarized(each, match) for each in aggregates) and (ranges := match.ranges(where)):
-            return Totals(table, match, ranges)
+    for match in matches if aggregates or group else ():
+        places = match.group_places(group)
+        if places is None or not all(_is_summarized(each, match) for each in aggregates):
+            continue
+        if ranges := match.ranges(where, places):
+            return Totals(table, match, ranges, places)
     return None
 
 

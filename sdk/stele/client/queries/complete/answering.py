@@ -109,6 +109,7 @@ class Answering:
         self._unproved_erased: list[int] = []
         self._for_receipt = for_receipt
         self._unusable: set[IndexName] = set()
+        self._has_subtotals = True
         self._held_size_bytes: dict[Wanted, int] = {}
 
     async def rows(self, *, may_scan: bool = True) -> Rows:
@@ -156,7 +157,7 @@ class Answering:
 
     async def _planned(self, statement: Statement, parameters: Sequence[Value], *, may_scan: bool) -> Rows:
         signed = [each for each in statement.entries if await self._ranges.demands_signers(each)]
-        trial = Trial(statement, parameters, Proved(), signed)
+        trial = Trial(statement, parameters, Proved(), signed, has_subtotals=self._has_subtotals)
         trial.run()
         lacking = [name for name, each in statement.indexes.items() if not each]
         if lacking and (self._for_receipt or len(lacking) == len(statement.entries)):
@@ -171,8 +172,11 @@ class Answering:
             is_long = len(wanted) == 1 and wanted[0].request.limit is None and gaps <= NARROW_ROUNDS_MAX
             if is_long and trial.reads_once and not self._for_receipt:
                 return await self._streamed(trial, wanted[0])
-            trial = Trial(statement, parameters, await self._fetch(trial, wanted), signed, trial.context.now)
-            is_short = sum(len(each.entries) for each in self.parts) <= ROWS_AT_ONCE
+            proved, now = await self._fetch(trial, wanted), trial.context.now
+            trial = Trial(statement, parameters, proved, signed, now, has_subtotals=self._has_subtotals)
+            is_short = (
+                sum(len(each.entries) + sum(map(len, each.groups)) for each in self.parts) <= ROWS_AT_ONCE
+            )
             rows = self._run(trial) if is_short else await asyncio.to_thread(self._run, trial)
             gaps += trial.has_gaps
             if not trial.has_gaps and len({each.index.checkpoint for each in self.proofs}) == 1:
@@ -243,6 +247,11 @@ class Answering:
                 min_seq=self._asked.min_seq,
                 keep=self._for_receipt,
             )
+        except Invalid as error:
+            if not wanted.request.group_fields or error.problem is None:
+                raise
+            self._has_subtotals = False  # A node of version 0.2.0 proves only the rows of groups.
+            raise _Outdated from error
         except (NotFound, Conflict) as error:
             if self.has_emitted or error.slug not in (*_NO_ROOT, *_NO_TABLE):
                 raise
@@ -264,7 +273,7 @@ class Answering:
                     f"narrower range of table {wanted.table!r}",
                     code="too-large",
                 )
-        return Part(*wanted, entries, await proof.totals(), proof.is_cut_short), proof
+        return Part(*wanted, entries, await proof.totals(), proof.is_cut_short, proof.groups), proof
 
     async def _streamed(self, trial: Trial, wanted: Wanted) -> Rows:
         async def read(proof: ProvedRanges) -> Rows:

@@ -11,7 +11,7 @@ import msgspec
 
 from stele.format.index_keys import Range
 from stele.query.plan.index_entries import in_tree
-from stele.verify.index_range import Row, Total
+from stele.verify.index_range import Groups, Row, Total
 from stele.verify.range_shape import RangeRequest
 
 
@@ -36,6 +36,7 @@ class Part(msgspec.Struct, dict=True):
     entries: list[Entry]
     totals: list[Total]
     is_cut_short: bool
+    groups: list[Groups] = []
 
     @cached_property
     def ranges(self) -> list[Range]:
@@ -47,6 +48,12 @@ class Part(msgspec.Struct, dict=True):
             return None
         found = [self._totals[each] for each in ranges]
         return sum(each.entries for each in found), sum(each.units for each in found)
+
+    def subtotals(self, ranges: Sequence[Range], fields: int) -> list[tuple[bytes, int, int]] | None:
+        """Count and sum of the groups in disjoint ranges; None unless it has proved each."""
+        if self.request.group_fields != fields or not all(each in self._groups for each in ranges):
+            return None
+        return [(group, *total) for each in ranges for group, total in self._groups[each].items()]
 
     def begins(self, ranges: list[Range], *, descending: bool) -> bool:
         """Whether its entries are the first ones of these ranges."""
@@ -67,6 +74,10 @@ class Part(msgspec.Struct, dict=True):
     @cached_property
     def _totals(self) -> dict[Range, Total]:
         return dict(zip(self.ranges, self.totals, strict=False))
+
+    @cached_property
+    def _groups(self) -> dict[Range, Groups]:
+        return dict(zip(self.ranges, self.groups, strict=False))
 
     @cached_property
     def _covered(self) -> list[Range]:

@@ -41,8 +41,10 @@ async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> byte
     entries = {each.index.entry.name: each.index.entry for each in answering.proofs}
     # The verifier knows only the indexes in the receipt, so its rows may have another order.
     case = Case(asked.text, msgspec.json.encode(parameters), entries, answering.parts)
+    if any(each.request.group_fields for each in case.parts):
+        case.version = 2  # Stele 0.2.0 does not know such proofs, so it must ask for an upgrade.
     outcome = await asyncio.to_thread(recompute, case)
-    if outcome.refusal is not None:  # Stele 0.2.0 would give other rows, so it must ask for an upgrade.
+    if outcome.refusal is not None and case.version == 1:  # Likewise if it would give other rows.
         case.version = 2
         outcome = await asyncio.to_thread(recompute, case)
     if outcome.refusal is not None:
@@ -89,6 +91,7 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> Row
             entries_of(each.rows),
             each.totals,
             each.is_cut_short,
+            each.groups,
         )
         for each in report.ranges
     ]

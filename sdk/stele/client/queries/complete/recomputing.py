@@ -139,7 +139,9 @@ def _trial(case: Case, *, is_unbound: bool) -> Trial:
     )
     body = msgspec.json.decode(exact_request(case.parameters))
     statement.plan.check_parameters(len(body["parameters"]))
-    return Trial(statement, values_of(body["parameters"], body.get("types")), Proved(case.parts))
+    parameters = values_of(body["parameters"], body.get("types"))
+    has_subtotals = any(each.request.group_fields for each in case.parts)
+    return Trial(statement, parameters, Proved(case.parts), has_subtotals=has_subtotals)
 
 
 def _main() -> None:

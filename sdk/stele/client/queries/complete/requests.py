@@ -33,7 +33,7 @@ class Wanted(NamedTuple):
 
 
 class Requests:
-    """The requests of one query: for each index, at most one for rows and one for totals."""
+    """The requests of one query: for each index, at most one for rows, for totals and for each grouping."""
 
     def __init__(self) -> None:
         self._limits: dict[IndexName, int] = {}
@@ -42,9 +42,14 @@ class Requests:
         """All that the trial has read. `whole`: all rows of its indexes."""
         if whole:
             everything = RangeRequest(_in_hex([EVERYTHING]), rows=True)
-            found = [Wanted(*name, everything) for name in {**trial.totals, **trial.reads}]
+            names = [*trial.totals, *[name for name, _ in trial.subtotals], *trial.reads]
+            found = [Wanted(*name, everything) for name in dict.fromkeys(names)]
         else:
             found = [Wanted(*name, RangeRequest(_in_hex(each))) for name, each in trial.totals.items()]
+            found += [
+                Wanted(*name, RangeRequest(_in_hex(each), group_fields=fields))
+                for (name, fields), each in trial.subtotals.items()
+            ]
             found += [Wanted(*name, self._of_rows(trial, name, each)) for name, each in trial.reads.items()]
         # The head of a proof confirms the entry of a table that is not read, and gives keys their block.
         confirmed = {each.table for each in found} | {table for table, _ in trial.keys if found}

@@ -46,8 +46,10 @@ class Trial:
         proved: Proved,
         signed: Collection[str] = (),
         now: Timestamp | None = None,
+        *,
+        has_subtotals: bool = False,
     ) -> None:
-        """Totals of the `signed` tables come from their rows."""
+        """Totals of the `signed` tables come from their rows, and without `has_subtotals`, all groups do."""
         self.statement = statement
         self.parameters = parameters
         self.context = RunContext(now=now)
@@ -55,12 +57,15 @@ class Trial:
         self.failure: QueryError | None = None
         self.reads: dict[IndexName, list[IndexRead]] = {}
         self.totals: dict[IndexName, dict[Range, None]] = {}
+        self.subtotals: dict[tuple[IndexName, int], dict[Range, None]] = {}
+        """By index and number of grouped fields."""
         self.keys: dict[tuple[str, str], None] = {}
         self.scanned: set[str] = set()
         self.exhausted: dict[IndexName, int] = {}
         """The numbers of first rows that were too few."""
         self._proved = proved
         self._signed = signed
+        self._has_subtotals = has_subtotals
 
     def run(self) -> list[Value]:
         """The rows; none if it sets `failure`, which gaps may cause. Raises NotProvable."""
@@ -81,7 +86,7 @@ class Trial:
         return (
             self.statement.has_one_source
             and sum(map(len, self.reads.values())) == 1
-            and not (self.totals or self.keys or self.statement.in_key_order)
+            and not (self.totals or self.subtotals or self.keys or self.statement.in_key_order)
         )
 
     def _table(self, name: str) -> Table:
@@ -89,9 +94,8 @@ class Trial:
         if (declaration := self.statement.entries[name].declaration) is None:
             table = Table(scan, get)
         else:
-            table = ProvableTable(
-                declaration, partial(self._read, name), partial(self._total, name), scan, get
-            )
+            total, subtotals = partial(self._total, name), partial(self._subtotals, name)
+            table = ProvableTable(declaration, partial(self._read, name), total, scan, get, subtotals)
         table.size = sys.maxsize  # A join must not replace its lookups with a scan.
         return table
 
@@ -99,12 +103,8 @@ class Trial:
         return [each for each in self._proved.parts if (each.table, each.index) == (table, index)]
 
     def _total(self, table: str, index: str, ranges: Sequence[Range]) -> tuple[int, int] | None:
-        if table in self._signed:
+        if table in self._signed or not _added(self.totals.setdefault((table, index), {}), ranges):
             return None
-        wanted = self.totals.setdefault((table, index), {})
-        if len(wanted) + sum(each not in wanted for each in ranges) > RANGES_MAX:
-            return None
-        wanted.update(dict.fromkeys(ranges))
         for part in self._parts(table, index):
             if (found := part.total(ranges)) is not None:
                 return found
@@ -112,6 +112,21 @@ class Trial:
                 return None
         self.has_gaps = True
         return 0, 0
+
+    def _subtotals(
+        self, table: str, index: str, ranges: Sequence[Range], fields: int
+    ) -> list[tuple[bytes, int, int]] | None:
+        if table in self._signed or not self._has_subtotals:
+            return None
+        if not _added(self.subtotals.setdefault(((table, index), fields), {}), ranges):
+            return None
+        for part in self._parts(table, index):
+            if (found := part.subtotals(ranges, fields)) is not None:
+                return found
+            if part.within(ranges, descending=False) is not None:
+                return None
+        self.has_gaps = True
+        return []
 
     def _read(self, table: str, wanted: IndexRead) -> Documents:
         return self._documents(table, self._entries(table, wanted))
@@ -156,6 +171,14 @@ class Trial:
     def _documents(self, table: str, entries: Iterable[Entry]) -> Iterator[tuple[str, Value]]:
         declaration = self.statement.entries[table].declaration
         return ((each.key, read(each.payload, declaration)) for each in entries)
+
+
+def _added(wanted: dict[Range, None], ranges: Sequence[Range]) -> bool:
+    """Add ranges to those of one request, unless they are too many."""
+    if len(wanted) + sum(each not in wanted for each in ranges) > RANGES_MAX:
+        return False
+    wanted.update(dict.fromkeys(ranges))
+    return True
 
 
 class StreamedTrial(Trial):
