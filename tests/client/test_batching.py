@@ -153,7 +153,7 @@ def put_all(client, keys):
 
 
 async def test_a_write_that_ends_while_held_is_never_sent(monkeypatch):
-    monkeypatch.setattr(batching, "BATCH_HOLD_S", 60)
+    monkeypatch.setattr(batching, "BATCH_HOLD_S_MIN", 60)
     server = Recorder()
     async with serving(server.handle) as url, Client(url) as client:
         slow, cancelled, *others = put_all(client, ["slow", "cancelled", "a", "b"])

@@ -75,8 +75,9 @@ TRANSACTIONS_OPEN_MAX = 200
 WINDOW_REQUESTS_MIN = 32
 """One principal's share of the connections of a node with the lowest limit of open files."""
 
-BATCH_HOLD_S = 0.01
-"""How long after it has left a request holds back later writes, so that they leave together."""
+BATCH_HOLD_S_MIN = 0.01
+BATCH_HOLD_S_MAX = 0.05
+"""A request holds back later writes for twice the time that the last one took, within these bounds."""
 
 BATCHED_WRITE_SIZE_BYTES_MAX = 16 * 1024
 BATCHED_PATH_LENGTH_MAX = 4 * 1024

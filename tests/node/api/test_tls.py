@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
@@ -39,6 +40,7 @@ from node.upkeep import open_files
 from node.upkeep.certificate_expiry import CertificateExpiry
 from stele.client import BlockingClient, Forbidden, Unauthenticated, Unavailable
 from stele.files import write_private
+from tests.node.api.test_writes import outcomes, put
 from tests.node.guarded import Guarded
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -229,6 +231,18 @@ def test_long_requests_at_a_follower_last_as_long_as_their_certificate(
     )
     load.close()
     stream.close()
+
+
+def test_a_certificate_counts_for_each_of_several_writes(cluster: list[Guarded], folder: Path) -> None:
+    with client_of(cluster[0], trusting(folder), cluster[0].admin) as administrator:
+        administrator.create_ledger("depot")
+        administrator.ledger("depot").create_table("cars")
+        administrator.add_grant("courier", "writer", ledger="depot", table="cars")
+    tls = trusting(folder, certificates.create_client(folder, "stele", "courier", days=1))
+    for node in cluster:
+        with patch.object(node, "tls", tls):
+            answer = node.ask("POST", "/v1/ledgers/depot/writes", {"writes": [put("a", table="t"), put("b")]})
+        assert outcomes(answer) in (["forbidden", 201], ["forbidden", 200])
 
 
 def test_a_follower_vouches_for_a_target_with_an_empty_query(cluster: list[Guarded], folder: Path) -> None:

@@ -1,7 +1,7 @@
 """Sends writes together that arrive while another one is in flight, as in Nagle's algorithm.
 
 A batch carries one attempt of each write, and returns each one's ordinary response. Deadlines, retries and
-errors therefore stay with the caller. A slow request holds later writes back for BATCH_HOLD_S at most.
+errors therefore stay with the caller. A slow request holds later writes back for a short time only.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from multidict import CIMultiDict
 from stele.client.errors import ServerFailed, SteleError
 from stele.client.limits import (
     ANSWER_SIZE_BYTES_MAX,
-    BATCH_HOLD_S,
+    BATCH_HOLD_S_MAX,
+    BATCH_HOLD_S_MIN,
     BATCH_SIZE_BYTES_MAX,
     BATCHED_PATH_LENGTH_MAX,
     BATCHED_WRITE_SIZE_BYTES_MAX,
@@ -52,6 +53,7 @@ class Batches:
 
     def __init__(self) -> None:
         self.paused_until_s = 0.0
+        self.hold_s = BATCH_HOLD_S_MIN
         self.tasks: set[asyncio.Task[None]] = set()
         self._queues: weakref.WeakValueDictionary[Destination, Queue] = weakref.WeakValueDictionary()
 
@@ -110,7 +112,9 @@ class Queue:
         self.destination = destination
         self._loop = asyncio.get_running_loop()
         self._held: list[Held] = []
-        self._in_flight = 0
+        self._in_flight: dict[object, float] = {}
+        """Requests, and when they left."""
+
         self._latest: object = None
         self._latest_only_commits = False
         self._held_until_s = 0.0
@@ -152,11 +156,12 @@ class Queue:
 
     def departed(self, request: object, *, only_commits: bool) -> None:
         self._latest_only_commits = only_commits
-        self._in_flight += 1
-        self._latest, self._held_until_s = request, self._loop.time() + BATCH_HOLD_S
+        now_s = self._in_flight[request] = self._loop.time()
+        self._latest, self._held_until_s = request, now_s + self.batches.hold_s
 
     def ended(self, request: object) -> None:
-        self._in_flight -= 1
+        took_s = self._loop.time() - self._in_flight.pop(request)
+        self.batches.hold_s = max(BATCH_HOLD_S_MIN, min(BATCH_HOLD_S_MAX, 2 * took_s))
         if request is self._latest:
             self._latest = None
             if self._held:
