@@ -20,6 +20,7 @@ from stele.rules.provable import RootDocument
 from storage import keys, rows
 from storage.disk import Batch, Rows
 from storage.errors import InvariantBroken
+from storage.index.node_cache import NodeCache
 
 HEAD, NODES, STAGED = b"h", b"n", b"s"
 """The kinds of rows after `keys.index_tree`. A node's path follows, or the block of staged changes."""
@@ -55,6 +56,7 @@ class StoredTree:
         self._disk = disk
         self._prefix = prefix
         self._tree = IndexTree(self._read)
+        self._cache = NodeCache(disk)
         self._unhashed: dict[bytes, tuple[int, bytes] | None] = {}
         self._unwritten: dict[str, bytes | None] = {"": None}
         """Nodes in the batch of the present step."""
@@ -97,7 +99,9 @@ class StoredTree:
 
     def written(self) -> None:
         """Call after a batch of this tree is written."""
-        self._unwritten = {}
+        if self._unwritten:
+            self._cache.written(self._unwritten)
+            self._unwritten = {}
 
     def document(self) -> RootDocument:
         with self._hashed() as tree:
@@ -145,7 +149,7 @@ class StoredTree:
     def _read(self, path: str) -> bytes | None:
         if path in self._unwritten:
             return self._unwritten[path]
-        return self._disk.get(node_key(self._prefix, path))
+        return self._cache.get(path) or self._disk.get(node_key(self._prefix, path))
 
 
 def node_key(prefix: bytes, path: str) -> bytes:

@@ -148,6 +148,8 @@ def some_command(books, chance):
 @pytest.mark.parametrize("seed", range(6))
 def test_after_any_history_roots_and_ranges_equal_a_scan(seed, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)
+    if seed % 2:
+        monkeypatch.setattr(limits, "INDEX_NODES_CACHED_SIZE_BYTES_MAX", 5_000)
     chance, books, other = random.Random(seed), Books(), Books()
     for each in (books, other):
         each.apply(each.provable())
