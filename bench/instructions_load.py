@@ -183,10 +183,9 @@ def _instrument() -> None:
 
 def main(folder: Path, names: list[str]) -> None:
     configure_logging("error", "n0")
-    consensus_limits.SYNCED_AT_ONCE_S_MAX = math.inf  # type: ignore[misc]  # Under valgrind, disks seem slow.
-    node_limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX = (
-        _BODY_SIZE_BYTES_MAX  # Count what a helper process would do.
-    )
+    consensus_limits.SYNCED_AT_ONCE_S_MAX = math.inf  # Under valgrind, disks seem slow.
+    # Large bodies are otherwise read by another process, which is not counted.
+    node_limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX = _BODY_SIZE_BYTES_MAX
     both, port, work = Lockstep(), processes.free_ports(0, 1), _without_conflicts()
     both.mark_apply()
     node = both.finish(both.node, _start(folder, port))
