@@ -551,8 +551,6 @@ class View:
 
     def _of_id(self, table: str) -> TableState:
         """A table by its name or id. Raises `TableUnknown`."""
-        if "@" not in table:
-            return self._known(table)
         name, number = split_table_id(table)
         if not number.isdecimal():
             return self._known(table)
