@@ -14,6 +14,7 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from copy import copy
+from functools import lru_cache
 from urllib.parse import urlencode
 
 import aiohttp
@@ -44,6 +45,7 @@ Reply = tuple[str, Answer]
 """An endpoint and its response, which may have any status."""
 
 _LEDGER_PATH = re.compile("(/v1/ledgers/[^/]+)(/.*)")
+_query_text = lru_cache(256)(urlencode)
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder(WriteResponse).decode
 
@@ -137,7 +139,9 @@ class Queue:
         self, method: str, path: str, query: Mapping[str, str] | None, headers: dict[str, str], body: bytes
     ) -> Held | None:
         """Add a write; None if it is not valid Unicode, and so cannot be part of a batch."""
-        target = path.removeprefix(self.destination[0]) + (f"?{urlencode(query)}" if query else "")
+        target = path.removeprefix(self.destination[0]) + (
+            f"?{_query_text(tuple(query.items()))}" if query else ""
+        )
         try:
             held = Held(
                 _encode(SingleWrite(method, target, headers, body.decode())),
