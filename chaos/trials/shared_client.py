@@ -17,7 +17,7 @@ from typing import Any
 from chaos.checkers.anomaly import Anomaly
 from chaos.lab.access import TOKEN
 from chaos.trials.trial import again_and_again, journal_of, nodes_at, until
-from stele.client import Client, Ledger, Put, SteleError, Transaction, Update, VersionMismatch
+from stele.client import Client, Ledger, Put, ServerFailed, SteleError, Transaction, Update, VersionMismatch
 from stele.rules.system import CONTEXTS_TABLE
 
 _LEDGER = "trial-shared-client"
@@ -44,7 +44,7 @@ async def _write(ledger: Ledger, key: str) -> _Told:
 
 async def _write_busy(ledger: Ledger, key: str) -> _Told:
     committed = await ledger.write([Put(_TABLE, key, {"mark": key}), Update(_TABLE, _BUSY, set={"by": key})])
-    return str((committed.revisions[1].data or {}).get("by")), committed.seq
+    return str((committed.revisions[-1].data or {}).get("by")), committed.seq
 
 
 async def _transact(ledger: Ledger, key: str) -> _Told:
@@ -112,7 +112,7 @@ class SharedClient:
         try:
             told, self._acknowledged[key] = await way(ledger.with_context({"caller": key}), key)
         except SteleError as error:
-            if not error.may_have_happened and way is not _transact:
+            if not (error.may_have_happened or isinstance(error, ServerFailed) or way is _transact):
                 self._unwritten.add(key)
             if isinstance(error, VersionMismatch) and error.idempotency_key != key:
                 self._found.append(Anomaly("each caller gets its own error", f"{key}: {error!r}"))
