@@ -111,7 +111,7 @@ INDEXES_CACHED = index_layout.INDEXES_CACHED
 INDEX_STAGED_CHANGES_MAX = 32_768
 """Changes of a provable index since the newest seal, beyond which apply makes a seal itself."""
 
-INDEX_NODES_CACHED_SIZE_BYTES_MAX = 48 << 20
+INDEX_NODES_CACHED_SIZE_BYTES_MAX = 32 << 20
 INDEX_TREES_CACHED_MAX = 32
 """Nodes of provable indexes in memory, and the indexes that they belong to, in all ledgers of a node."""
 
