@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from functools import lru_cache
 
 from node import limits
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, IMPORT, Call
@@ -24,11 +25,11 @@ def refuse_if_ignored(call: Call) -> None:
     """
     if call.method in ("GET", "HEAD"):
         return
-    if IDEMPOTENCY_KEY.name in call.request.headers and IDEMPOTENCY_KEY not in call.route.headers:
+    headers, supported = call.request.headers, call.route.header_names
+    if IDEMPOTENCY_KEY.name in headers and IDEMPOTENCY_KEY.name not in supported:
         raise idempotency_key_refused(f"{call.method} {call.route.path}")
-    supported = {each.name for each in call.route.headers}
     for name in _PRECONDITIONS:
-        if name in call.request.headers and name not in supported:
+        if name in headers and name not in supported:
             detail = (
                 f"{name} has no effect here. If-Match applies to PUT and DELETE of one document, and "
                 "If-None-Match to PUT. A transaction conflicts with changes of what is read in it, or "
@@ -108,6 +109,12 @@ def idempotency_key(call: Call) -> str | None:
     return values[0]
 
 
+@lru_cache(256)  # Most parts are the same in every request.
+def _with_length(part: str) -> bytes:
+    encoded = part.encode("utf-8", "surrogateescape")
+    return len(encoded).to_bytes(4, "big") + encoded
+
+
 def request_digest(call: Call, canonical_body: bytes, route_path: str | None = None) -> bytes:
     """Identify a request, to recognize its repetition: 16 bytes of SHA-256.
 
@@ -126,9 +133,6 @@ def request_digest(call: Call, canonical_body: bytes, route_path: str | None = N
         headers.get("If-Match", ""),
         headers.get("If-None-Match", ""),
     ]
-    digest = hashlib.sha256()
-    for part in parts[1:] if call.is_legacy_repeat else parts:
-        encoded = part.encode("utf-8", "surrogateescape")
-        digest.update(len(encoded).to_bytes(4, "big") + encoded)
+    digest = hashlib.sha256(b"".join(map(_with_length, parts[1:] if call.is_legacy_repeat else parts)))
     digest.update(canonical_body)
     return digest.digest()[: None if call.is_legacy_repeat else _REQUEST_DIGEST_SIZE_BYTES]

@@ -51,6 +51,7 @@ class Call:
         "counted_for",
         "is_legacy_repeat",
         "ledger_id",
+        "method",
         "names",
         "principal",
         "query",
@@ -68,6 +69,7 @@ class Call:
     def __init__(self, request: web.BaseRequest, request_id: str) -> None:
         self._arrived_s = monotonic()
         self.request = request
+        self.method = request.method
         self.request_id = request_id
         self.raw_path = ""
         self.reserved_bytes = 0
@@ -149,10 +151,6 @@ class Call:
     def age_s(self) -> float:
         """The time since the request's head arrived."""
         return monotonic() - self._arrived_s
-
-    @property
-    def method(self) -> str:
-        return self.request.method
 
     @property
     def only_reads(self) -> bool:
@@ -297,7 +295,11 @@ class Route:
         """
         return self.permission in ("public", "monitor") or self.shows_cluster_only
 
-    @property
+    @cached_property
+    def header_names(self) -> frozenset[str]:
+        return frozenset([each.name for each in self.headers])
+
+    @cached_property
     def transacts(self) -> bool:
         """Whether a request is a single transaction of a ledger, with an id."""
         has_many = self.streams or self.path.endswith(("/batches", "/writes"))
