@@ -48,7 +48,9 @@ async def test_one_slow_call_at_most(three: Cluster, case: str, monkeypatch: pyt
     # Only the watch for silence can end an attempt at a frozen node.
     once = Transport._once
     monkeypatch.setattr(
-        Transport, "_once", lambda self, asked: once(self, replace(asked, attempt_timeout_s=3_600.0))
+        Transport,
+        "_once",
+        lambda self, call, asked: once(self, call, replace(asked, attempt_timeout_s=3_600.0)),
     )
     monkeypatch.setattr(route, "ENDPOINT_DOWN_S", 3_600.0)
     leader, followers = await by_role(three)
