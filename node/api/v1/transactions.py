@@ -17,6 +17,7 @@ from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
+from node.api.v1.repeats import as_repeat
 from node.api.v1.updates import change_of, new_values
 from node.problems import Problem
 from node.service.writer import Writer, committed
@@ -70,6 +71,8 @@ async def post_transaction(
     command, outcome = await writer.write(
         draft, stamp(call, writer), context=sent_context(call), turn="shared"
     )
+    if (repeat := as_repeat(call, writer, command, outcome, canonical)) is not None:
+        command, outcome = repeat, await writer.submit_prepared(repeat, turn=None)
     block = accepted(writer, command, outcome)
     if (view := writer.view_after(command.ledger, block)) is not None:
         call.ledger_id = view.ledger_id

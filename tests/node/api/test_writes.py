@@ -99,3 +99,15 @@ def test_a_batch_repeats_a_transaction_that_came_alone(node, ledger):
 def test_the_ledger_id_of_the_request_applies_to_each_write(node, unwritten):
     answer = node.ask("POST", f"/v1/ledgers/{unwritten}/writes?ledger_id={'0' * 32}", {"writes": [put("a")]})
     assert outcomes(answer) == ["ledger-replaced"]
+
+
+def test_a_transaction_repeats_one_of_a_batch(node, ledger):
+    base, key = f"/v1/ledgers/{ledger}", 'k"\\'
+    body = {"transactions": transactions({"idempotency_key": key, "read_seq": 0})}
+    (first,) = node.ask("POST", f"{base}/batches", body).json["outcomes"]
+    same, other = [
+        node.ask("POST", f"{base}/transactions", each, {"Idempotency-Key": key})
+        for each in transactions({"read_seq": 0}, {})
+    ]
+    assert (same.json, same.headers["Idempotent-Replayed"]) == (first["committed"], "true")
+    assert other.slug == "idempotency-key-reused"
