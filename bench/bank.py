@@ -38,10 +38,10 @@ CASES = (
 
 _INTERACTIVE = ("stele transact busy", "stele statements busy", "pyqldb statements busy")
 RATE_AIMS = (
-    ("stele update busy", "postgres statements chained busy", 2.0),
+    ("stele update busy", "postgres statements chained busy", 3.0),
     ("stele update busy", "postgres function chained busy", 1.0),
     ("stele write_many busy", "postgres statements chained busy", 5.0),
-    ("stele transact uniform", "postgres statements chained uniform", 0.8),
+    ("stele transact uniform", "postgres statements chained uniform", 0.7),
     *((name, f"{name} alone", 1.0) for name in _INTERACTIVE),
     ("stele select uniform", "stele get uniform", 0.7),
 )

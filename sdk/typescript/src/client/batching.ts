@@ -12,8 +12,9 @@ import { isPlainObject } from "./encoding.js";
 import { errorOf, hasCode, malformed, SteleError, Unavailable } from "./errors.js";
 import { Deadline, onAbort, soon } from "./waiting.js";
 
-/** How long after it has left a request holds back later writes. */
-const HOLD_MS = 10;
+/** A request holds back later writes for twice the time that the last one took, within these bounds. */
+const HOLD_MS_MIN = 10;
+const HOLD_MS_MAX = 50;
 /** How long writes go alone after a batch was refused, as by a node of an older version. */
 const PAUSE_MS = 60_000;
 const WRITE_SIZE_BYTES_MAX = 16 * 1024;
@@ -50,6 +51,7 @@ type Send = (attempt: Attempt) => Promise<Response>;
 
 /** The batches of one client. */
 export class Batches {
+  holdMs = HOLD_MS_MIN;
   readonly send: Send;
   readonly timeoutMs: number;
   pausedUntilMs = 0;
@@ -96,7 +98,7 @@ class Queue {
   readonly ledgerPath: string;
   readonly #remove: () => void;
   readonly #held = new Set<Held>();
-  readonly #inFlight = new Set<object>();
+  readonly #inFlight = new Map<object, number>();
   #latest: object | undefined;
   #heldUntilMs = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -131,13 +133,16 @@ class Queue {
   }
 
   departed(request: object): void {
-    this.#inFlight.add(request);
+    this.#inFlight.set(request, performance.now());
     this.#latest = request;
-    this.#heldUntilMs = performance.now() + HOLD_MS;
+    this.#heldUntilMs = performance.now() + this.batches.holdMs;
   }
 
   ended(request: object): void {
-    if (!this.#inFlight.delete(request)) return;
+    const departedMs = this.#inFlight.get(request);
+    if (departedMs === undefined) return;
+    this.#inFlight.delete(request);
+    this.batches.holdMs = Math.max(HOLD_MS_MIN, Math.min(HOLD_MS_MAX, 2 * (performance.now() - departedMs)));
     if (request === this.#latest) {
       this.#latest = undefined;
       this.#heldUntilMs = 0;
