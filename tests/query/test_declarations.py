@@ -101,12 +101,9 @@ def test_checks(condition, passes, fails):
 @pytest.mark.parametrize(
     ("definition", "hint"),
     [
-        ("a INT PRIMARY KEY", "CREATE UNIQUE INDEX"),
-        ("PRIMARY KEY (n)", "CREATE UNIQUE INDEX"),
         ("CONSTRAINT u UNIQUE (n)", "CREATE UNIQUE INDEX"),
         ("KEY by_n (n)", "CREATE INDEX"),
         ("a INT NOT NULL DEFAULT 0", "COALESCE"),
-        ("a INT REFERENCES t (n)", "transaction"),
         ("a VARCHAR(3)", "LENGTH"),
         ("a SMALLINT", "BETWEEN"),
         ("a DECIMAL", "DECIMAL(38, 2)"),

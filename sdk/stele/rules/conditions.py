@@ -13,15 +13,15 @@ from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal
 from functools import reduce
 from typing import Any, NamedTuple
 
-from stele.rules.declaration import Condition, Field, Quote, quoted
+from stele.rules.declaration import CONDITION_FACTORS_MAX, Condition, Field, Quote, quoted
 from stele.rules.errors import DeclarationInvalid
 from stele.rules.values import is_stored
 
 Evaluate = Callable[[dict[str, Any]], Any]
 """Takes a document in its stored form. None is null."""
 
-_EXACT = Context(prec=1_000, Emin=MIN_EMIN, Emax=MAX_EMAX)
-"""Holds the sum of the largest and the smallest float."""
+_EXACT = Context(prec=1_000 * CONDITION_FACTORS_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX)
+"""Holds the largest product of sums of the largest and the smallest float."""
 
 _is_number = re.compile(r"-?[0-9]{1,100}(?:\.[0-9]{1,100})?").fullmatch
 _COMPARISONS = {
@@ -32,7 +32,7 @@ _COMPARISONS = {
     ">": operator.gt,
     ">=": operator.ge,
 }
-_ARITHMETIC = {"+": _EXACT.add, "-": _EXACT.subtract}
+_ARITHMETIC = {"+": _EXACT.add, "-": _EXACT.subtract, "*": _EXACT.multiply}
 _NUMBERS: dict[str, Callable[[Any], Any]] = {
     "DECIMAL": Decimal,
     "INT": int,
@@ -82,6 +82,8 @@ def _term(condition: Condition, fields: Sequence[Field]) -> _Term:
     if op == "length":
         measured = _typed(operands[0], fields, "STRING", "ARRAY")
         return _Term("NUMBER", _unary(len, measured))
+    if op == "*" and _factors(condition) > CONDITION_FACTORS_MAX:
+        raise DeclarationInvalid(f"a product has at most {CONDITION_FACTORS_MAX} factors")
     if op in _ARITHMETIC:
         numbers = [_typed(each, fields, "NUMBER") for each in operands]
         return _Term("NUMBER", _binary(_ARITHMETIC[op], *numbers))
@@ -99,6 +101,11 @@ def _term(condition: Condition, fields: Sequence[Field]) -> _Term:
         raise DeclarationInvalid("IN takes a list of literals")
     members = frozenset([_literal(each)[1] for each in operands[1:]])
     return _Term("BOOL", _unary(members.__contains__, sides[0]))
+
+
+def _factors(condition: Condition) -> int:
+    counts = [*map(_factors, condition.operands)]
+    return sum(counts) if condition.op == "*" else max(counts, default=1)
 
 
 def _check_form(condition: Condition) -> None:
@@ -234,4 +241,5 @@ def condition_text(condition: Condition, fields: Sequence[Field], quote: Quote =
         case "and" | "or":
             return f" {op.upper()} ".join(inner(each, *_COMPARISONS, "in", "is-null") for each in operands)
     right = inner(operands[1], *_ARITHMETIC) if op in _COMPARISONS else inner(operands[1])
-    return f"{inner(operands[0], *_ARITHMETIC)} {op} {right}"
+    left = inner(operands[0], "*") if op == "*" else inner(operands[0], *_ARITHMETIC)
+    return f"{left} {op} {right}"

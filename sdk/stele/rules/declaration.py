@@ -22,6 +22,10 @@ CONDITION_TERMS_MAX = 1_000
 """Operators, fields and literals in all checks of a table."""
 CONDITION_SUMS_MAX = 8
 """Sums in all checks of a table: each takes a pass through an array."""
+CONDITION_FACTORS_MAX = 8
+"""Of one product, whose digits grow with each factor."""
+KEY_FIELDS_MAX = 8
+REFERENCES_MAX = 32
 
 ION = "$ion"
 """The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
@@ -32,7 +36,7 @@ Operator = Literal[
     "number", "text", "true", "false",
     "=", "<>", "<", "<=", ">", ">=", "in", "is-null",
     "and", "or", "not",
-    "+", "-", "length",
+    "+", "-", "*", "length",
 ]  # fmt: skip
 
 Quote = Callable[[str], str]
@@ -75,6 +79,19 @@ class Check(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     condition: Condition
 
 
+class Reference(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """Fields whose values must be the key of a document in `table`, unless one is null.
+
+    Each field is a path of exact names. The path of a single field may lead through arrays or end at one.
+    """
+
+    name: str
+    fields: tuple[tuple[str, ...], ...]
+    table: str
+    key: tuple[str, ...] = ()
+    """The primary key of `table`, if the definition names it."""
+
+
 class Declaration(
     msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, cache_hash=True
 ):
@@ -83,6 +100,9 @@ class Declaration(
     fields: tuple[Field, ...] = ()
     checks: tuple[Check, ...] = ()
     closed: bool = False
+    primary_key: tuple[str, ...] = ()
+    """The exact names of the fields from which a document's key derives (stele.rules.keys)."""
+    references: tuple[Reference, ...] = ()
 
 
 def field_named(fields: Sequence[Field], name: str) -> Field | None:
@@ -99,6 +119,25 @@ def field_at(declaration: Declaration, path: Sequence[str]) -> Field | None:
             return None
         fields = found.fields
     return found
+
+
+def fields_on(fields: Sequence[Field], path: Sequence[str]) -> list[Field]:
+    """The fields and array elements on a path of exact names. Empty if the path is not declared."""
+    found: list[Field] = []
+    for name in path:
+        field = next((each for each in fields if each.name == name), None)
+        if field is None:
+            return []
+        found.append(field)
+        while (field := found[-1].items) is not None:
+            found.append(field)
+        fields = found[-1].fields
+    return found
+
+
+def path_text(fields: Sequence[Field], path: Sequence[str], quote: Quote) -> str:
+    """A declared path, such as `legs[*].account`."""
+    return "".join(f".{quote(each.name)}" if each.name else "[*]" for each in fields_on(fields, path))[1:]
 
 
 def folded(name: str) -> str:

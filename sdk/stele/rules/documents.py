@@ -47,6 +47,7 @@ class DocumentRules:
 
     def __init__(self, declaration: Declaration) -> None:
         _check_fields(declaration.fields)
+        _check_keys(declaration)
         self.declaration = declaration
         self._check_members = _object_test(declaration.fields, declaration.closed, (ION,))
         self._checks = _compiled_checks(declaration)
@@ -232,6 +233,37 @@ def _check_fields(fields: Sequence[Field]) -> None:
             or (field.items is not None and (field.type != "ARRAY" or field.items.name))
         ):
             raise DeclarationInvalid(f"field {quoted(field.name)} has members that {field.type} lacks")
+
+
+def _check_keys(declaration: Declaration) -> None:
+    references = declaration.references
+    if len(references) > bounds.REFERENCES_MAX:
+        raise DeclarationInvalid(f"a table has at most {bounds.REFERENCES_MAX} references")
+    if references:
+        _check_names("constraint", [each.name for each in (*declaration.checks, *references)], ())
+    if declaration.primary_key:
+        for field in _key_fields(declaration, [(each,) for each in declaration.primary_key], "primary key"):
+            if not field.not_null or not field.name:
+                fact = "the fields of a primary key must be NOT NULL, and cannot be arrays"
+                raise DeclarationInvalid(fact)
+    for each in references:
+        _key_fields(declaration, each.fields, f"reference {quoted(each.name)}")
+
+
+def _key_fields(declaration: Declaration, paths: Sequence[tuple[str, ...]], what: str) -> list[Field]:
+    if not 0 < len(paths) <= bounds.KEY_FIELDS_MAX or len(set(paths)) < len(paths):
+        raise DeclarationInvalid(f"the {what} must have 1 to {bounds.KEY_FIELDS_MAX} different fields")
+    found = []
+    for path in paths:
+        passed, shown = bounds.fields_on(declaration.fields, path), ".".join(map(quoted, path))
+        if not passed:
+            raise DeclarationInvalid(f"the {what} needs the declared field {shown}: drop the {what} first")
+        if passed[-1].type in ("FLOAT", "OBJECT", "ARRAY"):
+            raise DeclarationInvalid(f"field {shown} of the {what} cannot have the type {passed[-1].type}")
+        if len(paths) > 1 and len(passed) > len(path):
+            raise DeclarationInvalid(f"the {what} has several fields, so {shown} cannot be in an array")
+        found.append(passed[-1])
+    return found
 
 
 def _nested(fields: Sequence[Field], depth: int, *, are_named: bool = True) -> Iterator[Field]:

@@ -12,19 +12,19 @@ from stele.query.syntax.checks import FieldPath, Place, Term, field_called, path
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import Name
 from stele.rules.conditions import terms_of
-from stele.rules.declaration import NAME_LENGTH_MAX, Check, Condition, Declaration, Field, folded
+from stele.rules.declaration import NAME_LENGTH_MAX, Check, Condition, Declaration, Field, Reference, folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import DeclarationInvalid
 
 
 @dataclass(frozen=True)
 class AddField:
-    """`checks` are those in its definition. `is_optional`: IF NOT EXISTS."""
+    """`constraints` are those in its definition. `is_optional`: IF NOT EXISTS."""
 
     place: Place
     path: FieldPath
     field: Field
-    checks: Sequence[AddCheck] = ()
+    constraints: Sequence[Constraint] = ()
     is_optional: bool = False
 
 
@@ -45,7 +45,27 @@ class AddCheck:
 
 
 @dataclass(frozen=True)
-class DropCheck:
+class AddPrimaryKey:
+    place: Place
+    paths: Sequence[FieldPath]
+
+
+@dataclass(frozen=True)
+class AddReference:
+    place: Place
+    name: str | None
+    paths: Sequence[FieldPath]
+    table: str
+    key: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class DropPrimaryKey:
+    place: Place
+
+
+@dataclass(frozen=True)
+class DropConstraint:
     place: Place
     name: Name
     is_optional: bool = False
@@ -56,24 +76,26 @@ class SetClosed:
     closed: bool
 
 
-Action = AddField | ChangeField | AddCheck | DropCheck | SetClosed
+Constraint = AddCheck | AddPrimaryKey | AddReference
+Action = AddField | ChangeField | Constraint | DropPrimaryKey | DropConstraint | SetClosed
 
 
 def applied(declaration: Declaration | None, actions: Iterable[Action], place: Place) -> Declaration | None:
     """The declaration after the actions; None if it declares nothing. Raises QueryInvalid.
 
-    As in PostgreSQL, new checks come last, so they may name fields that are added after them.
+    As in PostgreSQL, new constraints come last, so they may name fields that are added after them.
     """
     before = declaration or Declaration()
-    root, checks, closed = Field("OBJECT", fields=before.fields), list(before.checks), before.closed
-    added: list[AddCheck] = []
+    root, closed, key = Field("OBJECT", fields=before.fields), before.closed, before.primary_key
+    named: list[Check | Reference] = [*before.checks, *before.references]
+    added: list[Constraint] = []
     for action in actions:
         match action:
             case AddField() if action.is_optional and _found(root, action.path) is not None:
                 pass
             case AddField():
                 root = _with_field(root, action)
-                added += action.checks
+                added += action.constraints
             case ChangeField() if _found(root, action.path) is not None:
                 root = _changed(root, action.path, action.change) or root
             case ChangeField(is_optional=False):
@@ -81,14 +103,28 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
                     f"field {path_text(action.path)} is not declared: ADD declares a field, and UPDATE … "
                     "REMOVE removes one from documents"
                 )
-            case AddCheck():
+            case AddCheck() | AddPrimaryKey() | AddReference():
                 added.append(action)
-            case DropCheck():
-                checks = _without(checks, action)
+            case DropPrimaryKey():
+                if not key:
+                    raise action.place.invalid("the table has no primary key")
+                key = ()
+            case DropConstraint():
+                named = _without(named, action)
             case SetClosed():
                 closed = action.closed
-    _check_kept(checks, root, place)
-    made = Declaration(root.fields, (*checks, *_named(added, checks, root.fields)), closed)
+    _check_kept([each for each in named if isinstance(each, Check)], root, place)
+    for each in added:
+        if isinstance(each, AddPrimaryKey):
+            if key:
+                raise each.place.invalid(
+                    "a table has one primary key; for two fields, write PRIMARY KEY (a, b)"
+                )
+            root, key = _with_primary_key(root, each)
+    named += _named([each for each in added if not isinstance(each, AddPrimaryKey)], named, root)
+    checks = tuple([each for each in named if isinstance(each, Check)])
+    references = tuple([each for each in named if isinstance(each, Reference)])
+    made = Declaration(root.fields, checks, closed, key, references)
     try:
         rules_of(made)
     except DeclarationInvalid as error:
@@ -130,11 +166,29 @@ def _with_field(root: Field, action: AddField) -> Field:
     return _changed(root, outer, lambda old: parent) or root
 
 
-def _without(checks: Sequence[Check], action: DropCheck) -> list[Check]:
+def _exact(root: Field, path: FieldPath, place: Place) -> tuple[str, ...]:
+    """The declared names on a path."""
+    passed = [_found(root, path[: end + 1]) for end in range(len(path))]
+    if passed[-1] is None:
+        raise place.invalid(f"field {path_text(path)} is not declared")
+    return tuple([each.name for each in passed if each is not None and each.name])
+
+
+def _with_primary_key(root: Field, action: AddPrimaryKey) -> tuple[Field, tuple[str, ...]]:
+    if any(len(each) > 1 for each in action.paths):
+        raise action.place.invalid("the fields of a primary key cannot be nested")
+    key = tuple([_exact(root, each, action.place)[0] for each in action.paths])
+    fields = tuple([replace(each, not_null=True) if each.name in key else each for each in root.fields])
+    return replace(root, fields=fields), key
+
+
+def _without(checks: Sequence[Check | Reference], action: DropConstraint) -> list[Check | Reference]:
     kept = [each for each in checks if not action.name.matches(each.name)]
     if len(kept) == len(checks) and not action.is_optional:
         names = ", ".join(quoted(each.name) for each in checks) or "none"
-        raise action.place.invalid(f"there is no check {quoted(action.name.text)}; the table has {names}")
+        raise action.place.invalid(
+            f"there is no constraint {quoted(action.name.text)}; the table has {names}"
+        )
     return kept
 
 
@@ -153,19 +207,27 @@ def _check_kept(checks: Sequence[Check], root: Field, place: Place) -> None:
                 )
 
 
-def _named(added: Sequence[AddCheck], kept: Sequence[Check], fields: Sequence[Field]) -> list[Check]:
+def _named(
+    added: Sequence[AddCheck | AddReference], kept: Sequence[Check | Reference], root: Field
+) -> list[Check | Reference]:
     taken = {folded(each.name) for each in kept} | {folded(each.name) for each in added if each.name}
-    found = []
+    found: list[Check | Reference] = []
     for each in added:
-        condition = resolved(each.condition, fields)
-        name = _default_name(condition, taken) if each.name is None else each.name
-        taken.add(folded(name))
-        found.append(Check(name, condition))
+        made: Check | Reference
+        if isinstance(each, AddCheck):
+            made = Check("", resolved(each.condition, root.fields))
+            stem = _check_stem(made.condition)
+        else:
+            paths = tuple([_exact(root, path, each.place) for path in each.paths])
+            made = Reference("", paths, each.table, each.key)
+            stem = "_".join(path[-1] for path in paths)[: NAME_LENGTH_MAX - len("_fkey99")] + "_fkey"
+        free = next(name for number in count() if folded(name := f"{stem}{number or ''}") not in taken)
+        found.append(replace(made, name=free if each.name is None else each.name))
+        taken.add(folded(found[-1].name))
     return found
 
 
-def _default_name(condition: Condition, taken: set[str]) -> str:
-    """As in PostgreSQL: `balance_check` for a check of one field, otherwise `check`; then with a number."""
+def _check_stem(condition: Condition) -> str:
+    """As in PostgreSQL: `balance_check` for a check of one field, otherwise `check`."""
     fields = {each.path[0] for each in terms_of(condition) if each.path}
-    stem = f"{fields.pop()[: NAME_LENGTH_MAX - len('_check99')]}_check" if len(fields) == 1 else "check"
-    return next(name for number in count() if folded(name := f"{stem}{number or ''}") not in taken)
+    return f"{fields.pop()[: NAME_LENGTH_MAX - len('_check99')]}_check" if len(fields) == 1 else "check"

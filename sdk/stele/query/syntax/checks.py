@@ -60,7 +60,7 @@ class Term(NamedTuple):
 _COMPARISONS = ("=", "<>", "!=", "<", "<=", ">", ">=")
 _LENGTHS = words("LENGTH CHAR_LENGTH CHARACTER_LENGTH CARDINALITY SIZE")
 _SUMS = words("SUM COLL_SUM")
-_ALLOWED = "a check has comparisons, BETWEEN, IN, IS NULL, AND, OR, NOT, +, -, LENGTH(a) and SUM(a[*].b)"
+_ALLOWED = "a check has comparisons, BETWEEN, IN, IS NULL, AND, OR, NOT, +, -, *, LENGTH(a) and SUM(a[*].b)"
 _IS_NULL = "write IS NULL or IS NOT NULL, which treat a missing field as null"
 _NO_CLOCK = "a check cannot depend on the clock: compare with a literal, or with another field"
 _INSTEAD_OF_OPERAND = {
@@ -148,10 +148,16 @@ class CheckParser(Parser):
         return _term("not", place, found) if is_negated else found
 
     def _added(self) -> Term:
-        found = self._signed()
+        found = self._multiplied()
         while (sign := self.take("+", "-")) is not None:
-            found = _term(cast("Operator", sign.word), Place(self.text, sign.at), found, self._signed())
-        if self.next_is("*", "/", "%", "||"):
+            found = _term(cast("Operator", sign.word), Place(self.text, sign.at), found, self._multiplied())
+        return found
+
+    def _multiplied(self) -> Term:
+        found = self._signed()
+        while (sign := self.take("*")) is not None:
+            found = _term("*", Place(self.text, sign.at), found, self._signed())
+        if self.next_is("/", "%", "||"):
             raise self._not_allowed()
         return found
 
@@ -268,7 +274,7 @@ def resolved(term: Term, fields: Sequence[Field]) -> Condition:
     if term.type:
         raise term.place.invalid(f"a {term.type} can be compared only with a field of type DATE or TIMESTAMP")
     operands = term.operands
-    if term.op in ("+", "-"):
+    if term.op in ("+", "-", "*"):
         operands = tuple([_converted(each, "NUMBER") for each in operands])
     elif term.op in (*_COMPARISONS, "in"):
         kind = next(filter(None, (_type_of(each, fields) for each in operands)), "")
@@ -298,7 +304,7 @@ def _type_of(term: Term, fields: Sequence[Field]) -> str:
     if term.op == "field":
         *_, field = _passed(term, fields)
         return "NUMBER" if field.type in ("DECIMAL", "INT", "FLOAT") else field.type
-    return "NUMBER" if term.op in ("sum", "length", "+", "-") else ""
+    return "NUMBER" if term.op in ("sum", "length", "+", "-", "*") else ""
 
 
 def _converted(term: Term, kind: str) -> Term:

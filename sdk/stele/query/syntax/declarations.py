@@ -10,7 +10,15 @@ from stele.query.syntax.definitions import DefinitionParser
 from stele.query.syntax.schema import AlterTable, quoted
 from stele.query.syntax.tokens import TEXT_SIZE_MAX
 from stele.rules.conditions import condition_text
-from stele.rules.declaration import CHECKS_MAX, FIELDS_MAX, Declaration, field_text
+from stele.rules.declaration import (
+    CHECKS_MAX,
+    FIELDS_MAX,
+    REFERENCES_MAX,
+    Declaration,
+    Reference,
+    field_text,
+    path_text,
+)
 
 
 def parse_declaration(definitions: Sequence[str], *, closed: bool = False) -> Declaration | None:
@@ -28,7 +36,7 @@ def parse_declaration(definitions: Sequence[str], *, closed: bool = False) -> De
         actions += parser.definitions()
         if parser.token.kind != "end":
             raise parser.wrong("NOT NULL, CHECK (…) or the end of the definition")
-        if len(actions) > FIELDS_MAX + CHECKS_MAX:
+        if len(actions) > FIELDS_MAX + CHECKS_MAX + REFERENCES_MAX + 1:
             raise whole.invalid(f"a table has at most {FIELDS_MAX} declared fields and {CHECKS_MAX} checks")
     return applied(None, [*actions, SetClosed(closed)], whole)
 
@@ -40,14 +48,30 @@ def altered(declaration: Declaration | None, change: AlterTable) -> Declaration 
 
 
 def definitions_of(declaration: Declaration | None) -> list[str]:
-    """The fields, and then the checks, as `parse_declaration` takes them."""
+    """The fields, and then the constraints, as `parse_declaration` takes them."""
     if declaration is None:
         return []
     fields = declaration.fields
-    return [field_text(each, quoted) for each in fields] + [
+    key = ", ".join(map(quoted, declaration.primary_key))
+    checks = [
         f"CONSTRAINT {quoted(each.name)} CHECK ({condition_text(each.condition, fields, quoted)})"
         for each in declaration.checks
     ]
+    return [
+        *[field_text(each, quoted) for each in fields],
+        *[f"PRIMARY KEY ({key})"] * bool(key),
+        *[reference_text(declaration, each) for each in declaration.references],
+        *checks,
+    ]
+
+
+def reference_text(declaration: Declaration, reference: Reference) -> str:
+    """A reference as in CREATE TABLE."""
+    paths = ", ".join(path_text(declaration.fields, each, quoted) for each in reference.fields)
+    key = f" ({', '.join(map(quoted, reference.key))})" if reference.key else ""
+    return (
+        f"CONSTRAINT {quoted(reference.name)} FOREIGN KEY ({paths}) REFERENCES {quoted(reference.table)}{key}"
+    )
 
 
 def create_table_text(name: str, declaration: Declaration | None, write_once: bool) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import cached_property
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -13,21 +13,36 @@ from stele.query.syntax.alterations import (
     Action,
     AddCheck,
     AddField,
+    AddPrimaryKey,
+    AddReference,
     ChangeField,
-    DropCheck,
+    Constraint,
+    DropConstraint,
+    DropPrimaryKey,
     SetClosed,
     applied,
 )
-from stele.query.syntax.checks import CheckParser
+from stele.query.syntax.checks import CheckParser, FieldPath
 from stele.query.syntax.schema import CreateTable
 from stele.query.syntax.tokens import Token
 from stele.query.syntax.tree import Literal_, Name
 from stele.query.values.model import plain
 from stele.query.values.names import words
-from stele.rules.declaration import CHECKS_MAX, FIELDS_MAX, PRECISION_MAX, Field, Type
+from stele.rules.declaration import (
+    CHECKS_MAX,
+    FIELDS_MAX,
+    KEY_FIELDS_MAX,
+    PRECISION_MAX,
+    REFERENCES_MAX,
+    Field,
+    Type,
+)
 
 ACTIONS_MAX = 2 * FIELDS_MAX
 """Of one ALTER TABLE."""
+
+_Item = TypeVar("_Item")
+_CONSTRAINTS = ("CHECK", "PRIMARY", "FOREIGN", "REFERENCES")
 
 _SYNONYMS: dict[Type, str] = {
     "STRING": "TEXT VARCHAR",
@@ -44,7 +59,6 @@ _TYPES = {word: kind for kind, others in _SYNONYMS.items() for word in (kind, *o
 
 _LIMITED_TEXT = "write STRING, and for a length CHECK (LENGTH(name) <= 80)"
 _AMOUNT = f"write DECIMAL({PRECISION_MAX}, 2) for up to {PRECISION_MAX} digits, of which 2 are decimals"
-_KEYED = "every document has a key; for unique values in a field, write CREATE UNIQUE INDEX ON t (field)"
 _GENERATED = "INSERT generates a key for each document, and no other values"
 
 
@@ -67,12 +81,8 @@ _INSTEAD_OF_TYPE = {
     **_each("ANY JSON JSONB", "write OBJECT or ARRAY, or leave the field undeclared"),
 }
 _INSTEAD_OF_CONSTRAINT = {
-    "PRIMARY": f"there is no PRIMARY KEY: {_KEYED}",
     "UNIQUE": "UNIQUE is not part of a declaration: write CREATE UNIQUE INDEX ON t (field)",
     **_each("KEY INDEX", "an index is not part of a declaration: write CREATE INDEX ON t (field)"),
-    **_each(
-        "FOREIGN REFERENCES", "there are no foreign keys: read the other document in the writing transaction"
-    ),
     "DEFAULT": "there is no DEFAULT: write the value in each document, or read COALESCE(field, value)",
     **_each("GENERATED AUTO_INCREMENT AUTOINCREMENT IDENTITY", f"{_GENERATED}: write them in each document"),
     "COLLATE": "there is no COLLATE: texts compare by code point",
@@ -134,7 +144,10 @@ class DefinitionParser(CheckParser):
         place, path = self.here(), self.declared_path()
         change: Callable[[Field], Field]
         if self.take_all("SET", "DATA", "TYPE") or self.take("TYPE"):
-            new = self._type()
+            nested: list[Constraint] = []
+            new = self._type(path, nested)
+            if nested:
+                raise place.invalid("TYPE takes no constraints: write ADD FOREIGN KEY (a.b) REFERENCES t")
             change = lambda old: replace(new, name=old.name, not_null=old.not_null)  # noqa: E731
         elif (word := self.take("SET", "DROP")) is not None:
             self._refuse_constraint()
@@ -146,6 +159,11 @@ class DefinitionParser(CheckParser):
         return ChangeField(place, path, change)
 
     def _drop(self) -> Action:
+        place = self.here()
+        if self.take_all("PRIMARY", "KEY"):
+            return DropPrimaryKey(place)
+        if self.take_all("FOREIGN", "KEY"):
+            return DropConstraint(place, self.field_name())
         has_name = self._is_name(ahead=1)
         kind = self.take("CONSTRAINT", "COLUMN") if has_name else None
         if has_name and kind is None:
@@ -153,7 +171,7 @@ class DefinitionParser(CheckParser):
         is_optional = self.take_all("IF", "EXISTS")
         place = self.here()
         if kind is not None and kind.word == "CONSTRAINT":
-            return DropCheck(place, self.field_name(), is_optional)
+            return DropConstraint(place, self.field_name(), is_optional)
         return ChangeField(place, self.declared_path(), lambda old: None, is_optional)
 
     def _is_name(self, ahead: int) -> bool:
@@ -192,44 +210,80 @@ class DefinitionParser(CheckParser):
         return found
 
     def _definition(self, *, is_optional: bool = False) -> Action:
-        if (check := self._check()) is not None:
-            return check
+        if (constraint := self._constraint(())) is not None:
+            return constraint
         if not self.next_is(*_TYPES, *_INSTEAD_OF_TYPE, ".", ":", ahead=1):
             self._refuse_constraint()
         place, path = self.here(), self.declared_path()
         self.take(":")
-        checks: list[AddCheck] = []
-        return AddField(place, path, self._field(checks), checks, is_optional)
+        constraints: list[Constraint] = []
+        return AddField(place, path, self._field(path, constraints), constraints, is_optional)
 
-    def _check(self) -> AddCheck | None:
-        """Parse an optional `[CONSTRAINT name] CHECK (…)`. Fields may be named like these keywords."""
+    def _constraint(self, path: FieldPath) -> Constraint | None:
+        """Parse an optional constraint of the field at `path`, or of the table.
+
+        Fields may be named like these keywords.
+        """
         name = None
-        if self.next_is("CONSTRAINT") and self.next_is("CHECK", *_INSTEAD_OF_CONSTRAINT, ahead=2):
+        if self.next_is("CONSTRAINT") and self.next_is(*_CONSTRAINTS, *_INSTEAD_OF_CONSTRAINT, ahead=2):
             self.place += 1
             name = self.field_name().text
             self._refuse_constraint()
-        elif not (self.next_is("CHECK") and self.next_is("(", ahead=1)):
+        place = self.here()
+        if self.take_all("PRIMARY", "KEY"):
+            return AddPrimaryKey(place, [path] if path else self._listed(self.declared_path))
+        if path and self.next_is("REFERENCES"):
+            return self._reference(name, [path])
+        if not path and self.take_all("FOREIGN", "KEY"):
+            return self._reference(name, self._listed(self.declared_path))
+        if name is None and not (self.next_is("CHECK") and self.next_is("(", ahead=1)):
             return None
         self._count("checks", CHECKS_MAX)
         self.need("CHECK")
         return AddCheck(name, self.check_condition())
 
+    def _reference(self, name: str | None, paths: list[FieldPath]) -> AddReference:
+        place = self.here()
+        self._count("references", REFERENCES_MAX)
+        self.need("REFERENCES")
+        table = self.name("the name of a table")
+        key = [each.text for each in self._listed(self.field_name)] if self.next_is("(") else []
+        while self.take("ON"):
+            self.need("DELETE", "UPDATE")
+            if not (self.take("RESTRICT") or self.take_all("NO", "ACTION")):
+                raise self.here().invalid(
+                    "a referenced table refuses deletes, and keys never change: omit ON"
+                )
+        if self.take("DEFERRABLE"):
+            self.take_all("INITIALLY", "DEFERRED")
+        return AddReference(place, name, paths, table.text, tuple(key))
+
+    def _listed(self, parse: Callable[[], _Item]) -> list[_Item]:
+        self.need("(")
+        found = [parse()]
+        while self.take(","):
+            if len(found) == KEY_FIELDS_MAX:
+                raise self.here().invalid(f"a key has at most {KEY_FIELDS_MAX} fields")
+            found.append(parse())
+        self.need(")")
+        return found
+
     def _refuse_constraint(self) -> None:
         if (instead := _INSTEAD_OF_CONSTRAINT.get(self.token.word)) is not None:
             raise self.here().invalid(instead)
 
-    def _field(self, checks: list[AddCheck] | None) -> Field:
-        """Parse a type and its constraints. `checks` receives the checks; a nested field has none."""
+    def _field(self, path: FieldPath, constraints: list[Constraint], *, is_nested: bool = False) -> Field:
+        """Parse a type and its constraints, which `constraints` receives."""
         self._count("declared fields", FIELDS_MAX)
-        field = self._type()
+        field = self._type(path, constraints)
         not_null = None
         while True:
             place = self.here()
             self._refuse_constraint()
-            if (check := self._check()) is not None:
-                if checks is None:
+            if (constraint := self._constraint(path)) is not None:
+                if is_nested and isinstance(constraint, AddCheck):
                     raise place.invalid("write the check after the outermost type, as in CHECK (a.b > 0)")
-                checks.append(check)
+                constraints.append(constraint)
             elif (word := self.take("NOT", "NULL")) is not None:
                 if word.word == "NOT":
                     self.need("NULL")
@@ -239,7 +293,7 @@ class DefinitionParser(CheckParser):
             else:
                 return replace(field, not_null=bool(not_null))
 
-    def _type(self) -> Field:
+    def _type(self, path: FieldPath, constraints: list[Constraint]) -> Field:
         place, word = self.here(), self.token.word
         if self.next_is("CHAR", "CHARACTER") and self.next_is("VARYING", ahead=1):
             self.place, word = self.place + 1, "VARCHAR"
@@ -267,7 +321,7 @@ class DefinitionParser(CheckParser):
             if not self.take_all("WITH", "TIME", "ZONE") and self.next_is("(", "WITHOUT"):
                 raise place.invalid("write TIMESTAMP, which is stored in UTC with six decimals")
         elif field.type in ("OBJECT", "ARRAY") and self.take("<"):
-            field = self._members(field)
+            field = self._members(field, path, constraints)
         if self.next_is("("):
             instead = {"STRING": _LIMITED_TEXT, "OBJECT": "write OBJECT<a INT>", "ARRAY": "write ARRAY<INT>"}
             raise place.invalid(f"{word} takes no (…): {instead.get(field.type, f'write {field.type}')}")
@@ -275,15 +329,16 @@ class DefinitionParser(CheckParser):
             raise place.invalid(f"for an array, write ARRAY<{word}>")
         return field
 
-    def _members(self, field: Field) -> Field:
+    def _members(self, field: Field, path: FieldPath, constraints: list[Constraint]) -> Field:
         """Parse what follows `OBJECT<` or `ARRAY<`."""
         self.enter()
         if field.type == "ARRAY":
-            field = replace(field, items=self._field(None))
+            field = replace(field, items=self._field((*path, None), constraints, is_nested=True))
         while field.type == "OBJECT" and (not field.fields or self.take(",")):
-            name = self.field_name().text
+            name = self.field_name()
             self.take(":")
-            field = replace(field, fields=(*field.fields, replace(self._field(None), name=name)))
+            member = self._field((*path, name), constraints, is_nested=True)
+            field = replace(field, fields=(*field.fields, replace(member, name=name.text)))
         self.depth -= 1
         if self.next_is(">>"):  # The end of a bag elsewhere, and of two types here.
             self.tokens[self.place] = Token("operator", ">", self.token.at + 1, ">")
