@@ -39,6 +39,10 @@ COMMANDS = {
         "recover_command:recover_app",
         "Make a new cluster of one stopped node, after a majority was lost permanently.",
     ),
+    "receipt-checker": (
+        "checker_command:receipt_checker",
+        "Print one HTML file with which anybody checks a receipt in a browser, offline.",
+    ),
     "demo": (
         "demo_command:demo",
         "Run a cluster on this machine, with a process for each node and a sample ledger.",

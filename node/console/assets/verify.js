@@ -133,6 +133,47 @@ function write(value, depth) {
   return `{${names.map((name) => `${write(name, depth)}:${write(value[name], depth + 1)}`).join(",")}}`;
 }
 
+// src/format/values.ts
+var NUMBER_LENGTH_MAX = 400;
+var NUMBER = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d{1,9}))?$/;
+var TIME = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,6})0{0,26})?(Z|[+-]\d\d:\d\d)$/i;
+var EPOCH_MS = 719163 * 864e5;
+function digitsOf(value) {
+  const text2 = typeof value === "number" ? String(value) : value;
+  const parts = typeof text2 === "string" && text2.length <= NUMBER_LENGTH_MAX && NUMBER.exec(text2);
+  if (!parts) return void 0;
+  const [, sign, whole, fraction = "", power = 0] = parts;
+  const all = `${whole}${fraction}`.replace(/^0+/, "");
+  const exponent = all.length - 1 - fraction.length + Number(power);
+  return { isNegative: sign === "-", digits: all.replace(/0+$/, ""), exponent };
+}
+function unitsOf(value, precision, scale) {
+  const found = digitsOf(value);
+  if (!found?.digits) return found && 0n;
+  const length = found.exponent + 1 + scale;
+  if (length > precision || length < found.digits.length) return void 0;
+  return BigInt(found.digits.padEnd(length, "0")) * (found.isNegative ? -1n : 1n);
+}
+function decimalText(units2, scale) {
+  if (scale <= 0) return String(units2 * 10n ** BigInt(-scale));
+  const digits = String(units2 < 0n ? -units2 : units2).padStart(scale + 1, "0");
+  return `${units2 < 0n ? "-" : ""}${digits.slice(0, -scale)}.${digits.slice(-scale)}`;
+}
+function utcText(value) {
+  const [, day, clock, fraction = "", zone = ""] = typeof value === "string" && TIME.exec(value) || [];
+  const local = `${day}T${clock}`;
+  const utc = String(new Date(local + zone.toUpperCase()).toJSON());
+  if ((/* @__PURE__ */ new Date(`${local}Z`)).toJSON() !== `${local}.000Z`) return void 0;
+  if (![local, utc].every((each) => /^(?!0000)\d{4}/.test(each))) return void 0;
+  return `${utc.slice(0, -4)}${fraction.padEnd(6, "0")}Z`;
+}
+function instantOf(value) {
+  const utc = typeof value === "string" && (utcText(value) ?? utcText(`${value}T00:00:00Z`));
+  if (!utc) return void 0;
+  const wholeMs = Date.parse(`${utc.slice(0, 19)}Z`) + EPOCH_MS;
+  return BigInt(wholeMs) * 1000000n + BigInt(utc.slice(20, 26)) * 1000n;
+}
+
 // src/verify/errors.ts
 var VerificationError = class extends Error {
   constructor(code, message, options) {
@@ -188,6 +229,315 @@ function decoded(what, decode, code = "malformed") {
   } catch (cause) {
     throw cause instanceof FormatError ? new VerificationError(code, `${what}: ${cause.message}`, { cause }) : cause;
   }
+}
+
+// src/verify/shape.ts
+var UnknownForm = class extends VerificationError {
+};
+function readProved(shape, value, where) {
+  try {
+    return shape(value, where);
+  } catch (error) {
+    throw error instanceof UnknownForm ? new NewerFormat(error.message) : error;
+  }
+}
+var text = (value, where) => {
+  ensure(typeof value === "string", "malformed", `${where} must be text`);
+  return decoded(where, () => wellFormed(value));
+};
+var count = (value, where) => {
+  ensure(
+    typeof value === "number" && Number.isSafeInteger(value) && value >= 0,
+    "malformed",
+    `${where} must be a whole number`
+  );
+  return value;
+};
+var flag = (value, where) => {
+  ensure(typeof value === "boolean", "malformed", `${where} must be true or false`);
+  return value;
+};
+var object = (value, where) => {
+  ensure(isObject(value), "malformed", `${where} must be an object`);
+  return value;
+};
+function matching(holds, expected) {
+  return (value, where) => {
+    const found = text(value, where);
+    ensure(holds(found), "malformed", `${where} must be ${expected}`);
+    return found;
+  };
+}
+var time = matching((found) => {
+  const toMs = `${found.slice(0, 23)}Z`;
+  return /^(?!0000)\d{4}.{19}\d{3}Z$/.test(found) && new Date(toMs).toJSON() === toMs;
+}, "a time such as 2026-11-23T13:35:31.123456Z");
+function hex(sizeBytes) {
+  return (value, where) => {
+    const found = text(value, where);
+    decoded(where, () => fromHex(found, sizeBytes));
+    return found;
+  };
+}
+var ID_SIZE_BYTES = 16;
+var id = hex(ID_SIZE_BYTES);
+var hash = hex(HASH_SIZE_BYTES);
+function base64(sizeBytesMax) {
+  const bounded = matching(
+    (found) => found.length <= 4 * Math.ceil(sizeBytesMax / 3),
+    `at most ${sizeBytesMax} bytes`
+  );
+  return (value, where) => decoded(where, () => fromBase64(bounded(value, where)));
+}
+function oneOf(...known) {
+  return (value, where) => {
+    const found = known.find((each) => each === value);
+    if (found !== void 0) return found;
+    const message = `${where} must be one of ${known.join(", ")}`;
+    throw new (typeof value === typeof known[0] ? UnknownForm : VerificationError)("malformed", message);
+  };
+}
+function optional(shape) {
+  return (value, where) => value === void 0 ? void 0 : shape(value, where);
+}
+function nullable(shape) {
+  return (value, where) => value === null ? null : shape(value, where);
+}
+function list(shape, lengthMax = Infinity) {
+  return (value, where) => {
+    ensure(Array.isArray(value), "malformed", `${where} must be an array`);
+    ensure(value.length <= lengthMax, "malformed", `${where} has more than ${lengthMax} elements`);
+    return Array.from(value, (each, index) => shape(each, `${where}[${index}]`));
+  };
+}
+function pair(first, second) {
+  return (value, where) => {
+    ensure(Array.isArray(value) && value.length === 2, "malformed", `${where} must be a pair`);
+    return [first(value[0], where), second(value[1], where)];
+  };
+}
+function openStruct(members) {
+  const shapes = Object.entries(members);
+  return (value, where) => {
+    const given = object(value, where);
+    const result = {};
+    for (const [name, shape] of shapes) {
+      const member = shape(Object.hasOwn(given, name) ? given[name] : void 0, `${where}.${name}`);
+      if (member !== void 0) result[name] = member;
+    }
+    return result;
+  };
+}
+function struct(members) {
+  const read = openStruct(members);
+  return (value, where) => {
+    const unknown = Object.keys(object(value, where)).find((name) => !Object.hasOwn(members, name));
+    if (unknown !== void 0)
+      throw new UnknownForm("malformed", `${where} has an unknown member, ${brief(unknown)}`);
+    return read(value, where);
+  };
+}
+
+// src/verify/declaration.ts
+var PRECISION_MAX = 38;
+var Type = oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY");
+var nestedField = (value, where) => Field(value, where);
+var Field = struct({
+  type: Type,
+  name: optional(text),
+  not_null: optional(flag),
+  precision: optional(count),
+  scale: optional(count),
+  fields: optional(list(nestedField)),
+  items: optional(nestedField)
+});
+var Declaration = struct({
+  fields: optional(list(Field)),
+  checks: optional(list(object)),
+  closed: optional(flag)
+});
+function folded(name) {
+  return name.replace(/[A-Z]+/g, (capitals) => capitals.toLowerCase());
+}
+function isNamed(step, name) {
+  return step.isExact ? step.name === name : folded(step.name) === folded(name);
+}
+function parsePath(path2) {
+  return Array.from(path2.matchAll(/"((?:[^"]|"")+)"|[^".]+/g), ([plain, quoted]) => ({
+    name: quoted?.replaceAll('""', '"') ?? plain,
+    isExact: false
+  }));
+}
+function fieldAt(document, path2) {
+  let found = document;
+  for (const step of path2) found = found?.fields?.find((each) => isNamed(step, each.name ?? ""));
+  return found;
+}
+function valueAt(document, path2) {
+  let found = document;
+  for (const step of path2) {
+    if (!isObject(found)) return void 0;
+    const names = Object.hasOwn(found, step.name) ? [step.name] : Object.keys(found).sort();
+    const name = names.find((each) => isNamed(step, each));
+    found = name === void 0 ? void 0 : found[name];
+  }
+  return found;
+}
+function amountOf({ type, precision = 0, scale = 0 }, value) {
+  if (type === "DECIMAL") return unitsOf(value, Math.min(precision, PRECISION_MAX), scale);
+  return type === "INT" && Number.isSafeInteger(value) ? BigInt(value) : void 0;
+}
+function keyValue({ type }, value) {
+  if (type === "DECIMAL") return digitsOf(value);
+  if (type === "DATE" || type === "TIMESTAMP") return instantOf(value);
+  if (type === "INT" || type === "FLOAT") return typeof value === "number" ? value : void 0;
+  if (type === "STRING") return typeof value === "string" ? value : void 0;
+  return type === "BOOL" && typeof value === "boolean" ? value : void 0;
+}
+function inDeclaredForm(field, value) {
+  if (!field) return value;
+  if (Array.isArray(value)) return value.map((each) => inDeclaredForm(field.items, each));
+  if (isObject(value)) {
+    const members = new Map(field.fields?.map((each) => [each.name, each]));
+    return Object.fromEntries(
+      Object.entries(value).map(([name, each]) => [name, inDeclaredForm(members.get(name), each)])
+    );
+  }
+  if (field.type === "TIMESTAMP") return utcText(value) ?? value;
+  const units2 = field.type === "DECIMAL" ? amountOf(field, value) : void 0;
+  return units2 === void 0 ? value : decimalText(units2, field.scale ?? 0);
+}
+
+// src/format/names.ts
+var DOCUMENT_KEY_SIZE_BYTES_MAX = 512;
+function isName(text2) {
+  return /^\w[\w-]{0,127}$/.test(text2);
+}
+function isLedgerName(text2) {
+  return isName(text2) || ["$system", "$access", "$timestamps"].includes(text2);
+}
+function isDocumentKey(text2) {
+  return !/^\.{0,2}$|[\p{Control}\p{Surrogate}/]/u.test(text2) && utf8(text2).length <= DOCUMENT_KEY_SIZE_BYTES_MAX;
+}
+
+// src/client/decoding.ts
+function declaredTypes(declared, today) {
+  if (!declared) return today && declaredTypes(today);
+  const later = today?.type === declared.type ? today : void 0;
+  if (declared.items || later?.items) return { "*": declaredTypes(declared.items, later?.items) };
+  if (!declared.fields && !later?.fields) return declared.type?.toLowerCase();
+  const [own, added] = [fieldsByName(declared), fieldsByName(later)];
+  return Object.fromEntries(
+    [...new Map([...added, ...own])].map(([name, each]) => [each.name, declaredTypes(each, added.get(name))])
+  );
+}
+function fieldsByName(declared) {
+  return new Map(declared?.fields?.map((each) => [folded(each.name ?? ""), each]));
+}
+
+// src/verify/records.ts
+var Header = struct({
+  format: oneOf(1),
+  kind: oneOf("tx", "genesis", "seal", "erasure", "correction"),
+  at: time,
+  info: hash,
+  ledger: id,
+  prev: text,
+  revision_count: count,
+  revision_root: hash,
+  seq: count,
+  tx: id,
+  codec: optional(text),
+  hash_profile: optional(text),
+  name: optional(text),
+  corrections: optional(list(pair(count, time))),
+  state_root: optional(hash)
+});
+var Signature = struct({
+  key: text,
+  signature: text,
+  authenticator_data: optional(text),
+  client_data: optional(text)
+});
+var Signed = struct({ signatures: list(Signature), expires: optional(time), nonce: optional(text) });
+var Information = struct({
+  by: text,
+  correction: optional(struct({ previous_at: text, reason: text })),
+  erasure: optional(struct({ key: text, reason: text, table: text, versions: list(pair(count, count)) })),
+  idempotency_key: optional(text),
+  qldb: optional(text),
+  signed: optional(Signed),
+  statements: optional(list(struct({ digest: text, text })))
+});
+var Leaf = struct({
+  op: oneOf("put", "delete"),
+  commitment: hash,
+  key: text,
+  prev_seq: nullable(count),
+  table: text,
+  version: count,
+  signed: optional(Signed)
+});
+function tableName(tableId) {
+  return tableId.replace(/@.*/s, "");
+}
+function canonicalBytes(value) {
+  return decoded("hashed JSON", () => utf8(canonical(value)));
+}
+function leafHash(record) {
+  return sha256([0], canonicalBytes(record));
+}
+async function commitmentOf(salt, data) {
+  return toHex(await sha256(fromHex(salt), data === void 0 ? [] : canonicalBytes(data)));
+}
+async function checkContent(leaf, salt, data) {
+  if (salt === void 0) {
+    ensure(data === void 0, "malformed", "data lacks the salt of its commitment");
+    return;
+  }
+  ensure(
+    leaf.op === "put" === (data !== void 0),
+    "malformed",
+    "data belongs to a put, and to nothing else"
+  );
+  ensure(
+    await commitmentOf(salt, data) === leaf.commitment,
+    "mismatch",
+    "the content was changed: it does not hash to the commitment in the revision's leaf"
+  );
+}
+async function provedInformation(header, info) {
+  expect(`information of block ${header.seq}`, header.info, toHex(await sha256(canonicalBytes(info))));
+  return readProved(Information, info, "info");
+}
+
+// src/verify/attachment.ts
+var ATTACHMENTS_TABLE = "_stele_attachments";
+var MANIFEST_KEY = /^m\.(\d+)\.([0-9a-f]{64})\.([0-9a-f]{32})$/;
+var Manifest = openStruct({
+  name: text,
+  media_type: text,
+  size_bytes: count,
+  sha256: hash,
+  table: text,
+  key: text
+});
+async function filesIn({ revisions }) {
+  const owner = revisions[0]?.leaf;
+  const files = [];
+  for (const { leaf, data } of revisions) {
+    const [, tableNumber, keyHash2, id2] = MANIFEST_KEY.exec(leaf.key) ?? [];
+    if (tableName(leaf.table) !== ATTACHMENTS_TABLE || !id2 || !data) continue;
+    const manifest = Manifest(data, "manifest");
+    const isNamed2 = manifest.table.endsWith(`@${tableNumber}`) && toHex(await sha256(utf8(manifest.key))) === keyHash2;
+    ensure(
+      isNamed2 && owner?.op === "put" && owner.table === manifest.table && owner.key === manifest.key,
+      "mismatch",
+      `file ${id2} was not committed with the document that it names`
+    );
+    files.push({ id: id2, manifest, version: owner.version });
+  }
+  return files;
 }
 
 // src/verify/merkle.ts
@@ -249,7 +599,9 @@ var TreeBuilder = class {
 
 // src/format/der.ts
 var INTEGER = 2;
+var OCTET_STRING = 4;
 var SEQUENCE = 48;
+var EXPLICIT_0 = 160;
 var LONG_FORM = 128;
 function elements(bytes) {
   const found = [];
@@ -602,113 +954,6 @@ function checkPolicy(policy) {
   demand(policy instanceof TrustPolicy, "expected a TrustPolicy: pass `await TrustPolicy.parse(text)`");
 }
 
-// src/verify/shape.ts
-var UnknownForm = class extends VerificationError {
-};
-function readProved(shape, value, where) {
-  try {
-    return shape(value, where);
-  } catch (error) {
-    throw error instanceof UnknownForm ? new NewerFormat(error.message) : error;
-  }
-}
-var text = (value, where) => {
-  ensure(typeof value === "string", "malformed", `${where} must be text`);
-  return decoded(where, () => wellFormed(value));
-};
-var count = (value, where) => {
-  ensure(
-    typeof value === "number" && Number.isSafeInteger(value) && value >= 0,
-    "malformed",
-    `${where} must be a whole number`
-  );
-  return value;
-};
-var flag = (value, where) => {
-  ensure(typeof value === "boolean", "malformed", `${where} must be true or false`);
-  return value;
-};
-var object = (value, where) => {
-  ensure(isObject(value), "malformed", `${where} must be an object`);
-  return value;
-};
-function matching(holds, expected) {
-  return (value, where) => {
-    const found = text(value, where);
-    ensure(holds(found), "malformed", `${where} must be ${expected}`);
-    return found;
-  };
-}
-var time = matching((found) => {
-  const toMs = `${found.slice(0, 23)}Z`;
-  return /^(?!0000)\d{4}.{19}\d{3}Z$/.test(found) && new Date(toMs).toJSON() === toMs;
-}, "a time such as 2026-11-23T13:35:31.123456Z");
-function hex(sizeBytes) {
-  return (value, where) => {
-    const found = text(value, where);
-    decoded(where, () => fromHex(found, sizeBytes));
-    return found;
-  };
-}
-var ID_SIZE_BYTES = 16;
-var id = hex(ID_SIZE_BYTES);
-var hash = hex(HASH_SIZE_BYTES);
-function base64(sizeBytesMax) {
-  const bounded = matching(
-    (found) => found.length <= 4 * Math.ceil(sizeBytesMax / 3),
-    `at most ${sizeBytesMax} bytes`
-  );
-  return (value, where) => decoded(where, () => fromBase64(bounded(value, where)));
-}
-function oneOf(...known) {
-  return (value, where) => {
-    const found = known.find((each) => each === value);
-    if (found !== void 0) return found;
-    const message = `${where} must be one of ${known.join(", ")}`;
-    throw new (typeof value === typeof known[0] ? UnknownForm : VerificationError)("malformed", message);
-  };
-}
-function optional(shape) {
-  return (value, where) => value === void 0 ? void 0 : shape(value, where);
-}
-function nullable(shape) {
-  return (value, where) => value === null ? null : shape(value, where);
-}
-function list(shape, lengthMax = Infinity) {
-  return (value, where) => {
-    ensure(Array.isArray(value), "malformed", `${where} must be an array`);
-    ensure(value.length <= lengthMax, "malformed", `${where} has more than ${lengthMax} elements`);
-    return Array.from(value, (each, index) => shape(each, `${where}[${index}]`));
-  };
-}
-function pair(first, second) {
-  return (value, where) => {
-    ensure(Array.isArray(value) && value.length === 2, "malformed", `${where} must be a pair`);
-    return [first(value[0], where), second(value[1], where)];
-  };
-}
-function openStruct(members) {
-  const shapes = Object.entries(members);
-  return (value, where) => {
-    const given = object(value, where);
-    const result = {};
-    for (const [name, shape] of shapes) {
-      const member = shape(Object.hasOwn(given, name) ? given[name] : void 0, `${where}.${name}`);
-      if (member !== void 0) result[name] = member;
-    }
-    return result;
-  };
-}
-function struct(members) {
-  const read = openStruct(members);
-  return (value, where) => {
-    const unknown = Object.keys(object(value, where)).find((name) => !Object.hasOwn(members, name));
-    if (unknown !== void 0)
-      throw new UnknownForm("malformed", `${where} has an unknown member, ${brief(unknown)}`);
-    return read(value, where);
-  };
-}
-
 // src/verify/proof-shape.ts
 var PATH_LENGTH_MAX = 64;
 var HISTORY_REVISIONS_MAX = 1e4;
@@ -794,82 +1039,6 @@ function holdWarning(receipt) {
   const ids = entry?.holds?.filter((each) => each.key !== NO_KEY).map((each) => each.id);
   if (!entry || !ids?.length) return void 0;
   return `the receipt shows the key, reason and author of hold ${ids.join(", ")} on table ${entry.name}: \`stele hold conceal\` keeps holds out of later receipts of the present`;
-}
-
-// src/verify/records.ts
-var Header = struct({
-  format: oneOf(1),
-  kind: oneOf("tx", "genesis", "seal", "erasure", "correction"),
-  at: time,
-  info: hash,
-  ledger: id,
-  prev: text,
-  revision_count: count,
-  revision_root: hash,
-  seq: count,
-  tx: id,
-  codec: optional(text),
-  hash_profile: optional(text),
-  name: optional(text),
-  corrections: optional(list(pair(count, time))),
-  state_root: optional(hash)
-});
-var Signature = struct({
-  key: text,
-  signature: text,
-  authenticator_data: optional(text),
-  client_data: optional(text)
-});
-var Signed = struct({ signatures: list(Signature), expires: optional(time), nonce: optional(text) });
-var Information = struct({
-  by: text,
-  correction: optional(struct({ previous_at: text, reason: text })),
-  erasure: optional(struct({ key: text, reason: text, table: text, versions: list(pair(count, count)) })),
-  idempotency_key: optional(text),
-  qldb: optional(text),
-  signed: optional(Signed),
-  statements: optional(list(struct({ digest: text, text })))
-});
-var Leaf = struct({
-  op: oneOf("put", "delete"),
-  commitment: hash,
-  key: text,
-  prev_seq: nullable(count),
-  table: text,
-  version: count,
-  signed: optional(Signed)
-});
-function tableName(tableId) {
-  return tableId.replace(/@.*/s, "");
-}
-function canonicalBytes(value) {
-  return decoded("hashed JSON", () => utf8(canonical(value)));
-}
-function leafHash(record) {
-  return sha256([0], canonicalBytes(record));
-}
-async function commitmentOf(salt, data) {
-  return toHex(await sha256(fromHex(salt), data === void 0 ? [] : canonicalBytes(data)));
-}
-async function checkContent(leaf, salt, data) {
-  if (salt === void 0) {
-    ensure(data === void 0, "malformed", "data lacks the salt of its commitment");
-    return;
-  }
-  ensure(
-    leaf.op === "put" === (data !== void 0),
-    "malformed",
-    "data belongs to a put, and to nothing else"
-  );
-  ensure(
-    await commitmentOf(salt, data) === leaf.commitment,
-    "mismatch",
-    "the content was changed: it does not hash to the commitment in the revision's leaf"
-  );
-}
-async function provedInformation(header, info) {
-  expect(`information of block ${header.seq}`, header.info, toHex(await sha256(canonicalBytes(info))));
-  return readProved(Information, info, "info");
 }
 
 // src/verify/responses.ts
@@ -997,18 +1166,6 @@ async function provedAuthor(header, stated) {
     });
   }
   return { principal, context };
-}
-
-// src/format/names.ts
-var DOCUMENT_KEY_SIZE_BYTES_MAX = 512;
-function isName(text2) {
-  return /^\w[\w-]{0,127}$/.test(text2);
-}
-function isLedgerName(text2) {
-  return isName(text2) || ["$system", "$access", "$timestamps"].includes(text2);
-}
-function isDocumentKey(text2) {
-  return !/^\.{0,2}$|[\p{Control}\p{Surrogate}/]/u.test(text2) && utf8(text2).length <= DOCUMENT_KEY_SIZE_BYTES_MAX;
 }
 
 // src/verify/signatures.ts
@@ -1155,117 +1312,6 @@ async function provedContents(header, shown) {
     revisions.push({ ...revision, leaf, signers: await signersOfLeaf(header.ledger, leaf, header.at) });
   }
   return { header, info, revisions };
-}
-
-// src/format/values.ts
-var NUMBER_LENGTH_MAX = 400;
-var NUMBER = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d{1,9}))?$/;
-var TIME = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,6})0{0,26})?(Z|[+-]\d\d:\d\d)$/i;
-var EPOCH_MS = 719163 * 864e5;
-function digitsOf(value) {
-  const text2 = typeof value === "number" ? String(value) : value;
-  const parts = typeof text2 === "string" && text2.length <= NUMBER_LENGTH_MAX && NUMBER.exec(text2);
-  if (!parts) return void 0;
-  const [, sign, whole, fraction = "", power = 0] = parts;
-  const all = `${whole}${fraction}`.replace(/^0+/, "");
-  const exponent = all.length - 1 - fraction.length + Number(power);
-  return { isNegative: sign === "-", digits: all.replace(/0+$/, ""), exponent };
-}
-function unitsOf(value, precision, scale) {
-  const found = digitsOf(value);
-  if (!found?.digits) return found && 0n;
-  const length = found.exponent + 1 + scale;
-  if (length > precision || length < found.digits.length) return void 0;
-  return BigInt(found.digits.padEnd(length, "0")) * (found.isNegative ? -1n : 1n);
-}
-function decimalText(units2, scale) {
-  if (scale <= 0) return String(units2 * 10n ** BigInt(-scale));
-  const digits = String(units2 < 0n ? -units2 : units2).padStart(scale + 1, "0");
-  return `${units2 < 0n ? "-" : ""}${digits.slice(0, -scale)}.${digits.slice(-scale)}`;
-}
-function utcText(value) {
-  const [, day, clock, fraction = "", zone = ""] = typeof value === "string" && TIME.exec(value) || [];
-  const local = `${day}T${clock}`;
-  const utc = String(new Date(local + zone.toUpperCase()).toJSON());
-  if ((/* @__PURE__ */ new Date(`${local}Z`)).toJSON() !== `${local}.000Z`) return void 0;
-  if (![local, utc].every((each) => /^(?!0000)\d{4}/.test(each))) return void 0;
-  return `${utc.slice(0, -4)}${fraction.padEnd(6, "0")}Z`;
-}
-function instantOf(value) {
-  const utc = typeof value === "string" && (utcText(value) ?? utcText(`${value}T00:00:00Z`));
-  if (!utc) return void 0;
-  const wholeMs = Date.parse(`${utc.slice(0, 19)}Z`) + EPOCH_MS;
-  return BigInt(wholeMs) * 1000000n + BigInt(utc.slice(20, 26)) * 1000n;
-}
-
-// src/verify/declaration.ts
-var PRECISION_MAX = 38;
-var Type = oneOf("STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY");
-var nestedField = (value, where) => Field(value, where);
-var Field = struct({
-  type: Type,
-  name: optional(text),
-  not_null: optional(flag),
-  precision: optional(count),
-  scale: optional(count),
-  fields: optional(list(nestedField)),
-  items: optional(nestedField)
-});
-var Declaration = struct({
-  fields: optional(list(Field)),
-  checks: optional(list(object)),
-  closed: optional(flag)
-});
-function folded(name) {
-  return name.replace(/[A-Z]+/g, (capitals) => capitals.toLowerCase());
-}
-function isNamed(step, name) {
-  return step.isExact ? step.name === name : folded(step.name) === folded(name);
-}
-function parsePath(path2) {
-  return Array.from(path2.matchAll(/"((?:[^"]|"")+)"|[^".]+/g), ([plain, quoted]) => ({
-    name: quoted?.replaceAll('""', '"') ?? plain,
-    isExact: false
-  }));
-}
-function fieldAt(document, path2) {
-  let found = document;
-  for (const step of path2) found = found?.fields?.find((each) => isNamed(step, each.name ?? ""));
-  return found;
-}
-function valueAt(document, path2) {
-  let found = document;
-  for (const step of path2) {
-    if (!isObject(found)) return void 0;
-    const names = Object.hasOwn(found, step.name) ? [step.name] : Object.keys(found).sort();
-    const name = names.find((each) => isNamed(step, each));
-    found = name === void 0 ? void 0 : found[name];
-  }
-  return found;
-}
-function amountOf({ type, precision = 0, scale = 0 }, value) {
-  if (type === "DECIMAL") return unitsOf(value, Math.min(precision, PRECISION_MAX), scale);
-  return type === "INT" && Number.isSafeInteger(value) ? BigInt(value) : void 0;
-}
-function keyValue({ type }, value) {
-  if (type === "DECIMAL") return digitsOf(value);
-  if (type === "DATE" || type === "TIMESTAMP") return instantOf(value);
-  if (type === "INT" || type === "FLOAT") return typeof value === "number" ? value : void 0;
-  if (type === "STRING") return typeof value === "string" ? value : void 0;
-  return type === "BOOL" && typeof value === "boolean" ? value : void 0;
-}
-function inDeclaredForm(field, value) {
-  if (!field) return value;
-  if (Array.isArray(value)) return value.map((each) => inDeclaredForm(field.items, each));
-  if (isObject(value)) {
-    const members = new Map(field.fields?.map((each) => [each.name, each]));
-    return Object.fromEntries(
-      Object.entries(value).map(([name, each]) => [name, inDeclaredForm(members.get(name), each)])
-    );
-  }
-  if (field.type === "TIMESTAMP") return utcText(value) ?? value;
-  const units2 = field.type === "DECIMAL" ? amountOf(field, value) : void 0;
-  return units2 === void 0 ? value : decimalText(units2, field.scale ?? 0);
 }
 
 // src/verify/entry.ts
@@ -2383,6 +2429,14 @@ async function* verifyQuery(statement, index, request, nodes) {
   }
   if (statement.isTotal) yield totalRow(statement, index, verifier.totals[0]);
 }
+function rowField({ columns }, document) {
+  if (!columns.length) return document;
+  const fields = columns.flatMap(({ kind, name, path: path2 }) => {
+    const field = kind !== "count" && fieldAt(document, path2);
+    return field ? { ...field, name } : [];
+  });
+  return { type: "OBJECT", fields };
+}
 function checkOrder({ sorted }, { data }, isLimited) {
   for (const { field, path: path2 } of sorted) {
     const misplaced = isLimited ? /^\d/ : /^\d{4}(?:T|-\d\d(?:T|-\d\d[T\s]))/;
@@ -2402,6 +2456,125 @@ function totalRow({ columns }, { sum }, { count: count2, units: units2 } = { cou
   return Object.fromEntries(
     columns.map(({ kind, name }) => [name, kind === "count" ? count2 : count2 ? amount : null])
   );
+}
+
+// src/verify/statement-receipt.ts
+var PARTS_MAX = 64;
+var OTHER_RANGE = "the proof is of another range than the statement reads";
+var StatementProof = struct({
+  parts: list(
+    struct({ table: text, index: text, request: RangeRequest, head: object, nodes: list(object) }),
+    PARTS_MAX
+  )
+});
+async function verifyStatement(receipt, verifier) {
+  const [part, other] = StatementProof(receipt.proof, "proof").parts;
+  ensure(part, "incomplete", "the receipt has no proof");
+  const statement = parseStatement(receipt.statement ?? "", receipt.parameters, receipt.types);
+  provable(!other && part.request.ranges.length <= 1, "the receipt has several ranges: use `stele verify`");
+  expect("table", statement.table, part.table);
+  const index = await verifier.index(part.head, part.table, part.index);
+  expect("erased documents", index.erased, receipt.erased ?? null);
+  const ranges = new RangeVerifier(index, part.request);
+  const all = [];
+  for await (const row of ranges.rows(part.nodes)) all.push(row);
+  const plan = planOn(statement, index);
+  const { rows, total } = narrowed({ rows: all, total: ranges.totals[0] }, part.request, statement, plan);
+  for (const row of rows) checkOrder(plan, row, !total);
+  const proved = statement.isTotal ? [{ rank: "", row: totalRow(statement, index, total) }] : rows.map(({ data }) => ({
+    rank: valuesKey(plan.sorted, data),
+    row: projected(statement, index.document, data)
+  }));
+  const claimed = receipt.rows ?? [];
+  expect("number of rows", Math.min(proved.length, statement.limit ?? Infinity), claimed.length);
+  checkClaims(claimed, proved);
+  return index.checkpoint;
+}
+function narrowed(shown, request, { isTotal, limit }, plan) {
+  const [wanted, range2] = [plan.range, request.ranges[0]];
+  if (wanted.high && wanted.low >= wanted.high) return { rows: [], total: { count: 0, units: 0n } };
+  ensure(range2 && covers(range2, wanted), "mismatch", OTHER_RANGE);
+  if (!request.rows) {
+    ensure(isTotal && covers(wanted, range2), "mismatch", OTHER_RANGE);
+    return shown;
+  }
+  const rows = shown.rows.filter((each) => contains(wanted, each.treeKey));
+  const isReversed = plan.sorted.length > 0 && (request.descending ?? false) !== plan.descending;
+  if (!shown.total) {
+    ensure(
+      !isTotal && !isReversed && rows.length >= (limit ?? Infinity),
+      "incomplete",
+      "the proof ends before the statement's last row"
+    );
+    return { rows, total: void 0 };
+  }
+  const total = { count: rows.length, units: sumOf(rows.map((each) => each.amount)) };
+  return { rows: isReversed ? rows.reverse() : rows, total };
+}
+function covers(outer, inner2) {
+  return outer.low <= inner2.low && (!outer.high || inner2.high !== "" && inner2.high <= outer.high);
+}
+function checkClaims(claimed, proved) {
+  const unclaimed = /* @__PURE__ */ new Map();
+  for (const { rank, row } of proved) {
+    const name = portable([rank, row]);
+    unclaimed.set(name, (unclaimed.get(name) ?? 0) + 1);
+  }
+  for (const [at, row] of claimed.entries()) {
+    const name = portable([proved[at]?.rank, row]);
+    const left = unclaimed.get(name);
+    ensure(left, "mismatch", `row ${at + 1} is not what the proof shows`);
+    unclaimed.set(name, left - 1);
+  }
+}
+function portable(whole) {
+  return JSON.stringify(whole, (_, value) => {
+    if (isObject(value))
+      return Object.fromEntries(
+        Object.keys(value).sort().map((name) => [name, value[name]])
+      );
+    const isLarge = typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+    return isLarge || typeof value === "bigint" ? String(value) : value;
+  });
+}
+
+// src/verify/timestamp.ts
+var TOKEN_SIZE_BYTES_MAX = 64 << 10;
+var Timestamp = struct({
+  size: count,
+  root: hash,
+  path: list(text),
+  token: base64(TOKEN_SIZE_BYTES_MAX),
+  note: optional(text)
+});
+async function checkStamped(timestamp, checkpoint) {
+  const { size, root, path: path2, token, note } = Timestamp(timestamp, "timestamp");
+  await verifyGrowth(checkpoint, { origin: checkpoint.origin, size, root }, path2);
+  const head = `${checkpoint.origin}
+${size}
+${toBase64(fromHex(root))}
+`;
+  ensure(
+    note === void 0 || splitNote(note).text === head,
+    "invalid-timestamp",
+    "the note of the timestamp is of another checkpoint"
+  );
+  const imprint = decoded("timestamp.token", () => messageImprint(token), "invalid-timestamp");
+  const digests = await Promise.all(
+    ["SHA-256", "SHA-384", "SHA-512"].map((name) => crypto.subtle.digest(name, utf8(note ?? head)))
+  );
+  ensure(
+    digests.some((each) => equal(new Uint8Array(each), imprint)),
+    "invalid-timestamp",
+    "the timestamp is not for this checkpoint"
+  );
+}
+function messageImprint(response) {
+  const contentInfo = contentAt(contentAt(response, 0, SEQUENCE), 1, SEQUENCE);
+  const signedData = contentAt(contentAt(contentInfo, 1, EXPLICIT_0), 0, SEQUENCE);
+  const content2 = contentAt(contentAt(signedData, 2, SEQUENCE), 1, EXPLICIT_0);
+  const tstInfo = contentAt(contentAt(content2, 0, OCTET_STRING), 0, SEQUENCE);
+  return contentAt(contentAt(tstInfo, 2, SEQUENCE), 1, OCTET_STRING);
 }
 
 // src/verify/receipt.ts
@@ -2426,11 +2599,90 @@ var Receipt = struct({
   proof: object,
   timestamp: optional(object)
 });
+var CLAIMS = {
+  revision: ["table, key, version"],
+  current: ["table, key"],
+  absence: ["table, key"],
+  "as-of": ["table, key, as_of_seq", "table, key, as_of"],
+  history: ["table, key"],
+  block: ["block"],
+  statement: ["statement, parameters, rows, erased", "statement, parameters, types, rows, erased"]
+};
+var ENVELOPE = ["receipt", "kind", "ledger", "ledger_id", "proof", "timestamp"];
+async function verifyReceipt(file, policy, options = {}) {
+  const unknown = Object.keys(options).find((name) => name !== "signers");
+  if (unknown !== void 0)
+    throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
+  const receipt = parseReceipt(file);
+  const verifier = await ProofVerifier.create({
+    ...options,
+    policy,
+    origin: receipt.ledger,
+    ledgerId: receipt.ledger_id
+  });
+  const found = receipt.kind === "block" ? { ...await verifier.block(receipt.proof, receipt.block), proven: null } : await verifyClaim(receipt, verifier);
+  if (receipt.timestamp) await checkStamped(receipt.timestamp, found.checkpoint);
+  return { receipt, ...found, provedUntil: provedUntil(receipt) };
+}
+function parseReceipt(file) {
+  ensure(
+    file?.length <= RECEIPT_SIZE_BYTES_MAX,
+    "malformed",
+    `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`
+  );
+  const members = object(
+    decoded("receipt", () => parseJson(file)),
+    "receipt"
+  );
+  if ("erasure_list" in members && !("receipt" in members)) {
+    throw new Unsupported("this is an erasure list, not a receipt: check it with `stele verify`");
+  }
+  if (members.receipt === 2 && members.kind === "statement") {
+    throw new Unsupported(
+      "the receipt's statement needs the whole query engine: check it with `stele verify`"
+    );
+  }
+  if (count(members.receipt, "receipt.receipt") > 1)
+    throw new NewerFormat(`receipt of format ${members.receipt}`);
+  const receipt = Receipt(members, "receipt");
+  const claims = CLAIMS[receipt.kind];
+  ensure(
+    claims.includes(
+      Object.keys(receipt).filter((name) => !ENVELOPE.includes(name)).join(", ")
+    ),
+    "malformed",
+    `a receipt of kind ${receipt.kind} names exactly ${claims.join(" or ")}`
+  );
+  return receipt;
+}
+async function verifyClaim(receipt, verifier) {
+  if (receipt.kind === "statement")
+    return { checkpoint: await verifyStatement(receipt, verifier), proven: null, block: null };
+  const { kind, proof, table = "", key = "", version, as_of_seq: seq, as_of: at } = receipt;
+  const moment = seq !== void 0 ? { seq } : at !== void 0 ? { at } : void 0;
+  const proven = await (kind === "history" ? verifier.history(proof, table, key) : verifier.document(proof, { table, key, version, moment }));
+  if (kind === "history") {
+    const oldest = (proven.older.at(-1) ?? proven.revision)?.version ?? 0;
+    ensure(oldest === 0, "incomplete", `the history ends at version ${oldest}, not at 0`);
+  } else {
+    ensure(
+      kind === kindOf({ version, moment }, proven),
+      "mismatch",
+      `the proof contradicts a receipt of kind ${kind}`
+    );
+  }
+  return { checkpoint: proven.checkpoint, proven, block: null };
+}
 function kindOf({ version, moment }, { revision }) {
   if (version === void 0) return moment ? "as-of" : revision?.op === "put" ? "current" : "absence";
   ensure(!moment, "malformed", "a receipt names a version or a moment, not both");
   ensure(revision, "mismatch", `the proof shows no version ${version}`);
   return "revision";
+}
+function provedUntil({ as_of, proof }) {
+  if (as_of === void 0) return null;
+  const { at } = Header(object(proof.seal, "proof.seal").header, "header");
+  return at < as_of ? at : null;
 }
 function receiptOf(verifier, kind, members) {
   return { receipt: 1, kind, ledger: verifier.origin, ledger_id: verifier.ledgerId, ...members };
@@ -2463,25 +2715,32 @@ export {
   PASSKEY,
   POINT_SIZE_BYTES,
   ProofVerifier,
+  RECEIPT_SIZE_BYTES_MAX,
   TrustPolicy,
+  UnknownForm,
   VerificationError,
   blockReceipt,
   canonical,
   commitmentOf,
   concat,
+  declaredTypes,
   documentReceipt,
+  filesIn,
   foundIn,
   fromBase64,
   fromHex,
   historyReceipt,
   holdWarning,
+  isObject,
   isRefusal,
   makeKey,
   parseJson,
   parseStatement,
   planQuery,
+  rowField,
   sha256,
   startsWith,
+  tableName,
   toBase64,
   toHex,
   utf8,
@@ -2490,5 +2749,6 @@ export {
   verifyGrowth,
   verifyHistory,
   verifyQuery,
+  verifyReceipt,
   withContents
 };

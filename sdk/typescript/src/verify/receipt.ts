@@ -27,7 +27,7 @@ import {
 import { verifyStatement } from "./statement-receipt.js";
 import { checkStamped } from "./timestamp.js";
 
-const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
+export const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
 
 const values = list((value) => value as Json);
 

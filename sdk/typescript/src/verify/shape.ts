@@ -11,7 +11,7 @@ type Members = Record<string, Shape<unknown>>;
 type Struct<M extends Members> = { [Name in keyof M]: ReturnType<M[Name]> };
 
 /** An unknown member or kind, which is not shown to be in the journal. */
-class UnknownForm extends VerificationError {}
+export class UnknownForm extends VerificationError {}
 
 /** Reads a record whose hash is proved. What is unknown in it is newer, not forged. */
 export function readProved<T>(shape: Shape<T>, value: unknown, where: string): T {

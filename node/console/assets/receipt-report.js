@@ -1,0 +1,121 @@
+// Says what a verified receipt proves. It shows no member that the verifier has not checked.
+
+import { counted, digitsOf, element, tableOf } from "./elements.js";
+import { filesIn, isObject, tableName, toHex } from "./verify.js";
+
+const CELLS_SHOWN_MAX = 200_000;
+
+// Returns the claim in a sentence, and the elements with its details.
+export async function reportOf(report, policy) {
+  const { receipt, checkpoint } = report;
+  const describe = report.proven ? ofDocument : report.block ? ofBlock : ofStatement;
+  const { claim, facts, parts } = await describe(report, policy);
+  const signed = {
+    "Ledger id": receipt.ledger_id,
+    Checkpoint: `${counted(checkpoint.size, "block")}, signed with the log key ${checkpoint.log}`,
+    "Checkpoint cosigned by": policy.cosigners() ? `${checkpoint.cosigners.join(", ")}; the policy needs ${policy.describeQuorum()}` : "The policy asks for no cosigner.",
+    Timestamp: receipt.timestamp && "Its authority is not checked here: use stele verify.",
+  };
+  return { claim, parts: [factList({ Ledger: receipt.ledger, ...facts }), ...parts, element("h2", "Signatures"), factList(signed)] };
+}
+
+function factList(facts) {
+  const given = Object.entries(facts).filter(([, value]) => value !== undefined && value !== null);
+  return element("dl", given.flatMap(([name, value]) => [element("dt", name), element("dd", value.nodeType ? value : String(value))]), "members");
+}
+
+const timeOf = (at) => `${at.slice(0, 10)} ${at.slice(11, -1)} UTC`;
+const blockAt = (seq, at) => (at ? `block ${seq}, ${timeOf(at)}` : `block ${seq}`);
+const warningOf = (text) => element("p", `Warning: ${text}`, "problem");
+const contentOf = (data) => element("pre", JSON.stringify(data, null, 2));
+
+// --- documents ----------------------------------------------------------------------------------
+
+function ofDocument({ receipt, checkpoint, proven, provedUntil }) {
+  const { kind, table, key, as_of: at, as_of_seq: seq } = receipt;
+  const revisions = [proven.revision, ...proven.older].filter(Boolean);
+  const none = { active: "There was no such document", dropped: "The table was dropped", absent: "There was no such table" }[proven.tableState];
+  const state = proven.revision?.op === "put" ? "This was the document" : proven.revision ? "The document was deleted" : none;
+  const claims = { revision: "The ledger holds this version of the document. Later versions may exist.", history: revisions.length && "This was the whole history of the document at the time below." };
+  const asOf = at ? timeOf(at) : seq !== undefined ? blockAt(Math.min(seq, checkpoint.size - 1)) : blockAt(checkpoint.size - 1, receipt.proof.seal?.header.at);
+  const warnings = provedUntil ? [warningOf(`the proof ends at ${timeOf(provedUntil)}. The document may have changed between then and the time above.`)] : [];
+  return {
+    claim: claims[kind] || `${state} at the time below.`,
+    facts: { Table: table, Key: key, "As of": kind === "revision" ? undefined : asOf },
+    parts: [...warnings, ...revisions.flatMap((each) => revisionParts(`Version ${each.version}`, each, { Written: blockAt(each.seq, each.at) }))],
+  };
+}
+
+function revisionParts(heading, { op, data, erasedBy, signers }, facts) {
+  const lacking = op === "delete" ? "None: this version deletes the document." : erasedBy ? `Erased by block ${erasedBy}.` : "Erased or withheld.";
+  const list = factList({ ...facts, "Signed by": signers.join("\n") || undefined, Content: data ? undefined : lacking });
+  return [element("h2", heading), list, ...(data ? [contentOf(data)] : [])];
+}
+
+// --- blocks and attachments ---------------------------------------------------------------------
+
+async function ofBlock({ block }) {
+  const { header, info, revisions } = block;
+  const files = (await filesIn(block)).flatMap(({ manifest, version }) => [
+    element("h2", "Attached file"),
+    factList({ Name: manifest.name, Size: counted(manifest.size_bytes, "byte"), "SHA-256": manifest.sha256, Document: `${manifest.key}, version ${version}` }),
+    fileComparison(manifest),
+  ]);
+  const written = revisions.flatMap(({ leaf, data, signers }) =>
+    revisionParts("Revision", { op: leaf.op, data, signers }, { Table: tableName(leaf.table), Key: leaf.key, Version: leaf.version }),
+  );
+  return {
+    claim: `The ledger holds this block, with ${counted(revisions.length, "revision")}.`,
+    facts: { Written: blockAt(header.seq, header.at), Kind: header.kind, By: info.by, Erasure: info.erasure && JSON.stringify(info.erasure) },
+    parts: [...files, ...written],
+  };
+}
+
+function fileComparison({ sha256: expected, size_bytes: sizeBytes }) {
+  const [chooser, state] = [Object.assign(element("input"), { type: "file" }), element("strong")];
+  chooser.addEventListener("change", async () => {
+    const [file] = chooser.files;
+    state.textContent = "";
+    if (!file) return;
+    const digest = file.size === sizeBytes ? await crypto.subtle.digest("SHA-256", await file.arrayBuffer()) : [];
+    if (file !== chooser.files[0]) return;
+    const isSame = toHex(new Uint8Array(digest)) === expected;
+    Object.assign(state, isSame ? { className: "fine", textContent: "Your copy is this file." } : { className: "bad", textContent: "Your copy is another file." });
+  });
+  return element("p", [element("label", ["Compare your copy ", chooser]), " ", state]);
+}
+
+// --- answers ------------------------------------------------------------------------------------
+
+function ofStatement({ receipt, checkpoint }) {
+  const { statement, parameters, rows, erased } = receipt;
+  return {
+    claim: "This is the statement's answer, proved complete. Check that the statement asks what you want to know.",
+    facts: {
+      Statement: element("code", statement),
+      Parameters: parameters.length ? element("code", parameters.map((each) => JSON.stringify(each)).join(", ")) : "none",
+      "Types of parameters": receipt.types && JSON.stringify(receipt.types),
+      "As of": blockAt(checkpoint.size - 1, receipt.proof.parts[0].head.root.seal.header.at),
+      Erased: `${counted(erased, "erased document")} in the tables read${erased ? ", not included" : ""}`,
+    },
+    parts: rowParts(rows, []),
+  };
+}
+
+// `types` has the types of each row.
+function rowParts(rows, types) {
+  const members = (value, at) => (isObject(rows[at]) ? value : { "": value });
+  const objects = rows.map(members);
+  const names = [...new Set(objects.flatMap(Object.keys))];
+  const shown = objects.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
+  const cell = (value, type) => {
+    const digits = digitsOf(value, type);
+    return { content: digits ?? (typeof value === "string" ? value : element("code", JSON.stringify(value))), isNumber: digits !== undefined };
+  };
+  const cells = shown.map((row, at) => names.map((name) => (Object.hasOwn(row, name) ? cell(row[name], members(types[at], at)?.[name]) : undefined)));
+  return [
+    element("h2", counted(rows.length, "row")),
+    ...(shown.length < rows.length ? [warningOf(`this page shows only the first ${shown.length} rows. The receipt's file has all of them.`)] : []),
+    ...(rows.length ? [element("div", tableOf(names.map((name) => name || "value"), cells), "scroll")] : []),
+  ];
+}

@@ -1,0 +1,98 @@
+"""The receipt checker, opened as a file in a real browser without a network."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+import pytest_asyncio
+
+from stele.verify.receipt import parse_receipt
+from tests.node.console.browser import Watched, started_browser
+from tests.typescript.vectors import documents, signatures
+from tests.typescript.vectors.builders import claim, sealed
+from tests.typescript.vectors.judge import NEWER, VALID
+from tests.verify.claims import ALL
+
+pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module")]
+
+# Pasting through Playwright would take a round trip for each step.
+PASTE_ALL = """async (pairs) => {
+    const [result, states] = [document.querySelector("#result"), []];
+    for (const [receipt, policy] of pairs) {
+        document.querySelector("#receipt").value = receipt;
+        document.querySelector("#policy").value = policy;
+        document.querySelector("button").click();
+        while (!result.dataset.state) await new Promise((done) => setTimeout(done));
+        states.push([result.dataset.state, result.querySelector(".verdict").textContent]);
+    }
+    return states;
+}"""
+
+
+@pytest.fixture(scope="module")
+def vectors():
+    found = [each for group in (documents, signatures) for each in group.vectors()]
+    return {each.name: each for each in found if each.check == "receipt" and not each.inputs["signers"]}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def checker(tmp_path_factory):
+    path = tmp_path_factory.mktemp("checker") / "check.html"
+    path.write_bytes(subprocess.check_output([sys.executable, "-m", "node.cli.main", "receipt-checker"]))
+    async with started_browser() as browser:
+        context = await browser.new_context(viewport={"width": 390, "height": 800}, offline=True)
+        watched, asked = Watched(await context.new_page(), path.as_uri()), []
+        watched.page.on("request", lambda request: asked.append(request.url))
+        await watched.open("")
+        yield watched.page
+        assert (asked, watched.complaints) == ([path.as_uri()], [])
+
+
+async def verdict(page, receipt, policy=ALL):
+    text = receipt if isinstance(receipt, str) else json.dumps(receipt)
+    ((state, _),) = await page.evaluate(PASTE_ALL, [[text, str(policy)]])
+    return state, await page.inner_text("#result")
+
+
+async def test_exactly_the_valid_receipts_of_every_kind_are_verified(checker, vectors):
+    pairs = [[each.inputs["text"], each.inputs["policy"]] for each in vectors.values()]
+    kinds = set()
+    for vector, (state, said) in zip(vectors.values(), await checker.evaluate(PASTE_ALL, pairs), strict=True):
+        allowed = {VALID: ["proved"], NEWER: ["unknown"]}.get(vector.expected, ["wrong", "unknown"])
+        assert state in allowed, (vector.name, said)
+        if state == "proved":
+            kinds.add(parse_receipt(vector.inputs["text"].encode()).kind)
+    assert kinds >= {"revision", "current", "absence", "as-of", "history", "block"}
+
+
+async def test_files_are_checked_and_their_text_stays_text(checker):
+    data = {"<b>": "</pre><img src=x>", "amount": "\u202e12000", "long": "x" * 500}
+    text = json.dumps(claim(sealed(documents.written(data)), "current"))
+    for name, content in (("receipt", text), ("policy", "\ufeff" + str(ALL).replace("\n", "\r\n"))):
+        file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
+        await checker.set_input_files(f"#{name}-file", file)
+    await checker.wait_for_selector("[data-state=proved]")
+    assert json.loads(await checker.text_content("#result pre")) == data
+    assert await checker.get_attribute("#result .character", "data-code") == "\\u202e"
+    assert await checker.evaluate("document.documentElement.scrollWidth") <= 390
+
+    await checker.fill("#receipt", text.replace("12000", "13000"))
+    await checker.wait_for_selector("[data-state=wrong]")
+    assert "13000" not in await checker.inner_text("#result")
+    await checker.set_input_files("#policy-file", [])
+    assert await checker.inner_text("#result") == ""
+
+
+async def test_other_keys_and_newer_kinds_are_not_called_forged(checker, vectors):
+    true = json.loads(vectors["current"].inputs["text"])
+    unsigned = true["proof"]["checkpoint"].rsplit("—", 1)[0]
+    for receipt, policy, cause in (
+        (true | {"proof": true["proof"] | {"checkpoint": unsigned}}, ALL, "keys may have changed"),
+        (true | {"receipt": 9}, ALL, "newer"),
+        (true | {"kind": "future"}, ALL, "newer"),
+        (true, "no policy", "policy, line 1"),
+        ("", ALL, "paste the receipt"),
+    ):
+        state, said = await verdict(checker, receipt, policy)
+        assert (state, cause in said) == ("unknown", True), said
