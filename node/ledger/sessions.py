@@ -16,7 +16,7 @@ from operator import attrgetter
 from consensus.replica import Replica
 from node.ledger.committer import Overloaded
 from node.ledger.read_set import TransactionTooLarge
-from node.ledger.transaction import Transaction
+from node.ledger.transaction import Key, Transaction
 from node.ledger.turns import Turns
 from storage.view import View
 
@@ -94,7 +94,9 @@ class Sessions:
     def __len__(self) -> int:
         return len(self._open)
 
-    def begin(self, tx: bytes, principal: str, view: View, *, queues: bool = False) -> Transaction:
+    def begin(
+        self, tx: bytes, principal: str, view: View, *, queues: bool = False, key: Key | None = None
+    ) -> Transaction:
         """Open the transaction `tx` over `view`. Raises TooManySessions."""
         self._expire()
         are_many = len(self._open) >= SESSIONS_PER_PRINCIPAL_MAX
@@ -103,7 +105,7 @@ class Sessions:
             self._evict_idle(own, f"{len(own)} transactions of {principal!r} are open; commit some first")
         elif len(self._open) >= SESSIONS_MAX:
             self._evict_idle(list(self._open.values()), f"{len(self._open)} transactions are open")
-        session = Session(tx, view.ledger, principal, Transaction(view, queues=queues))
+        session = Session(tx, view.ledger, principal, Transaction(view, queues=queues, key=key))
         self._open[tx] = session
         self._used(session)
         return session.transaction

@@ -70,6 +70,18 @@ class IndexedPage(NamedTuple):
     after: bytes | None
 
 
+class Key(NamedTuple):
+    """The idempotency key of a transaction.
+
+    `digest` identifies the principal and the kind of write, not what is written. With `committed_seq`, the
+    key has committed that block, and the transaction is a replay: it reads the block before.
+    """
+
+    text: str
+    digest: bytes
+    committed_seq: int | None = None
+
+
 class Transaction:
     """A transaction on `view`, without I/O of its own.
 
@@ -77,9 +89,10 @@ class Transaction:
     TransactionTooLarge, after which the transaction must not be committed.
     """
 
-    def __init__(self, view: View, *, queues: bool = False) -> None:
+    def __init__(self, view: View, *, queues: bool = False, key: Key | None = None) -> None:
         """`queues`: it takes turns, and its snapshot may advance while all that it has read is unchanged."""
         self.waiter = Waiter() if queues else None
+        self.key = key
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self._view = view
@@ -385,11 +398,23 @@ class Transaction:
             tuple(operations),
             self._reads.conditions(),
             self.read_seq,
+            idempotency_key=None if self.key is None else self.key.text,
+            request_digest=b"" if self.key is None else self.key.digest,
             ledger_id=self._view.ledger_id,
             table_ids=tuple(filter(None, self._table_ids.values())),
             information=information,
             signed=tuple(signatures) if any(signatures) else (),
         )
+
+    def writes_same(self, after: View, documents: Collection[tuple[str, str]]) -> bool:
+        """Whether its writes equal those of the block of `after`, which wrote these tables and keys."""
+        if self.written != set(documents) or self._replaced is not None:
+            return False
+        for table, key in documents:
+            found, payload = after.get(table, key), self._writes[table][key]
+            if found is None or (found.payload if found.op == "put" else None) != payload:
+                return False
+        return True
 
     def grow(self, size_bytes: int) -> None:
         """Count memory that is kept for the transaction. Raises TransactionTooLarge."""

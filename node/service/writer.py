@@ -19,10 +19,11 @@ from node.access.roles import NODE, Principal, require, require_for_condition
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
-from node.ledger.transaction import Transaction
+from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
+from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.system import CONTEXTS_TABLE
 from storage.commands import (
@@ -366,7 +367,10 @@ class Writer:
                 turns.note_conflict(checked, conflict.condition)
                 self.sessions.end_turns(transaction)
                 return found
-            newest = self.store.view(ledger)
+            newest, key = self.store.view(ledger), transaction.key
+            if key is not None and self.store.repeated(ledger, key.text, key.digest) is not None:
+                self.sessions.end_turns(transaction)  # It must not see what its own key has committed.
+                return found
             if newest.seq == view.seq and turns.needed(waiter, ledger, added) is None:
                 return found
             transaction.restart(newest, before)
@@ -386,6 +390,33 @@ class Writer:
             raise refusal(outcome, tx if known else None)
         return outcome
 
+    def begin(self, tx: bytes, ledger: str, principal: str, key: Key | None, *, queues: bool) -> Transaction:
+        """Open a transaction on the newest state, or a replay if its key has committed a block.
+
+        Raises Problem if another write has used the key or it has expired, and what Sessions.begin raises.
+        """
+        view = self.store.view(ledger)
+        first = None if key is None else self.store.repeated(ledger, key.text, key.digest)
+        if isinstance(first, Refused):
+            raise refusal(first)
+        if key is not None and first is not None:
+            # Transactions are serializable, so the committed run has read the state before its block.
+            view, queues = self.store.view(ledger, first.seq - 1), False
+            key = key._replace(committed_seq=first.seq)
+        return self.sessions.begin(tx, principal, view, queues=queues, key=key)
+
+    def _replayed(self, transaction: Transaction, seq: int) -> Committed:
+        """The commit of block `seq`. Raises Problem unless the replay has the same writes."""
+        ledger = transaction.view.ledger
+        journal = self.store.journal(ledger)
+        block = journal.block(seq)
+        documents = [(table_name(leaf.table), leaf.key) for leaf in journal.own_leaves(block)]
+        if not transaction.writes_same(self.store.view(ledger, seq), documents):
+            detail = f"the idempotency key has committed block {seq}, whose writes differ or are erased"
+            raise Problem("idempotency-key-reused", detail)
+        commit = block.commit()
+        return Committed(seq, commit.at, commit.tx, (), repeated=True)
+
     async def commit_open(
         self,
         tx: bytes,
@@ -396,9 +427,13 @@ class Writer:
     ) -> Outcome | None:
         """Commit and end an open transaction; return its outcome, or None if it has only read.
 
-        Raises Problem (forbidden), and what Committer.submit raises.
+        A replay gets the outcome of the first commit. Raises Problem (forbidden, idempotency-key-reused), and
+        what Committer.submit raises.
         """
         check_permissions(principal, transaction)
+        if transaction.key is not None and transaction.key.committed_seq is not None:
+            self.sessions.end(tx)
+            return self._replayed(transaction, transaction.key.committed_seq)
         if transaction.only_reads:
             self.sessions.end(tx)
             return None

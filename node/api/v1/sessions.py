@@ -21,7 +21,8 @@ from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
-from node.api.edge.route import Call, Header, Routes
+from node.api.edge.preconditions import idempotency_key, request_digest
+from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Header, Routes
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
@@ -30,7 +31,7 @@ from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
-from node.ledger.transaction import Document, Transaction
+from node.ledger.transaction import Document, Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.statements import Statements
@@ -178,6 +179,7 @@ class OpenTransactions:
     {201: "The transaction is open."},
     permission="verify",
     by_table=True,
+    headers=(IDEMPOTENCY_KEY,),
     body=BeginBody,
     body_required=False,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
@@ -191,6 +193,10 @@ async def begin_session(
 
     It reads the newest state as of now, and sees its own writes. It expires a minute after its last request.
     After a first read, the response has its `result`, or its `problem`; the transaction is open either way.
+
+    Of all transactions with one Idempotency-Key, at most one writes. Once one has, the response has it as
+    `committed`, and the new transaction is a replay: it reads the state before that block, and its commit
+    writes nothing. That commit succeeds if the writes are the same.
     """
     (ledger,), writer, sessions = call.names, transactions.writer, transactions.sessions
     body, _ = await parse_statement(call, bodies, BeginBody)
@@ -198,16 +204,17 @@ async def begin_session(
         raise Problem("invalid-field", "get and statement exclude each other", field="get")
     if body.parameters and not body.statement:
         raise Problem("invalid-field", "parameters need a statement", field="parameters")
+    key = _key_of(call)
     await writer.reads.strong()
     if query.wanted_ledger:
         writer.store.check_identity(ledger, query.wanted_ledger)
     tx, _ = stamp(call, writer)
-    transaction = sessions.begin(tx, call.principal.name, writer.store.view(ledger), queues=body.queues)
-    first = b""
+    transaction = writer.begin(tx, ledger, call.principal.name, key, queues=body.queues)
+    first = _key_members(call, writer.store, transaction.key)
     if body.statement or body.get is not UNSET:
         try:
             async with sessions.using(tx, ledger, call.principal.name):
-                first = await _first_read(call, body, transaction, transactions, statements)
+                first += await _first_read(call, body, transaction, transactions, statements)
         except BaseException:
             sessions.end(tx)
             raise
@@ -216,6 +223,25 @@ async def begin_session(
     response = answer(begun, status=201)
     response.headers["Location"] = f"/v1/ledgers/{ledger}/sessions/{tx.hex()}"
     return response
+
+
+def _key_of(call: Call) -> Key | None:
+    """The request's idempotency key. Raises Problem (invalid-header, forbidden)."""
+    text = idempotency_key(call)
+    if text is None:
+        return None
+    require(call.principal, "write", call.names[0], partly=True)  # Only writers learn which keys are used.
+    return Key(text, request_digest(call, b""))
+
+
+def _key_members(call: Call, store: Store, key: Key | None) -> bytes:
+    """The members `idempotency_key` and `committed`, each after a comma."""
+    if key is None:
+        return b""
+    members = b',"idempotency_key":' + encode(key.text)
+    if key.committed_seq is not None:
+        members += b',"committed":' + _committed(call, store, key.committed_seq)
+    return members
 
 
 async def _first_read(
@@ -391,6 +417,8 @@ async def delete_session_document(
         "index-value-too-large",
         "approval-required",
         "signature-invalid",
+        "idempotency-key-reused",
+        "idempotency-key-expired",
     ),
 )
 async def commit_session(
@@ -405,6 +433,7 @@ async def commit_session(
     tx = transactions.id_of(call)
     body, _ = await bodies.parse(call, CommitBody)
     signed, context = signatures_of(body.signed), sent_context(call)
+    is_replay = False
     try:
         async with transactions.of(call, query) as transaction:
             try:
@@ -413,6 +442,7 @@ async def commit_session(
                 transactions.sessions.end(tx)
                 raise
             shown = transaction.view.ledger_id, transaction.read_seq
+            is_replay = transaction.key is not None and transaction.key.committed_seq is not None
             outcome = await writer.commit_open(tx, transaction, call.principal, signed, context)
             if not isinstance(outcome, Refused):  # A repeated refusal could not name the block.
                 call.shows(*shown)
@@ -425,7 +455,14 @@ async def commit_session(
         return answer_struct(SessionCommitted(tx=tx.hex(), revisions=[]))
     if isinstance(outcome, Refused):
         raise refusal(_begin_again(outcome), tx)
-    return _committed(call, writer.store, committed(outcome).seq)
+    seq = committed(outcome).seq
+    if not is_replay and writer.store.journal(call.names[0]).block(seq).commit().tx != tx:
+        detail = "another transaction with this idempotency key was committed meanwhile; begin again"
+        raise Problem("condition-failed", detail)
+    response = answer(_committed(call, writer.store, seq))
+    if is_replay:
+        response.headers[REPLAYED] = "true"
+    return response
 
 
 @ROUTES(
@@ -510,8 +547,8 @@ def _begin_again(refused: Refused) -> Refused:
     return Refused("read-too-old", "concurrent transactions have too many conditions; begin again")
 
 
-def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitted]:
-    """The answer for the transaction in block `seq`.
+def _committed(call: Call, store: Store, seq: int) -> bytes:
+    """The JSON of the answer for the transaction in block `seq`.
 
     Raises SessionUnknown for a transaction of another principal.
     """
@@ -525,9 +562,7 @@ def _committed(call: Call, store: Store, seq: int) -> WholeAnswer[SessionCommitt
         RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
         for leaf in journal.own_leaves(block)
     ]
-    return answer(
-        encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})
-    )
+    return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})
 
 
 moved_to_wire(__name__)

@@ -18,6 +18,7 @@ from stele.client.erasure.search import ErasureEffects
 from stele.client.errors import (
     AlreadyCommitted,
     ClientOutdated,
+    CommittedEarlier,
     ConditionFailed,
     Conflict,
     ConstraintViolation,
@@ -172,6 +173,7 @@ __all__ = [
     "TransactionEnded",
     "IdempotencyKeyExpired",
     "IdempotencyKeyReused",
+    "CommittedEarlier",
     "AlreadyCommitted",
     "DeletionProtected",
     "LedgerReadOnly",

@@ -6,9 +6,12 @@ from the problem's type, or from the HTTP status for a type that this version do
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
+
+if TYPE_CHECKING:
+    from stele.wire.transactions import Committed
 
 PROBLEM_PREFIX = "urn:stele:problem:"
 
@@ -159,6 +162,15 @@ class TransactionEnded(Conflict):
 
 class IdempotencyKeyReused(Conflict):
     """The same Idempotency-Key was used earlier for a different request."""
+
+
+class CommittedEarlier(IdempotencyKeyReused):
+    """`transact` has committed with this key before, and the function did not reproduce that result.
+
+    Nothing was written again. `committed` has the block and the revisions of the first commit.
+    """
+
+    committed: Committed
 
 
 class IdempotencyKeyExpired(Conflict):

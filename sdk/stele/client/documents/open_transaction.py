@@ -18,6 +18,7 @@ import msgspec
 from stele.client.documents.updates import change_body, unsignable
 from stele.client.encoding import encode_json, parameter_members
 from stele.client.errors import (
+    CommittedEarlier,
     ConditionFailed,
     Forbidden,
     Invalid,
@@ -99,7 +100,8 @@ class Transaction:
     Made by Ledger.transact and Ledger.begin. `id` is the id of the transaction, `read_seq` the block whose
     state it reads. `committed` has the result of the commit; it is None before, and for a read-only
     transaction. Reads are not verified. In `transact`, the state advances while the transaction waits for a
-    contended document, unless the function uses `read_seq`; it then runs again once.
+    contended document, unless the function uses `read_seq`; it then runs again once. The replay of an
+    idempotency key has the `id` and the result of the first commit.
 
     After Unavailable or TransactionEnded, the transaction cannot be committed any more.
     """
@@ -127,6 +129,9 @@ class Transaction:
         """Whether the leader accepts puts with a query or the commit."""
         self._buffered: dict[tuple[str, str], bytes] = {}
         self._is_running = True
+        self._key: str | None = None
+        self._first: Committed | None = None
+        """In a replay, what the idempotency key has committed."""
         self.committed: Committed | None = None
         self.failure: SteleError | None = None
         """Why the transaction cannot be committed. Nothing was written, and running it again may help."""
@@ -160,7 +165,7 @@ class Transaction:
     def id(self) -> str:
         if not self._id:
             self._require_snapshot()
-        return self._id
+        return self._id if self._first is None else self._first.tx
 
     @property
     def read_seq(self) -> int:
@@ -188,6 +193,28 @@ class Transaction:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        try:
+            await self._end(error)
+        except SteleError as refusal:
+            if refusal is not self.failure:
+                self._check_no_replay(f"its writes were not confirmed ({refusal})", refusal)
+            raise
+        if isinstance(error, Exception) and error is not self.failure:
+            self._check_no_replay(f"raised {type(error).__name__}", error)
+        elif error is None and self._is_aborted:
+            self._check_no_replay("aborted", None)
+
+    def _check_no_replay(self, what: str, cause: Exception | None) -> None:
+        """Raise CommittedEarlier in a replay, so that its caller does not take the transaction for failed."""
+        if self._first is not None:
+            error = CommittedEarlier(
+                f"the idempotency key has committed block {self._first.seq}. The function ran again on the "
+                f"state before that block, and {what}. See `committed` for what was written"
+            )
+            error.committed, error.idempotency_key = self._first, self._key
+            raise error from cause
+
+    async def _end(self, error: BaseException | None) -> None:
         self._is_running = False
         if isinstance(self.failure, _RunAgain):
             await self.abort()
@@ -264,6 +291,25 @@ class Transaction:
             for (table, key), body in self._buffered.items()
         ]
         return {"puts": puts} if puts else {}
+
+    async def begin_with_key(self, key: str) -> None:
+        """Begin a run of `transact`, as a replay if the key has committed a transaction.
+
+        Raises IdempotencyKeyReused, IdempotencyKeyExpired, and Invalid if the leader is too old.
+        """
+        if self._sign is not None or (self._habits is not None and self._habits.needs_snapshot):
+            self._habits = None
+        path, body = f"{self._ledger_path}/sessions", encode_json({"queues": self._habits is not None})
+        answer = await self._send(Request("POST", path, body=body, idempotency_key=key, only_reads=True))
+        begun = answer.decode(Begun)
+        self._id, self._read_seq, self._takes_puts = begun.session, begun.read_seq, True
+        if begun.idempotency_key != key:
+            await self.abort()
+            raise Invalid("the leader ignores the idempotency key of a transaction: upgrade the nodes")
+        self._key, self._first = key, begun.committed
+        if self._first is not None:
+            self._sign = None  # A replay writes nothing.
+            self._written(self._first.seq)
 
     async def _begin(self, first_read: dict[str, Any]) -> Answer | None:
         """Begin the transaction. Returns the response to its first read, unless that is still to be made."""
@@ -457,6 +503,8 @@ class Transaction:
         self._check_not_aborted()
         if self.failure is not None:
             raise self.failure
+        if self._first is not None and self.committed is not None:
+            return  # The node keeps no outcome of a replay.
         if self._is_partial:
             await self.abort()
             raise Invalid("a statement failed after some of its writes, so the transaction wrote nothing")
@@ -485,7 +533,7 @@ class Transaction:
                 raise error from None
             return
         except OutcomeUnknown as error:
-            error.tx = self.id
+            error.tx, error.idempotency_key = self.id, self._key
             raise
         except (NotFound, Forbidden):
             if self._habits is not None:

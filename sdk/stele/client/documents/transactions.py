@@ -56,12 +56,14 @@ class Transactions:
     _documents: Documents
     _habits: Habits
 
-    async def transact(self, work: Callable[[Transaction], Awaitable[T]]) -> T:
+    async def transact(
+        self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: str | None = None
+    ) -> T:
         """Run `work` until its transaction commits; see Ledger.transact."""
         reruns = Reruns(self._session.transport.timeout_s)
         while True:
             async with self._session.transport.transaction_turn():
-                transaction = await self.next_run()
+                transaction = await self.next_run(idempotency_key)
                 try:
                     async with transaction:
                         return await work(transaction)
@@ -69,8 +71,13 @@ class Transactions:
                     wait_s = reruns.wait_s(transaction.failure, error)
             await asyncio.sleep(wait_s)
 
-    async def next_run(self) -> Transaction:
+    async def next_run(self, idempotency_key: str | None = None) -> Transaction:
         """A transaction for one run of `transact`. If it can, it begins with its first read."""
+        if idempotency_key is not None:
+            key = idempotency_key_of(idempotency_key)
+            transaction = self._open(self._habits, await self._floor())
+            await transaction.begin_with_key(key)
+            return transaction
         if self._session.signer is not None or self._habits.needs_snapshot:
             return await self.begin()
         return self._open(self._habits)
@@ -80,22 +87,24 @@ class Transactions:
 
         `async with await ledger.begin() as transaction:` commits at the end, and aborts after an exception.
         """
+        session, floor = self._session, await self._floor()
+        begun = await session.fetch(Request("POST", session.path + "/sessions", only_reads=True), Begun)
+        return self._open(begun, floor)
+
+    async def _floor(self) -> Floor | None:
+        """With a policy, signed statements change only documents that are proved."""
+        is_needed = self._session.signer is not None and self._session.verifies
+        return await self._reads.floor(strong=True) if is_needed else None
+
+    def _open(self, begun: Begun | Habits, floor: Floor | None = None) -> Transaction:
         session = self._session
-        # With a policy, signed statements change only documents that are proved.
-        floor = (
-            None if session.signer is None or not session.verifies else await self._reads.floor(strong=True)
-        )
-        transaction = self._open(
-            await session.fetch(Request("POST", session.path + "/sessions", only_reads=True), Begun)
+        sign = None if session.signer is None else self._signing.signatures_of
+        transaction = Transaction(
+            session.call, session.path, begun, session.note_written, sign, typed=session.typed
         )
         if floor is not None:
             transaction.look = partial(self._look_in_block, floor)
         return transaction
-
-    def _open(self, begun: Begun | Habits) -> Transaction:
-        session = self._session
-        sign = None if session.signer is None else self._signing.signatures_of
-        return Transaction(session.call, session.path, begun, session.note_written, sign, typed=session.typed)
 
     async def _look_in_block(self, floor: Floor, table: str, key: str, seq: int) -> Looked:
         await self._documents.check_recent(seq, floor)

@@ -1,17 +1,49 @@
 /** Interactive transactions, which run again after a conflict or a change of leader. */
 
 import type { Channel } from "./channel.js";
-import { resultOf } from "./decoding.js";
-import { documentPath, encode, encodeBody, tablePath } from "./encoding.js";
-import { ConditionFailed, invalid, OutcomeUnknown, ServerFailed, SteleError, Unavailable } from "./errors.js";
-import type { CallOptions, KeyRange, Update } from "./options.js";
+import { listOf, resultOf } from "./decoding.js";
+import { documentPath, encode, encodeBody, idempotencyKeyOf, tablePath } from "./encoding.js";
+import {
+  ConditionFailed,
+  Conflict,
+  invalid,
+  OutcomeUnknown,
+  ServerFailed,
+  SteleError,
+  Unavailable,
+} from "./errors.js";
+import type { KeyRange, Update, WriteOptions } from "./options.js";
 import { queryResult, statementRequest } from "./queries.js";
 import { paged } from "./reads.js";
-import type { Data, QueryResult, TransactionDocument } from "./results.js";
+import type { Committed, Data, QueryResult, TransactionDocument } from "./results.js";
 import type { Request } from "./transport.js";
 import { backoffMs, Deadline, Semaphore, sleep } from "./waiting.js";
 
 const ABORT_TIMEOUT_MS = 1_000;
+
+/** The response that opens a transaction. With `committed`, the transaction is a replay of that one. */
+interface Begun {
+  session: string;
+  idempotency_key?: string;
+  committed?: Committed;
+}
+
+/** `transact` has committed with this key before, and the function did not reproduce that result. */
+export class CommittedEarlier extends Conflict {
+  override name = "CommittedEarlier";
+  /** The block and the revisions of the first commit. Nothing was written again. */
+  readonly committed: Committed;
+
+  constructor(committed: Committed, cause: unknown) {
+    super(
+      "idempotency-key-reused",
+      `the idempotency key has committed block ${committed.seq}. The function ran again on the state before ` +
+        "that block, and threw or wrote something else: see `committed` for what was written",
+      { cause },
+    );
+    this.committed = { ...committed, revisions: listOf(committed.revisions) };
+  }
+}
 
 /** Reads one state of the ledger, with its own writes. Its reads are not proved. */
 export class Transaction {
@@ -19,7 +51,7 @@ export class Transaction {
   readonly #session: Session;
 
   constructor(session: Session) {
-    this.id = session.id;
+    this.id = session.first?.tx ?? session.id;
     this.#session = session;
   }
 
@@ -64,17 +96,22 @@ export class Transaction {
 class Session {
   readonly channel: Channel;
   readonly id: string;
+  /** In a replay, what the idempotency key has committed. */
+  readonly first: Committed | undefined;
   /** Why it cannot commit, even if the function has caught the error. */
   failure: unknown;
-  readonly #options: CallOptions;
+  readonly #options: WriteOptions;
+  readonly #key: string | undefined;
   readonly #turns = new Semaphore(1);
   #pending = 0;
   #steps = 0;
   #isOpen = true;
 
-  constructor(channel: Channel, id: string, options: CallOptions) {
+  constructor(channel: Channel, begun: Begun, options: WriteOptions) {
     this.channel = channel;
-    this.id = id;
+    this.id = encodeURIComponent(begun.session);
+    this.first = begun.committed;
+    this.#key = begun.idempotency_key;
     this.#options = options;
   }
 
@@ -90,6 +127,8 @@ class Session {
   async run<T>(work: (transaction: Transaction) => T | Promise<T>): Promise<T> {
     let result: T;
     try {
+      if (this.#key !== this.#options.idempotencyKey)
+        throw invalid("the leader ignores the idempotency key of a transaction: upgrade the nodes");
       result = await work(new Transaction(this));
       if (this.failure) throw this.failure;
       if (this.#pending)
@@ -128,7 +167,8 @@ class Session {
       // A repeated commit returns the first outcome, also from a new leader.
       await this.channel.write({ method: "POST", path: `/sessions/${this.id}/commit` }, this.#options);
     } catch (error) {
-      if (error instanceof OutcomeUnknown) error.tx = this.id;
+      if (error instanceof OutcomeUnknown) error.tx = this.first?.tx ?? this.id;
+      if (error instanceof SteleError) error.idempotencyKey = this.#key;
       this.failure = error;
       throw error;
     }
@@ -153,21 +193,27 @@ function mayRunAgain(error: unknown): boolean {
 export async function transact<T>(
   channel: Channel,
   work: (transaction: Transaction) => T | Promise<T>,
-  options: CallOptions,
+  options: WriteOptions,
 ): Promise<T> {
   if (typeof work !== "function")
     throw invalid("transact takes a function: pass a list of operations to write");
   const deadline = new Deadline(channel.transport.timeoutMs(options), options.signal);
   const begin: Request = { method: "POST", path: "/sessions", body: encodeBody({ queues: true }) };
+  if (options.idempotencyKey !== undefined) begin.idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
   try {
     return await channel.transport.transactions.run(async () => {
       for (let failures = 0; ; failures++) {
-        const begun = await channel.call<{ session: string }>(begin, { ...options, signal: deadline.signal });
-        const session = new Session(channel, encodeURIComponent(begun.session), options);
+        const begun = await channel.call<Begun>(begin, { ...options, signal: deadline.signal });
+        const session = new Session(channel, begun, options);
         try {
           return await session.run(work);
         } catch (error) {
-          if (!mayRunAgain(session.failure)) throw error;
+          if (!mayRunAgain(session.failure)) {
+            if (!session.first || options.signal?.aborted) throw error;
+            const earlier = new CommittedEarlier(session.first, error);
+            earlier.idempotencyKey = options.idempotencyKey;
+            throw earlier;
+          }
           await sleep(backoffMs(failures), options.signal);
           if (deadline.signal.aborted) throw error;
         }
