@@ -110,6 +110,11 @@ class VerifierKey:
             timestamp = cosignature_timestamp(signature, _ML_DSA_44_SIGNATURE_SIZE_BYTES)
             message = _subtree_message(self.name, timestamp, text)
             signature = signature[_TIMESTAMP_SIZE_BYTES:]
+        self.verify_message(message, signature)
+        return timestamp
+
+    def verify_message(self, message: bytes, signature: bytes) -> None:
+        """Verify a bare signature of these bytes. Raises InvalidSignature."""
         try:
             if self.algorithm == ML_DSA_44:
                 MLDSA44PublicKey.from_public_bytes(self.public_key).verify(signature, message)
@@ -117,7 +122,6 @@ class VerifierKey:
                 Ed25519PublicKey.from_public_bytes(self.public_key).verify(signature, message)
         except (_CryptographyInvalidSignature, ValueError):
             raise InvalidSignature(f"the signature of {self.name} does not match the text") from None
-        return timestamp
 
 
 @dataclass(frozen=True, slots=True)

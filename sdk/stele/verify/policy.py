@@ -125,6 +125,24 @@ class TrustPolicy:
         """The same quorum for this one log."""
         return TrustPolicy((log,), self.witnesses, self.groups, self.quorum)
 
+    def of_replicas(self, origin: str) -> TrustPolicy:
+        """The policy without outside witnesses. A group keeps its threshold, or needs all that remain.
+
+        A replica has no URL, and its key is named "<cluster>/<node>".
+        """
+        cluster = Origin.parse(origin).cluster
+        witnesses = {
+            name: each
+            for name, each in self.witnesses.items()
+            if each.url is None and each.key.name.rpartition("/")[0] == cluster
+        }
+        groups: dict[str, Group] = {}
+        for name, group in self.groups.items():
+            if left := tuple([each for each in group.members if each in witnesses or each in groups]):
+                groups[name] = Group(min(group.required, len(left)), left)
+        quorum = self.quorum if self.quorum in witnesses or self.quorum in groups else NO_QUORUM
+        return TrustPolicy(self.logs, witnesses, groups, quorum)
+
     def check_quorum(self, signers: Iterable[VerifierKey]) -> None:
         """Raise Unsigned unless these keys satisfy the quorum.
 
