@@ -53,6 +53,7 @@ class ExpressionBinder:
             tree.Window: self._window,
             tree.Select: query,
             tree.SetOperation: query,
+            tree.WorkingTable: self._working_table,
         }
 
     def bound(self, node: Node, scope: Scope, role: Role = Role.VALUE) -> Node:
@@ -148,6 +149,9 @@ class ExpressionBinder:
             for each in node.steps
         ]
         return self._names.path(node, self.bound(node.root, scope, Role.PREFIX), steps, scope)
+
+    def _working_table(self, node: tree.WorkingTable, scope: Scope) -> Node:
+        return replace(node, inferred=Type("ARRAY", items=scope.working_table(node.recursion).type))
 
     def _collection(self, node: tree.Collection, scope: Scope) -> Node:
         items = tuple([self.bound(each, scope) for each in node.items])

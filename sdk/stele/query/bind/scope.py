@@ -150,6 +150,14 @@ class Scope:
             self, levels=((*inner, *variables), *outer), width=self.width + len(variables), in_from=False
         )
 
+    def with_working_table(self, recursion: int, type_: Type = ANY) -> Scope:
+        """The scope of the repeated part of a recursive query, with a slot for the previous level."""
+        rows = Variable("", self.width, has_fields=False, origin=recursion, type=type_)
+        return self.nested().bound(rows)
+
+    def working_table(self, recursion: int) -> Variable:
+        return next(each for level in self.levels for each in level if each.origin == recursion)
+
     def in_from_clause(self) -> Scope:
         return replace(self, in_from=True)
 

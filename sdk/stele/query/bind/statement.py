@@ -29,6 +29,9 @@ _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
 _ALMOST_SAME = 0.8
 """Higher than for names that are read, because no existing document can show that a new name is meant."""
 
+WIDENINGS_MAX = 32
+"""How often a statement's recursive queries are bound again, because a level has wider types."""
+
 _METADATA = Type("OBJECT", fields={"id": STRING, "version": INT, "txTime": Type("TIMESTAMP"), "txId": STRING})
 
 
@@ -55,6 +58,7 @@ class _StatementBinder:
     def __init__(self, binder: Binder, past_tables: Mapping[str, tree.PastTable]) -> None:
         self._binder = binder
         self._past_tables = past_tables
+        self._widenings = 0
         self.expressions = ExpressionBinder(binder, self._query)
 
     def statement(self, node: Node, scope: Scope) -> Node:
@@ -217,9 +221,22 @@ class _StatementBinder:
         return replace(node, expression=value)
 
     def _combined(self, node: tree.SetOperation, scope: Scope) -> tree.SetOperation:
-        left, right = (
-            self.expressions.bound(each, scope, Role.COLLECTION) for each in (node.left, node.right)
-        )
+        left = self.expressions.bound(node.left, scope, Role.COLLECTION)
+        if node.recursion is None:
+            return self._with_right(node, left, scope)
+        rows = _of_any_level(rows_of(left))
+        while True:
+            found = self._with_right(node, left, scope.with_working_table(node.recursion, rows))
+            before, rows = rows, _of_any_level(rows_of(found))
+            if _kinds(before) == _kinds(rows):
+                return found
+            self._widenings += 1
+            if self._widenings > WIDENINGS_MAX:
+                message = "the columns of a recursive query change their types: CAST them before UNION"
+                raise self._binder.wrong(message, node)
+
+    def _with_right(self, node: tree.SetOperation, left: Node, scope: Scope) -> tree.SetOperation:
+        right = self.expressions.bound(node.right, scope, Role.COLLECTION)
         own, other = rows_of(left), rows_of(right)
         names, others = clauses.result_names(node), clauses.result_names(node.right)
         if names is not None and others is not None:
@@ -318,6 +335,22 @@ class _StatementBinder:
             columns, rows = self._columns(columns, scope)
         returning = replace(node.returning, columns=columns)  # type: ignore[arg-type]
         return replace(node, returning=returning, inferred=Type("ARRAY", items=rows))
+
+
+def _of_any_level(type_: Type) -> Type:
+    """A type without its constants, which hold only for the first level of a recursion."""
+    return structs.replace(
+        type_,
+        text=None,
+        parameter=None,
+        fields={name: _of_any_level(each) for name, each in type_.fields.items()},
+        items=type_.items and _of_any_level(type_.items),
+    )
+
+
+def _kinds(rows: Type) -> list[tuple[str, bool]]:
+    """What decides how the columns are computed. The scale of a product grows with each level."""
+    return [(each.kind, each.is_approximate) for each in (rows, *rows.fields.values())]
 
 
 def _excluding(scope: Scope, paths: Sequence[tree.Path]) -> Scope:

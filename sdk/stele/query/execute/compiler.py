@@ -58,6 +58,7 @@ from stele.query.syntax.tree import (
     Select,
     SetOperation,
     Window,
+    WorkingTable,
     chain,
 )
 from stele.query.values import operators, types
@@ -150,6 +151,7 @@ class Compiler:
             Window: self.window,
             Select: self.one_value,
             SetOperation: self.one_value,
+            WorkingTable: lambda node, scope: self._slot(scope.working_table(node.recursion).slot),
         }
 
     def compile(self, node: Node, scope: Scope, role: Role = Role.VALUE) -> Evaluate:

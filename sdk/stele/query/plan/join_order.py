@@ -12,7 +12,18 @@ from typing import NamedTuple
 from stele.query.bind.scope import Scope, Variable, variables
 from stele.query.plan.access_path import Score
 from stele.query.plan.terms import Condition
-from stele.query.syntax.tree import Join, Node, Operation, Source, chain, terms_of
+from stele.query.syntax.tree import (
+    Join,
+    Node,
+    Operation,
+    SetOperation,
+    Source,
+    WorkingTable,
+    chain,
+    names_in,
+    outermost,
+    terms_of,
+)
 
 SOURCES_MAX = 8
 """Beyond that, sources are read as written: the time to choose grows with the square of their number."""
@@ -34,6 +45,15 @@ class Chain(NamedTuple):
         for each in others:
             node = Join("inner", node, each, at=each.at)
         return node
+
+    @property
+    def leader(self) -> int | None:
+        """The source to read first: the rows of a recursive query, which have no index."""
+        for is_leader in (reads_working_table, is_recursion):
+            for place, each in enumerate(self.sources):
+                if is_leader(each) and is_independent(each, self.sources[:place]):
+                    return place
+        return None
 
     def scope(self, order: Sequence[int], before: Scope) -> Scope:
         """The scope after the sources: names as written, slots in the order of reading."""
@@ -71,6 +91,34 @@ class Rank(NamedTuple):
     selectivity: Score
 
 
+def is_recursion(node: Source) -> bool:
+    return isinstance(node.expression, SetOperation) and node.expression.recursion is not None
+
+
+def reads_working_table(node: Source | Join) -> bool:
+    """Whether it depends on the previous level of a recursive query around it."""
+    rest: list[object] = [node]
+    used, defined = set(), set()
+    for part in rest:
+        for each in outermost(part, (WorkingTable, SetOperation)):
+            if isinstance(each, WorkingTable):
+                used.add(each.recursion)
+            else:
+                defined.add(each.recursion)
+                rest += [each.left, each.right]
+    return bool(used - defined)
+
+
+def is_independent(node: Source, earlier: Sequence[Source]) -> bool:
+    """Whether a source cannot name the earlier ones."""
+    if node.is_closed:
+        return True
+    before = [variable.name for each in earlier for variable in variables(each, 0)]
+    return not node.is_lateral and not any(
+        name.matches(each) for name in names_in(node.expression) for each in before
+    )
+
+
 def chain_of(node: Source | Join) -> Chain | None:
     """The chain, or None if its sources cannot be reordered."""
     if isinstance(node, Source):
@@ -94,14 +142,16 @@ def implied_by(terms: Sequence[Node]) -> tuple[Node, ...]:
     return tuple(found)
 
 
-def best_order(count: int, score: Callable[[Sequence[int], int], Rank]) -> list[int]:
+def best_order(
+    count: int, score: Callable[[Sequence[int], int], Rank], first: int | None = None
+) -> list[int]:
     """Greedy order: next is the source for which the conditions are most selective.
 
     Ties are broken by how much a source helps to narrow down another one, then by the written order.
     `score(read, place)` is the score of a source after others have been read.
     """
-    order: list[int] = []
-    rest = list(range(count))
+    order = [] if first is None else [first]
+    rest = [each for each in range(count) if each != first]
     while len(rest) > 1:
         scores = {place: score(order, place) for place in rest}
         best = [place for place in rest if scores[place] == max(scores.values())]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 
 from stele.query.bind import clauses, overloads
@@ -13,6 +14,7 @@ from stele.query.bind.scope import Scope, Variable, normal
 from stele.query.errors import QueryInvalid
 from stele.query.execute.columns import excluding, output
 from stele.query.execute.compiler import Compiler, Uses
+from stele.query.execute.recursion import levels
 from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_run
 from stele.query.execute.sets import Grouping, alike_rows, combine, row_key
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
@@ -89,7 +91,7 @@ class QueryPlanner:
         self.steps = steps
         self.compiler = Compiler(binder, self.subquery)
         self.sources = SourcePlanner(
-            self.compiler, steps, indexes if reads_former_indexes else present, past_tables
+            self.compiler, steps, indexes if reads_former_indexes else present, past_tables, self._streamed
         )
         self._past_tables = past_tables
         self._aliases = AliasCheck(
@@ -122,7 +124,11 @@ class QueryPlanner:
     def query(self, node: Select | SetOperation, scope: Scope) -> Query:
         if self._former:
             return self._with_former_indexes(node, scope)
-        return self._select(node, scope) if isinstance(node, Select) else self._set_operation(node, scope)
+        if isinstance(node, Select):
+            return self._select(node, scope)
+        if node.recursion is not None:
+            return self._recursion(node, node.recursion, scope)
+        return self._set_operation(node, scope)
 
     def _with_former_indexes(self, node: Select | SetOperation, scope: Scope) -> Query:
         """Plan with and without indexes of the past: only a run knows whether they can show its moments."""
@@ -449,6 +455,32 @@ class QueryPlanner:
         if sorts:
             self.steps.sort(node.order, keeps_all=node.limit is None)
         return Query(_between(values, bounds), bool(sorts))
+
+    def _recursion(self, node: SetOperation, recursion: int, scope: Scope) -> Query:
+        with self.steps.inside("SETUP"):
+            first = self._streamed(node.left, scope)
+        with self.steps.inside("RECURSIVE STEP"):
+            step = self._streamed(node.right, scope.with_working_table(recursion))
+        key = None if node.keep_all else self._row_key(node)
+        convert = None if self.dialect.is_ion else coercion(node.inferred.items or ANY)
+        failed = partial(self.binder.failed, node=node)
+
+        def typed(rows: Iterable[Value]) -> Iterable[Value]:
+            return rows if convert is None else map(convert, rows)
+
+        def values(row: Row) -> Iterable[Value]:
+            return levels(typed(first(row)), lambda level: typed(step((*row, level))), key, failed)
+
+        return Query(values, is_ordered=False)
+
+    def _streamed(self, node: Node, scope: Scope) -> Values:
+        """The rows of a query or collection, which a query computes on demand."""
+        if isinstance(node, SetOperation) or (
+            isinstance(node, Select) and not isinstance(node.columns, Pivot)
+        ):
+            return self.query(node, scope).values
+        whole = self.compiler.collection(node, scope)
+        return lambda row: _listed(whole(row))
 
     def _renamed(self, right: Evaluate, node: SetOperation) -> Evaluate:
         """Rename the columns of the right side to those of the left one, as in SQL.

@@ -7,19 +7,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import partial, reduce
 from typing import NamedTuple
 
 from stele.query.bind.scope import Scope, Variable, bound
 from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
-from stele.query.execute.run import Evaluate, Row, Rows, Table
+from stele.query.execute.run import Evaluate, Row, Rows, Table, Values
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.index_reading import documents_of
-from stele.query.plan.join_order import Chain, Rank, best_order, chain_of
+from stele.query.plan.join_order import (
+    Chain,
+    Rank,
+    best_order,
+    chain_of,
+    is_independent,
+    is_recursion,
+    reads_working_table,
+)
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
@@ -35,6 +43,7 @@ from stele.query.syntax.tree import (
     Source,
     has_query,
     name_of,
+    outermost,
     terms_of,
 )
 from stele.query.values.model import MISSING, Bag, Value
@@ -96,8 +105,10 @@ class SourcePlanner:
         steps: Steps,
         indexes: Mapping[str, Sequence[Index]],
         past_tables: Mapping[str, PastTable],
+        streamed: Callable[[Node, Scope], Values],
     ) -> None:
-        """`indexes` are those of each table."""
+        """`indexes` are those of each table. `streamed` plans a query whose rows are computed on demand."""
+        self._streamed = streamed
         self.compiler = compiler
         self.binder = compiler.binder
         self.dialect = compiler.dialect
@@ -129,7 +140,9 @@ class SourcePlanner:
         """
         node = self._keyed(node, scope) if self.dialect.refuses_mixed_types else node
         chain = chain_of(node)
-        if is_fixed or chain is None or not all(table_of(each, scope) for each in chain.sources):
+        if is_fixed or chain is None or not (chain.leader is not None or _are_tables(chain.sources, scope)):
+            if isinstance(node, Join) and reads_working_table(node):
+                node = self._from_working_table(node, scope)
             inner = bound(node, scope)
             conditions = tuple([Condition(each, inner) for each in where])
             found = self._found(node, scope, inner, Wishes(conditions, order, may_stop))
@@ -152,6 +165,24 @@ class SourcePlanner:
         is_met = of_parts(parts)
         return found._replace(rows=lambda row: filter(is_met, found.rows(row))), inner
 
+    def _from_working_table(self, node: Source | Join, scope: Scope) -> Source | Join:
+        """Rewrite joins, among which are outer ones, to begin with the previous level of a recursion."""
+        if isinstance(node, Source):
+            return node
+        chain = chain_of(node)
+        if chain is not None and chain.leader is not None:
+            joined = chain.joined(self._order(chain, scope, (), (), may_stop=False))
+            terms = [each for each, _ in chain.conditions]
+            on = reduce(lambda *both: Operation("AND", both, at=node.at), terms) if terms else None
+            return replace(joined, condition=on) if isinstance(joined, Join) else joined
+        if not reads_working_table(node.right):
+            return replace(node, left=self._from_working_table(node.left, scope))
+        earlier = [*outermost(node.left, Source)]
+        if not all(is_independent(each, earlier) for each in outermost(node.right, Source)):
+            return node
+        first = self._from_working_table(node.right, scope)
+        return replace(node, kind="left" if node.kind == "right" else node.kind, left=first, right=node.left)
+
     def _keyed(self, node: Source | Join, scope: Scope) -> Source | Join:
         """Bind the key of each document, for errors."""
         if isinstance(node, Join):
@@ -171,6 +202,10 @@ class SourcePlanner:
         """The order in which to read the sources of a join."""
         if len(chain.sources) == 1:
             return [0]
+        leader = chain.leader
+        rest = [each for each in range(len(chain.sources)) if each != leader]
+        if leader is not None and not _are_tables([chain.sources[each] for each in rest], scope):
+            return [leader, *rest]
 
         def score(read: Sequence[int], place: int) -> Rank:
             others = [each for each in range(len(chain.sources)) if each != place and each not in read]
@@ -188,7 +223,7 @@ class SourcePlanner:
 
         # Each score compiles the conditions again, which would take exponential time with nested queries.
         simple = [each for each in where if not has_query(each)]
-        return best_order(len(chain.sources), score)
+        return best_order(len(chain.sources), score, leader)
 
     def _counted(self, found: Found, node: Source | Join) -> Found:
         """Count the rows read, for QLDB's clients, which display it. Joins count their own."""
@@ -229,6 +264,10 @@ class SourcePlanner:
                 self.binder.check_table(node.expression, scope.tables)
             return self._table(node, table, scope, inner, wishes)
         around = Scope(scope.tables, width=scope.width) if node.is_closed else scope.in_from_clause()
+        if is_recursion(node) and scope.width == 1 and not node.unpivot:  # It is read only once.
+            values = self._streamed(node.expression, around)
+            rows = _binding(node, lambda row: ((each, MISSING, MISSING) for each in values(row)))
+            return Found(rows, frozenset())
         value, uses = self.compiler.tracked(node.expression, around, self.compiler.collection)
         range_over = _unpivoted if node.unpivot else _ranged
         slots = frozenset(slot for slot in uses.possible if slot < scope.width)
@@ -498,6 +537,10 @@ def _bounds(node: Node) -> Iterator[tuple[str, Node, Node]]:
 def table_of(node: Source | Join, scope: Scope) -> str | None:
     """The table over whose documents the source ranges, if any."""
     return None if isinstance(node, Join) or node.unpivot else scope.table(node.expression)
+
+
+def _are_tables(sources: Sequence[Source], scope: Scope) -> bool:
+    return all(table_of(each, scope) for each in sources)
 
 
 def _usable(terms: Sequence[Term], is_alone: bool) -> list[Term]:

@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.expressions import MEANT, PREDICATE_POWER, WINDOW_FUNCTIONS, Parser
+from stele.query.syntax.recursion import Recursion
 from stele.query.syntax.tokens import Token
 from stele.query.syntax.tree import (
     Aggregate,
@@ -39,6 +40,7 @@ from stele.query.syntax.tree import (
     Star,
     Window,
     column_names,
+    sources_in,
 )
 from stele.query.values.model import Literals
 from stele.query.values.names import COMMITTED, fold, words
@@ -86,7 +88,7 @@ class QueryParser(Parser):
         self.enter()
         named_around = len(self.named_queries)
         is_named = self.next_is("AS", ahead=2) and self.next_is("(", ahead=3)
-        if self.next_is("WITH") and (is_named or self.next_is("(", ahead=2)):
+        if self.next_is("WITH") and (is_named or self.next_is("(", ahead=2) or self.is_recursive()):
             self.common_tables()
         terms = [self.query_term()]
         joined: list[SetOperation] = []
@@ -121,21 +123,42 @@ class QueryParser(Parser):
         self.depth -= 1
         return left
 
+    def is_recursive(self) -> bool:
+        """Whether RECURSIVE follows as a keyword. It can also be the name of a query."""
+        return self.next_is("RECURSIVE", ahead=1) and not self.next_is("AS", "(", ahead=2)
+
     def common_tables(self) -> None:
-        """Parse `WITH name AS (SELECT …), …`."""
+        """Parse `WITH [RECURSIVE] name AS (SELECT …), …`."""
+        is_recursive, first = self.is_recursive(), len(self.named_queries)
         self.need("WITH")
+        self.place += is_recursive
         while True:
             name = self.name("the name of a query")
             names = self.column_list()
             self.need("AS")
             self.need("(")
             before = self.queries_named
-            query = self.with_names(self.statement(), names)
+            if is_recursive:
+                query = self.recursive_query(name, names, self.named_queries[first:])
+            else:
+                query = self.with_names(self.statement(), names)
             self.need(")")
             size = 1 + self.queries_named - before
             self.named_queries.append(_NamedQuery(name, query, size, is_closed=self.depth <= 1))
             if not self.take(","):
                 return
+
+    def recursive_query(self, name: Name, names: tuple[Name, ...], earlier: list[_NamedQuery]) -> Node:
+        """Parse a query that may name itself."""
+        for each in sources_in(tuple([each.query for each in earlier])):
+            if isinstance(each.expression, Name) and each.expression.matches(name.text):
+                detail = f"{name.text} is a later query of WITH RECURSIVE: define it before its use"
+                raise QueryInvalid(detail, self.text, each.at)
+        recursion = Recursion(name, self.text, self.with_names)
+        self.named_queries.append(_NamedQuery(name, recursion.working_table, 0, is_closed=False))
+        query = self.statement()
+        self.named_queries.pop()
+        return recursion.of(query, names)
 
     def primary(self) -> Node:
         found = super().primary()

@@ -347,6 +347,7 @@ class SetOperation(Node):
     """A set operator.
 
     `is_bag`: OUTER, which accepts any values; otherwise both sides are queries with columns.
+    With a `recursion`, the right side is repeated on the WorkingTable that has this number.
     """
 
     operator: Literal["union", "intersect", "except"]
@@ -357,6 +358,17 @@ class SetOperation(Node):
     order: tuple[Sort, ...] = ()
     limit: Node | None = None
     offset: Node | None = None
+    recursion: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WorkingTable(Node):
+    """The rows of the previous level of a recursive query.
+
+    `recursion` is the `origin` of their variable. It is negative, unlike that of any source.
+    """
+
+    recursion: int
 
 
 @dataclass(frozen=True, slots=True)
