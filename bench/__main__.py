@@ -37,6 +37,7 @@ from bench import (
     statemap,
     throughput,
     tpch,
+    trace,
 )
 from bench.connection import BenchmarkError
 from bench.peer import Peer
@@ -310,6 +311,21 @@ def declared_command(
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: declared.run(stele, seconds, documents, _show), data)
+
+
+@app.command(name="trace")
+def trace_command(
+    *, lots: Documents = limits.TRACE_LOTS, found: Repeats = limits.TRACE_FOUND, data: Path | None = None
+) -> None:
+    """Measure a recursive query among a tenth and all of the lots, and compare its result with PostgreSQL's.
+
+    Parameters
+    ----------
+    lots: number of lots in the end
+    found: number of lots that a trace finds
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: trace.run(stele, lots, found, _show), data)
 
 
 @app.command(name="move")

@@ -19,6 +19,7 @@ from node.query.reading import Page, Wanted, history_after
 from node.service.authors import Authors
 from node.service.query_workers import ReadPage
 from node.service.sender import Sender
+from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
 from node.service.views import Views
@@ -27,7 +28,7 @@ from stele.format.index_keys import Range
 from stele.format.merkle import leaf_hash
 from stele.format.names import is_table_id, make_table_id, table_name
 from stele.format.times import format_time
-from stele.query.plan.past import USER_TABLES, History, Moment, Past, Snapshot
+from stele.query.plan.past import INFORMATION_SCHEMA, USER_TABLES, History, Moment, Past, Snapshot
 from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
@@ -106,7 +107,7 @@ class StatementReads:
 
         async def noted(wanted: Wanted) -> Page:
             page = await self.page(wanted)
-            if page.documents and wanted.table != USER_TABLES:
+            if page.documents and wanted.table not in INFORMATION_SCHEMA:
                 is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), statement, keys)
@@ -125,7 +126,7 @@ class StatementReads:
         past = wanted.past
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])
-        if wanted.table != USER_TABLES:
+        if wanted.table not in INFORMATION_SCHEMA:
             self.names.add(table_name(wanted.table))
         if past is None:
             return await self._documents(wanted)
@@ -136,9 +137,12 @@ class StatementReads:
             if await self._seq_of(past.end) is None:
                 return Page([], None)  # The ledger did not exist yet.
         view = self.view if moment is None else await self._as_of(moment)
-        if wanted.table == USER_TABLES:
+        if wanted.table in INFORMATION_SCHEMA:
             if self.transaction is not None and moment is None:
                 self.transaction.read_catalogue()
+            if wanted.table != USER_TABLES:
+                readable = (each for each in tables_of(view) if self._may_read(each.name))
+                return columns_page(view.ledger, readable, wanted)
             # A page has each key once.
             tables = [(each.id, each) for each in former_tables_of(view)]
             tables += [(each.name, each) for each in tables_of(view)]
@@ -297,7 +301,7 @@ class StatementReads:
             return None
         counts: dict[tuple[str, int | None, int], int] = {}
         for each in sources:
-            if each.table == USER_TABLES or not self._may_read(table_name(each.table)):
+            if each.table in INFORMATION_SCHEMA or not self._may_read(table_name(each.table)):
                 continue
             # A query that needs no document of a source succeeds even if its table or moment does not exist.
             with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
@@ -319,7 +323,7 @@ class StatementReads:
 
     async def _declaration(self, table: str, past: Past) -> Declaration | None:
         """As `declaration_of`."""
-        if table == USER_TABLES or not self._may_read(table_name(table)):
+        if table in INFORMATION_SCHEMA or not self._may_read(table_name(table)):
             return None
         with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
             moment = past.end if isinstance(past, History) else past.moment

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from random import Random
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import asyncpg
@@ -56,8 +57,8 @@ def database_of(seed):
     return Database(Random(f"tables {seed // STATEMENTS_PER_DATABASE}"))
 
 
-async def judge(seeds):
-    """Start PostgreSQL, and compare one statement for each seed of a range."""
+async def judge(seeds, written=()):
+    """Start PostgreSQL, and compare one statement for each seed of a range, or all those `written`."""
     verdict = Verdict()
     with postgres.running("fsync=off", "jit=off", "timezone=UTC") as url:
         connection = await asyncpg.connect(url, statement_cache_size=0)
@@ -69,7 +70,10 @@ async def judge(seeds):
                 if seed == seeds[0] or seed % STATEMENTS_PER_DATABASE == 0:
                     database = database_of(seed)
                     await _load(connection, database)
-                await _judge_one(connection, database, seed, verdict)
+                for asked in [await _written(connection, each) for each in written] or [
+                    statement(Random(seed))
+                ]:
+                    await _judge_one(connection, database, seed, asked, verdict)
         finally:
             await connection.close()
     return verdict
@@ -84,8 +88,19 @@ async def _load(connection, database):
         )
 
 
-async def _judge_one(connection, database, seed, verdict):
-    asked = statement(Random(seed))
+async def _written(connection, text):
+    columns = [each.name for each in (await connection.prepare(text)).get_attributes()]
+    return SimpleNamespace(
+        text=text,
+        for_postgres=text,
+        parameters=[],
+        columns=columns,
+        is_ordered=False,
+        ends_with_quotient=False,
+    )
+
+
+async def _judge_one(connection, database, seed, asked, verdict):
     try:
         expected = [tuple(row) for row in await connection.fetch(asked.for_postgres)]
     except (asyncpg.DataError, asyncpg.CardinalityViolationError):

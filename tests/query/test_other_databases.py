@@ -69,7 +69,7 @@ def field(name: str, found: dict[str, Any]) -> dict[str, Any]:
             [{"n": 2, "y": 2026}, {"n": -355350, "y": 2999}],
         ),
         ("WITH old AS (SELECT id FROM cars WHERE id < year) SELECT id FROM old", [{"id": 1}, {"id": 2}]),
-        # What errors say to write in place of DATE_TRUNC, LEFT, RIGHT, STRING_AGG and (a, b) IN.
+        # What errors say to write in place of TO_CHAR, LEFT, RIGHT, ARRAY_AGG and (a, b) IN.
         ("SELECT TO_STRING(day, 'yyyy-MM') AS m FROM cars LIMIT 1", [{"m": "2026-01"}]),
         (
             "SELECT SUBSTRING(make, 1, 2) AS a, SUBSTRING(make, CHAR_LENGTH(make) - 1) AS b FROM cars",
@@ -273,7 +273,6 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
         ("SELECT NOW() - INTERVAL '1 day' * 2", "write DATE_ADD(day"),
         ("SELECT NOW() - INTERVAL '1 fortnight'", "write an interval as in '1 day'"),
         (f"SELECT NOW() - INTERVAL '{'1' * 20_000} days'", "write an interval as in '1 day'"),
-        ("SELECT DATE_TRUNC('month', day) FROM cars", "write TO_STRING(day, 'yyyy-MM')"),
         ("SELECT LEFT(make, 2) FROM cars", "write SUBSTRING(name, 1, 2)"),
         ("SELECT id FROM cars WHERE YEAR(day) = 2026", "write EXTRACT(YEAR FROM day)"),
         ("SELECT IF(year > 2000, 'new', 'old') FROM cars", "write CASE WHEN year > 2000"),
@@ -286,7 +285,7 @@ def test_an_error_shows_a_statement_that_works(statement: str, instead: str | No
             "INSERT INTO cars (id, n) VALUES (?, ?) ON DUPLICATE KEY UPDATE n = ?",
             "write UPDATE t SET …, and INSERT if its answer is empty",
         ),
-        ("SELECT STRING_AGG(make, ', ') FROM cars", "GROUP BY city GROUP AS g"),
+        ("SELECT ARRAY_AGG(make) FROM cars", "GROUP BY city GROUP AS g"),
         (
             "UPDATE cars SET status = CASE WHEN year > 2000 THEN 'new' ELSE status END",
             "document 'c1', field status: the value to set is missing",

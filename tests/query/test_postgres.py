@@ -3,7 +3,8 @@
 import pytest
 
 from bench import postgres
-from tests.query.postgres_judge import judge
+from tests.query.postgres_judge import STATEMENTS_PER_DATABASE, judge
+from tests.query.report_queries import QUERIES
 from tests.required import lacking
 
 
@@ -20,5 +21,15 @@ async def test_postgres_gives_the_same_answers(seeds):
     verdict = await judge(seeds)
     assert verdict.left_out < 0.03 * len(seeds)
     assert verdict.with_rows > 0.6 * len(seeds)
+    if verdict.disagreements:
+        pytest.fail(verdict.shortest(), pytrace=False)
+
+
+@pytest.mark.system
+async def test_postgres_gives_the_same_reports():
+    if postgres.programs() is None:
+        lacking("needs PostgreSQL")
+    verdict = await judge(range(0, 8 * STATEMENTS_PER_DATABASE, STATEMENTS_PER_DATABASE), QUERIES)
+    assert not verdict.left_out
     if verdict.disagreements:
         pytest.fail(verdict.shortest(), pytrace=False)

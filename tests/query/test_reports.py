@@ -81,3 +81,31 @@ def test_recursive_is_still_a_name():
     assert answer("WITH recursive AS (SELECT 2 AS n) SELECT n FROM recursive") == [{"n": 2}]
     assert answer("WITH recursive (n) AS (SELECT 3) SELECT n FROM recursive") == [{"n": 3}]
     assert answer("WITH RECURSIVE recursive (n) AS (VALUES (4)) SELECT n FROM recursive") == [{"n": 4}]
+
+
+def test_string_agg_does_not_depend_on_the_order_of_reading():
+    text = "SELECT STRING_AGG(id, ?) AS plain, STRING_AGG(id, '' ORDER BY id = 'b') AS tied FROM lot"
+    for lots in (LOTS, LOTS[::-1]):
+        assert answer(text, "-", lots=lots) == [{"plain": "a-b-c-x", "tied": "acxb"}]
+
+
+def test_date_trunc_takes_undeclared_times_in_utc():
+    lots = [{"made": "2026-04-01T00:30:00+02:00"}, {"made": "2026-05-17"}]
+    found = answer("SELECT VALUE CAST(DATE_TRUNC(quarter, made) AS STRING) FROM lot", lots=lots)
+    assert found == ["2026-01-01T00:00:00Z", "2026-04-01"]
+
+
+@pytest.mark.parametrize(
+    ("column", "error"),
+    [
+        ("DATE_TRUNC('fortnight', made)", QueryInvalid),
+        ("DATE_TRUNC(id, NOW())", EvaluationFailed),
+        ("DATE_TRUNC('decade', DATE '0005-01-01')", EvaluationFailed),
+        ("STRING_AGG(id)", QueryInvalid),
+        ("STRING_AGG(DISTINCT id, ',' ORDER BY parent)", QueryInvalid),
+        ("STRING_AGG([id], ',')", EvaluationFailed),
+    ],
+)
+def test_wrong_arguments_are_refused(column, error):
+    with pytest.raises(error):
+        answer(f"SELECT {column} FROM lot")  # noqa: S608

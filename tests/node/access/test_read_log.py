@@ -248,6 +248,7 @@ def test_responses_without_contents_and_other_tables_are_not_logged(clinic):
         *clinic.logged("GET", f"{BASE}/tables/rooms/documents/p1"),
         *clinic.query("SELECT * FROM rooms"),
         *clinic.query("SELECT * FROM information_schema.user_tables"),
+        *clinic.query("SELECT * FROM information_schema.columns"),
         *clinic.query("EXPLAIN SELECT * FROM patients"),
     ] == []
 

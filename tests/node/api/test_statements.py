@@ -366,6 +366,33 @@ def test_a_unique_index_replaces_one_that_has_failed(node: ServedNode) -> None:
     assert [each["state"] for each in node.ask("GET", path).json["indexes"]] == ["ready"]
 
 
+def test_columns_are_listed_in_declared_order(node: ServedNode) -> None:
+    names = [f"f{number}" for number in range(20, 0, -1)]
+    rows(node, f"CREATE TABLE wide ({', '.join(f'{each} INT' for each in names)})")
+    before = size(node) - 1
+    rows(node, "CREATE TABLE wide2 (price DECIMAL(9, 2) NOT NULL)")
+    listed = "SELECT VALUE column_name FROM information_schema.columns {} WHERE table_name LIKE 'wide%'"
+    assert rows(node, listed.format("")) == [*names, "price"]
+    assert rows(node, listed.format("AS OF SEQ ?"), before) == names
+    (price,) = rows(node, "SELECT * FROM information_schema.columns WHERE table_name = 'wide2'")
+    expected = {"ordinal_position": 1, "data_type": "numeric", "numeric_scale": 2, "is_nullable": "NO"}
+    assert expected.items() <= price.items()
+    rows(node, "DROP TABLE wide")
+    assert rows(node, listed.format("")) == ["price"]
+
+
+def test_a_recursive_query_reads_the_past_and_feeds_a_write(node: ServedNode) -> None:
+    rows(node, "CREATE TABLE lot (id STRING, parent STRING)")
+    rows(node, "CREATE INDEX ON lot (parent)")
+    rows(node, "INSERT INTO lot (id, parent) VALUES ('b', 'a'), ('c', 'b'), ('y', 'x')")
+    before = size(node) - 1
+    trace = "WITH RECURSIVE t (id) AS (SELECT 'a' UNION SELECT l.id FROM lot {} l JOIN t ON l.parent = t.id) "
+    assert len(rows(node, trace.format("") + "DELETE FROM lot WHERE id IN (SELECT t.id FROM t)")) == 2
+    query = trace + "SELECT VALUE id FROM t"
+    assert rows(node, query.format("")) == ["a"]
+    assert rows(node, query.format("AS OF SEQ ? AS"), before) == ["a", "b", "c"]
+
+
 def test_indexes_are_made_and_dropped(node: ServedNode) -> None:
     rows(node, "CREATE TABLE plates")
     rows(node, "CREATE UNIQUE INDEX ON plates (canton, number.last)")
@@ -436,6 +463,14 @@ def test_writing_needs_the_role(tmp_path: Path) -> None:
                 assert (refused.slug, "no table" in refused.json["detail"]) == ("query-invalid", True)
         tables = run("reader", "SELECT VALUE name FROM information_schema.user_tables")
         assert tables.json["rows"] == ["cars"]
+        tokens["admin"] = guarded.admin
+        for table in ("cars", "closed"):
+            assert run("admin", f"ALTER TABLE {table} ADD n INT").status == 200
+        columns = "SELECT VALUE table_name FROM information_schema.columns"
+        assert [run(each, columns).json["rows"] for each in ("reader", "admin")] == [
+            ["cars"],
+            ["cars", "closed"],
+        ]
     finally:
         guarded.stop()
 

@@ -27,6 +27,7 @@ _FIXED = {
         words("|| UPPER LOWER TRIM SUBSTRING SUBSTR CONCAT REPLACE TEXT_REPLACE OVERLAY TO_STRING TXID"),
         "STRING",
     ),
+    "STRING_AGG": "STRING",
     **dict.fromkeys(words("= <> < <= > >= BETWEEN AND OR NOT EXISTS ANY SOME EVERY"), "BOOL"),
     **dict.fromkeys(words("UTCNOW NOW TO_TIMESTAMP FROM_UNIXTIME"), "TIMESTAMP"),
     "IS DISTINCT FROM": "BOOL",
@@ -143,6 +144,8 @@ def computed(function: str, operands: Sequence[Type], option: str = "", places: 
         return Type(kind, is_declared and kind != "TIMESTAMP", is_approximate=kind == "FLOAT")
     if function in _LIKE_FIRST and operands:
         return operands[0]
+    if function == "DATE_TRUNC" and operands and operands[-1].kind in TIMES:
+        return Type(operands[-1].kind, operands[-1].is_declared)
     if function == "DATE_ADD" and operands and (moment := operands[-1]).kind in TIMES:
         is_same = moment.kind == "TIMESTAMP" or option in ("YEAR", "MONTH", "DAY")
         return Type(moment.kind if is_same else "TIMESTAMP", moment.is_declared and is_same)

@@ -28,6 +28,7 @@ from stele.query.values.functions import (
 from stele.query.values.model import MISSING, Binary, Value, as_text, as_time, as_whole, is_number, plain
 from stele.query.values.order import alike
 from stele.query.values.static_types import Type
+from stele.query.values.string_agg import string_agg
 from stele.query.values.wrong_types import (
     Members,
     check_one_type,
@@ -39,7 +40,7 @@ from stele.query.values.wrong_types import (
 _TAKE_COLLECTIONS = frozenset(("EXISTS", "SIZE", "CARDINALITY"))
 """Functions whose argument may be a query, besides COLL_…."""
 
-_OF_TIMES = frozenset(("DATE_ADD", "DATE_DIFF", "EXTRACT", "TO_STRING", "TO_TIMESTAMP"))
+_OF_TIMES = frozenset(("DATE_ADD", "DATE_DIFF", "DATE_TRUNC", "EXTRACT", "TO_STRING", "TO_TIMESTAMP"))
 """Functions that refuse literals of other types, such as the text '2026-12-24'. Others return MISSING."""
 
 _ARITHMETIC = frozenset("+-*/%")
@@ -193,7 +194,7 @@ def function_of(binder: Binder, node: Call) -> Function:
     name = node.function.removeprefix("COLL_")
     if name in AGGREGATES and name != node.function:
         return aggregate_function(aggregating(binder, name, node, distinct=node.option == "DISTINCT"))
-    hint = suggestion(node.function, [*FUNCTIONS, *OPTIONED, *AGGREGATES])
+    hint = suggestion(node.function, [*FUNCTIONS, *OPTIONED, *AGGREGATES, "STRING_AGG"])
     raise binder.wrong(f"there is no function {node.function}{hint}", node)
 
 
@@ -201,6 +202,8 @@ def aggregating(
     binder: Binder, function: str, node: Node, *, distinct: bool
 ) -> Callable[[list[Value]], Value]:
     """An aggregate of known values, whose types `aggregated` has checked."""
+    if isinstance(node, Aggregate) and function == "STRING_AGG":
+        return partial(_joined_texts, binder, node)
     compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
     if binder.dialect.is_ion and function == "AVG":
         return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
@@ -216,6 +219,13 @@ def aggregating(
         return compute(values)
 
     return compare
+
+
+def _joined_texts(binder: Binder, node: Aggregate, rows: list[Value]) -> Value:
+    try:
+        return string_agg(rows, node.order, binder.dialect.sort_key, distinct=node.distinct)
+    except EvaluationFailed as error:
+        raise binder.failed(str(error), node) from None
 
 
 def _checked_sum(binder: Binder, node: Node, compute: Callable[..., Value], values: list[Value]) -> Value:

@@ -637,7 +637,7 @@ class Compiler:
 
     def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
         """The argument `node` of an aggregate."""
-        if not self.dialect.refuses_wrong_types:
+        if not self.dialect.refuses_wrong_types or function == "STRING_AGG":  # It always checks its values.
             return argument
         check = typed(
             lambda value: aggregate(function, [value], distinct=False),
@@ -671,8 +671,8 @@ class Compiler:
         slot = scope.aggregates.get(normal(node, scope.ungrouped or scope, is_exact=True))
         if slot is None:
             raise self.binder.wrong(
-                f"{node.function} is allowed only in SELECT, HAVING and ORDER BY; for a collection, use "
-                f"COLL_{node.function}",
+                f"{node.function} is allowed only in SELECT, HAVING and ORDER BY"
+                + ("" if node.function == "STRING_AGG" else f"; for a collection, use COLL_{node.function}"),
                 node,
             )
         return self._slot(slot)

@@ -1,6 +1,6 @@
 """Sources in FROM other than the present documents of a table.
 
-`cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)` and `information_schema.user_tables` are tables
+`cars AS OF SEQ 5`, `_ql_committed_cars`, `history(cars, …)` and those of `information_schema` are tables
 of their own in the tree. The keys defined below identify them among a run's tables.
 """
 
@@ -18,10 +18,13 @@ from stele.query.execute.run import Row
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import Literal_, Name, Node, PastTable
 from stele.query.values.model import plain
+from stele.query.values.names import COLUMNS
 from stele.query.values.timestamps import Timestamp
 
 USER_TABLES = "information_schema.user_tables"
 """The table of tables. No other table has a dot in its name."""
+
+INFORMATION_SCHEMA = (USER_TABLES, COLUMNS)
 
 _EPOCH_NS = Timestamp(1970).instant_ns
 

@@ -40,7 +40,7 @@ def is_time(node: Node) -> bool:
     match node:
         case Literal_(value=Timestamp()) | Cast(type="TIMESTAMP"):
             return True
-        case Call(function="NOW" | "UTCNOW" | "DATE_ADD" | "TO_TIMESTAMP" | "FROM_UNIXTIME"):
+        case Call(function="NOW" | "UTCNOW" | "DATE_ADD" | "DATE_TRUNC" | "TO_TIMESTAMP" | "FROM_UNIXTIME"):
             return True
         case Call(arguments=sides) if node.function in CHOOSING:
             return any(map(is_time, sides))

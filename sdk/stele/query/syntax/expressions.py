@@ -39,6 +39,7 @@ from stele.query.syntax.tree import (
 from stele.query.values.model import MISSING, Literals, Value, is_number
 from stele.query.values.names import fold, words
 from stele.query.values.timestamps import Timestamp
+from stele.query.values.truncation import UNIT_UNKNOWN, UNITS
 
 JSON_LITERALS = Literals(ion.read_fraction, ion.read)
 
@@ -675,6 +676,18 @@ class Parser:
         self.need(")")
         return found
 
+    def date_trunc(self, token: Token) -> Node:
+        """`DATE_TRUNC('month', time)`, or without quotes as in DATE_ADD"""
+        first = self.token
+        if first.kind == "name" and first.value.lower() in UNITS and self.next_is(",", ahead=1):
+            self.place += 1
+            unit: Node = Literal_(first.value, at=first.at)
+        else:
+            unit = self.expression()
+        if isinstance(unit, Literal_) and isinstance(unit.value, str) and unit.value.lower() not in UNITS:
+            raise QueryInvalid(UNIT_UNKNOWN, self.text, unit.at)
+        return Call("DATE_TRUNC", (unit, *self.rest_of_items(")")), at=token.at)
+
     def extract(self, token: Token) -> Node:
         """`EXTRACT(part FROM time)`"""
         part = self.token
@@ -714,6 +727,7 @@ _FORMS: dict[str, Callable[[Parser, Token], Node]] = {
     "DATE_ADD": Parser.date_part,
     "DATE_DIFF": Parser.date_part,
     "DATE_SUB": Parser.date_part,
+    "DATE_TRUNC": Parser.date_trunc,
     "EXTRACT": Parser.extract,
 }
 

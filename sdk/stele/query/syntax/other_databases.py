@@ -325,9 +325,9 @@ _GATHERED = (
 )
 
 INSTEAD_OF_FUNCTION: Mapping[str, str] = {
-    "DATE_TRUNC": "for a month, write TO_STRING(day, 'yyyy-MM')",
     **dict.fromkeys(("DATE_FORMAT", "STRFTIME", "TO_CHAR"), _FORMATTED),
-    **dict.fromkeys(("ARRAY_AGG", "GROUP_CONCAT", "JSON_AGG", "LISTAGG", "STRING_AGG"), _GATHERED),
+    **dict.fromkeys(("ARRAY_AGG", "JSON_AGG"), _GATHERED),
+    **dict.fromkeys(("GROUP_CONCAT", "LISTAGG"), "write STRING_AGG(name, ', ' ORDER BY name)"),
     "DATE": "write CAST(day AS DATE)",
     "DATEDIFF": "for the days between two times, write DATE_DIFF(day, start, due)",
     "IF": "write CASE WHEN year > 2000 THEN 'new' ELSE 'old' END",

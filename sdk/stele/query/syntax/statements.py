@@ -43,7 +43,7 @@ from stele.query.syntax.tree import (
     sources_in,
 )
 from stele.query.values.model import Literals
-from stele.query.values.names import COMMITTED, fold, words
+from stele.query.values.names import COLUMNS, COMMITTED, fold, words
 
 QUERIES_NAMED_MAX = 200
 """Maximum number of queries after replacing the names of WITH, which may be nested."""
@@ -329,12 +329,41 @@ class QueryParser(Parser):
         return self.name() if is_name else None
 
     def call(self, token: Token) -> Node:
+        if token.word == "STRING_AGG":
+            return self.string_agg(token)
         found = super().call(token)
         if self.next_is("OVER") and self.next_is("(", ahead=1):
             return self.window(found)
         if token.word in WINDOW_FUNCTIONS:
             raise self.wrong(f"OVER (ORDER BY …) after {token.word}")
         return found
+
+    def string_agg(self, token: Token) -> Node:
+        """`STRING_AGG([DISTINCT] value, delimiter [ORDER BY …])`"""
+        self.place += 2
+        self.enter()
+        which = self.take("DISTINCT", "ALL")
+        distinct = which is not None and which.word == "DISTINCT"
+        value = self.expression()
+        if not self.take(","):
+            raise self.wrong("a delimiter, as in STRING_AGG(name, ', ')")
+        given = value, self.expression()
+        sorts = self.order()
+        self.need(")")
+        for each in sorts:
+            if distinct and each.expression not in given:
+                raise QueryInvalid(
+                    "with DISTINCT, STRING_AGG can only be ordered by its value", self.text, each.at
+                )
+        argument = self.filtered(Collection((*given, *[each.expression for each in sorts]), at=token.at))
+        self.depth -= 1
+        if self.next_is("OVER") and self.next_is("(", ahead=1):
+            raise QueryInvalid("STRING_AGG takes no OVER: write GROUP BY", self.text, self.token.at)
+        order = [
+            (each.descending, each.descending if each.nulls_first is None else each.nulls_first)
+            for each in sorts
+        ]
+        return Aggregate("STRING_AGG", argument, distinct, tuple(order), at=token.at)
 
     def window(self, call: Node) -> Window:
         """Parse `OVER (PARTITION BY … ORDER BY … ROWS …)`."""
@@ -489,6 +518,9 @@ class QueryParser(Parser):
             ):
                 found = PastTable(None, at=at)
                 name = Name("user_tables", text="user_tables")
+            case Path(root=Name(folded="information_schema"), steps=(Field(name=Name(folded="columns")),)):
+                found = PastTable(Literal_(COLUMNS), at=at)
+                name = Name("columns", text="columns")
             case Name(text=text) if text.startswith(COMMITTED):
                 table_name = text.removeprefix(COMMITTED)
                 table = Name(fold(table_name), text=table_name, at=at)

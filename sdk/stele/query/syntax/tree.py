@@ -192,11 +192,16 @@ class Call(Node):
 
 @dataclass(frozen=True, slots=True)
 class Aggregate(Node):
-    """`argument` is None for COUNT(*)."""
+    """`argument` is None for COUNT(*).
+
+    That of STRING_AGG is an array of the value, the delimiter and the keys of its ORDER BY. `order` tells for
+    each key whether it descends, and whether nulls are first.
+    """
 
     function: str
     argument: Node | None
     distinct: bool = False
+    order: tuple[tuple[bool, bool], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from stele.query.values.model import MISSING, Bag, Value, is_known, is_number, p
 from stele.query.values.operators import OF_JSON, TEXT_SIZE_MAX, text
 from stele.query.values.order import Key, equals, order_key, sort_key, unique
 from stele.query.values.timestamps import Timestamp
+from stele.query.values.truncation import truncated
 
 Kind = Literal["text", "number", "whole", "time", "collection", "any"]
 
@@ -210,6 +211,7 @@ FUNCTIONS: dict[str, Function] = {
     "CHARACTER_LENGTH": _function(len, "text"),
     "COALESCE": Function(_coalesce, ("any",), 1, any_number=True, takes_unknown=True),
     "CONCAT": Function(lambda *values: text("".join(values)), ("text",), 1, any_number=True),
+    "DATE_TRUNC": _function(truncated, "text", "time"),
     "EXISTS": _function(lambda value: len(value) > 0, "collection"),
     "EXP": _function(_math(math.exp), "number"),
     "FILTER_DISTINCT": _function(_distinct, "collection"),

@@ -8,6 +8,9 @@ from __future__ import annotations
 from string import ascii_uppercase
 from typing import Any
 
+COLUMNS = "information_schema.columns"
+"""The table of declared fields."""
+
 COMMITTED = "_ql_committed_"
 """Prefix of a table's name, as in Amazon QLDB: the documents as revisions, with their metadata."""
 
