@@ -17,7 +17,7 @@ from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, 
 from stele.client.bulk.target import Following
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Reruns, Transaction
-from stele.client.errors import Invalid, SteleError
+from stele.client.errors import CommittedEarlier, Invalid, SteleError
 from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.models import Operation
@@ -65,8 +65,11 @@ class BlockingTransaction(Bridged):
         if isinstance(error, GeneratorExit):
             # Possibly in the garbage collector, which must not wait for the loop. The transaction expires.
             return
-        with contextlib.nullcontext() if error is None else contextlib.suppress(SteleError):
+        try:
             self._loop.call(self._inner.__aexit__(kind, error, trace))
+        except SteleError as failure:
+            if error is None or isinstance(failure, CommittedEarlier):
+                raise
 
     get = blocking(Transaction.get)
     put = blocking(Transaction.put)
@@ -195,7 +198,9 @@ class BlockingLedger(Bridged):
         return self.write_json(body, idempotency_key=idempotency_key)
 
     @overload
-    def transact(self, work: Callable[[BlockingTransaction], T]) -> T: ...
+    def transact(
+        self, work: Callable[[BlockingTransaction], T], *, idempotency_key: str | None = None
+    ) -> T: ...
 
     @overload
     def transact(self, work: Sequence[Operation] = (), **options: Any) -> Committed: ...
@@ -210,11 +215,12 @@ class BlockingLedger(Bridged):
         if not callable(work):
             warn_replaced("transact with a list of operations", "write")
             return self.write(options.pop("operations", work), **options)
+        key = options.pop("idempotency_key", None)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
         reruns = Reruns(self._loop.timeout_s)
         while True:
-            transaction = BlockingTransaction(self._loop.call(self._inner._next_run()), self._loop)
+            transaction = BlockingTransaction(self._loop.call(self._inner._next_run(key)), self._loop)
             try:
                 with transaction:
                     result = work(transaction)

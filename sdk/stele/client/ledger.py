@@ -263,7 +263,9 @@ class Ledger:
         return await self.write_json(body, idempotency_key=idempotency_key)
 
     @overload
-    async def transact(self, work: Callable[[Transaction], Awaitable[T]]) -> T: ...
+    async def transact(
+        self, work: Callable[[Transaction], Awaitable[T]], *, idempotency_key: str | None = None
+    ) -> T: ...
 
     @overload
     async def transact(self, work: Sequence[Operation] = (), **options: Any) -> Committed: ...
@@ -285,6 +287,10 @@ class Ledger:
 
             await ledger.transact(transfer)
 
+        An `idempotency_key` commits at most once, also across restarts of the program. A later call runs
+        `work` on the state before the first commit, and writes nothing. It returns the result if `work`
+        repeats the committed writes, and otherwise raises CommittedEarlier.
+
         Raises what `work` raises, and then writes nothing. At the timeout, it raises ConditionFailed after a
         conflict, and Unavailable if no leader has served a whole run; neither has written anything. Only
         OutcomeUnknown, a subclass of Unavailable, leaves open whether the transaction was committed.
@@ -292,7 +298,8 @@ class Ledger:
         if not callable(work):
             warn_replaced("transact with a list of operations", "write")
             return await self.write(options.pop("operations", work), **options)
+        key = options.pop("idempotency_key", None)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
         transactions: Transactions = self._parts["Transactions"]
-        return await transactions.transact(work)
+        return await transactions.transact(work, key)

@@ -81,13 +81,16 @@ class ApprovalState(Response, frozen=True):
 class Begun(Response, frozen=True):
     """The answer to the request that opens a transaction.
 
-    If that had a first read, `result` or `problem` is the response to it.
+    If that had a first read, `result` or `problem` is the response to it. `idempotency_key` confirms
+    the request's key. With `committed`, the key has committed that transaction, and this one is its replay.
     """
 
     session: Hex32
     read_seq: ReadSeq
     result: Omitted[Raw] = field(default_factory=Raw)
     problem: Omitted[Raw] = field(default_factory=Raw)
+    idempotency_key: Omitted[str | None] = None
+    committed: Omitted[Committed | None] = None
 
 
 class SessionCommitted(Response, frozen=True):
