@@ -45,7 +45,7 @@ def books(single):
         ("SELECT w.n FROM whole w WHERE EXISTS (SELECT 1 FROM plain)", 1),
         ("WITH q AS (SELECT n FROM p) SELECT n FROM q UNION SELECT n FROM plain", 3),
         (
-            "WITH RECURSIVE q AS (SELECT n FROM p UNION SELECT p.n FROM p, q WHERE p.n = q.n) SELECT n FROM q",
+            "WITH RECURSIVE q AS (SELECT 1 AS n UNION SELECT p.n FROM p, q WHERE p.n = q.n) SELECT n FROM q",
             2,
         ),
         ("SELECT p.n AS plain FROM whole AS p", 0),

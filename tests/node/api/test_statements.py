@@ -387,8 +387,8 @@ def test_a_recursive_query_reads_the_past_and_feeds_a_write(node: ServedNode) ->
     rows(node, "INSERT INTO lot (id, parent) VALUES ('b', 'a'), ('c', 'b'), ('y', 'x')")
     before = size(node) - 1
     trace = "WITH RECURSIVE t (id) AS (SELECT 'a' UNION SELECT l.id FROM lot {} l JOIN t ON l.parent = t.id) "
-    assert len(rows(node, trace.format("") + "DELETE FROM lot WHERE id IN (SELECT t.id FROM t)")) == 2
-    query = trace + "SELECT VALUE id FROM t"
+    assert len(rows(node, trace.format("") + "DELETE FROM lot WHERE id IN (SELECT t.id FROM t)")) == 2  # noqa: S608
+    query = trace + "SELECT VALUE id FROM t"  # noqa: S608
     assert rows(node, query.format("")) == ["a"]
     assert rows(node, query.format("AS OF SEQ ? AS"), before) == ["a", "b", "c"]
 
