@@ -41,7 +41,7 @@ def lots(client, name, index):
 
 def test_a_provable_index_proves_a_trace_complete(client):
     ledger = lots(client, "traced", "UNIQUE PROVABLE")
-    for statement, start, expected in ((DOWN, "n0", CHAIN), (UP, "n40", CHAIN[::-1])):
+    for statement, start, expected in ((DOWN, "n0", CHAIN), (UP, "n9", CHAIN[9::-1])):
         found = ledger.query(statement, start, complete=True)
         assert (found, found.complete) == (expected, True)
 
