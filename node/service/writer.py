@@ -21,6 +21,7 @@ from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
+from node.service.authors import principal_in
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.names import table_name
@@ -396,7 +397,7 @@ class Writer:
         Raises Problem if another write has used the key or it has expired, and what Sessions.begin raises.
         """
         view = self.store.view(ledger)
-        first = None if key is None else self.store.repeated(ledger, key.text, key.digest)
+        first = None if key is None else self._first_outcome(ledger, principal, key)
         if isinstance(first, Refused):
             raise refusal(first)
         if key is not None and first is not None:
@@ -404,6 +405,19 @@ class Writer:
             view, queues = self.store.view(ledger, first.seq - 1), False
             key = key._replace(committed_seq=first.seq)
         return self.sessions.begin(tx, principal, view, queues=queues, key=key)
+
+    def _first_outcome(self, ledger: str, principal: str, key: Key) -> Committed | Refused | None:
+        """What the key has committed for this principal; None if it is unused."""
+        found = self.store.repeated(ledger, key.text, key.digest)
+        if found != KEY_OF_UNKNOWN_REQUEST:
+            return found
+        # A move, import or erasure has emptied the digest. A replay needs none: it compares the writes.
+        first = self.store.repeated(ledger, key.text, b"")
+        if not isinstance(first, Committed):
+            return found
+        journal = self.store.journal(ledger)
+        block = journal.block(first.seq)
+        return first if journal.own_leaves(block) and principal_in(block.information) == principal else found
 
     def _replayed(self, transaction: Transaction, seq: int) -> Committed:
         """The commit of block `seq`. Raises Problem unless the replay has the same writes."""

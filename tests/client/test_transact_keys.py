@@ -129,16 +129,31 @@ def test_a_replay_that_differs_names_the_first_commit(books):
     assert numbers(books) == [1]
 
 
-def test_an_erasure_does_not_free_the_key(books):
+def test_an_erasure_does_not_free_the_key(node, books):
     books.transact(issue, idempotency_key="a")
     books.erase("other", "counter", versions=[0], reason="read by the function")
     with pytest.raises(CommittedEarlier):
         books.transact(issue, idempotency_key="a")
     books.erase("invoices", "1", versions=[0], reason="written by the function")
-    with pytest.raises(IdempotencyKeyReused) as caught:
+    with pytest.raises(CommittedEarlier) as caught:
         books.transact(issue, idempotency_key="a")
-    assert caught.value.may_have_happened
+    assert caught.value.committed.revisions[-1].key == "1"
     assert books.get("other", "counter").data == {"last": 1}
+    with (
+        BlockingClient(node.url, token=node.token("other", "writer", ledger=books.name)) as client,
+        pytest.raises(IdempotencyKeyReused) as refused,
+    ):
+        client.ledger(books.name).transact(pytest.fail, idempotency_key="a")
+    assert not isinstance(refused.value, CommittedEarlier)
+
+
+def test_an_erased_write_is_not_confirmed(books):
+    books.transact(issue, idempotency_key="a")
+    books.erase("invoices", "1", "all", reason="test", idempotency_key="b")
+    with pytest.raises(CommittedEarlier):
+        books.transact(issue, idempotency_key="a")
+    with pytest.raises(IdempotencyKeyReused):
+        books.transact(pytest.fail, idempotency_key="b")
 
 
 def test_other_writes_and_principals_cannot_use_the_key(node, books):

@@ -211,7 +211,7 @@ class Transaction:
                 f"the idempotency key has committed block {self._first.seq}. The function ran again on the "
                 f"state before that block, and {what}. See `committed` for what was written"
             )
-            error.committed, error.idempotency_key = self._first, self._key
+            error.committed, error.idempotency_key, error.may_have_happened = self._first, self._key, True
             raise error from cause
 
     async def _end(self, error: BaseException | None) -> None:

@@ -31,6 +31,7 @@ interface Begun {
 /** `transact` has committed with this key before, and the function did not reproduce that result. */
 export class CommittedEarlier extends Conflict {
   override name = "CommittedEarlier";
+  override mayHaveHappened = true;
   /** The block and the revisions of the first commit. Nothing was written again. */
   readonly committed: Committed;
 
