@@ -9,7 +9,7 @@ from uuid import uuid4
 
 from bench import limits
 from bench.connection import Address, BenchmarkError
-from bench.documents import DOCUMENT_BYTES, key
+from bench.documents import DOCUMENT_BYTES, OWN_KEY, key
 
 FindLeader = Callable[[], Awaitable[Address]]
 
@@ -19,9 +19,9 @@ _ACCEPTED = re.compile(rb'"accepted":(\d+)')
 
 def chunk(first: int, lines: int, document: bytes = DOCUMENT_BYTES) -> bytes:
     """One HTTP chunk (RFC 9112 section 7.1) of documents, with keys from ``first`` on."""
+    keys = [key(number).encode() for number in range(first, first + lines)]
     body = b"".join(
-        b'{"key":"%b","data":%b}\n' % (key(number).encode(), document)
-        for number in range(first, first + lines)
+        b'{"key":"%b","data":%b}\n' % (each, document.replace(OWN_KEY.encode(), each)) for each in keys
     )
     return b"%x\r\n%b\r\n" % (len(body), body)
 

@@ -13,6 +13,8 @@ DOCUMENT: Final[dict[str, object]] = {
     "to": "FR1420041010050500013M02606",
 }
 DOCUMENT_BYTES: Final = json.dumps(DOCUMENT, separators=(",", ":"), sort_keys=True).encode()
+OWN_KEY: Final = "{key}"
+"""In a document, this text is replaced by the document's key."""
 
 
 def key(number: int) -> str:

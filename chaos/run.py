@@ -41,6 +41,7 @@ from chaos.trials.files import Files
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
+from chaos.trials.invoices import Invoices
 from chaos.trials.keeping import CONTROL, Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
@@ -67,6 +68,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Heavy,
     Imports,
     Indexes,
+    Invoices,
     Keeping,
     Lives,
     Loads,

@@ -120,6 +120,12 @@ def _version_of_fields(command: Command) -> int:
             return max([of_fields, *map(version_of_block, command.blocks)])
         case PlaceHold():
             return 13 if command.terms_salt else 0
+        case CreateDeclaredTable() | DeclareTable():
+            return (
+                13 if command.declaration and command.declaration != command.declaration.released_form else 0
+            )
+        case UndropWithIndexes():
+            return 0 if command.checked_seq is None else 13
         case CreateTable():
             is_later = _FORMER_NAME.fullmatch(command.table) is None
         case Transact() if command.system:

@@ -189,6 +189,8 @@ class UndropWithIndexes(UndropTable, array_like=True, frozen=True, tag="undrop-w
     """Restore a table, and then its unique and provable indexes, before any write."""
 
     indexes: tuple[CreateIndex | CreateProvableIndex, ...] = ()
+    checked_seq: int | None = None
+    """For a table with references, the block as of which the leader has found all their targets."""
 
 
 class DropIndex(msgspec.Struct, array_like=True, frozen=True, tag="drop-index"):

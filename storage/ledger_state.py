@@ -13,6 +13,7 @@ from stele.format.erasure import parse_erasure
 from stele.format.errors import FormatError
 from stele.format.names import make_table_id
 from stele.format.state_map import key_hash_prefix
+from stele.rules.references import References
 from stele.rules.system import ROOTS_TABLE
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import keys, limits, rows
@@ -181,6 +182,7 @@ class LedgerState:
     deleted: bool = False
     """Whether the ledger was deleted. Readers that still hold this state find no rows."""
     number: int = field(init=False)
+    _references: References | None = field(default=None, init=False, compare=False)
 
     def __post_init__(self) -> None:
         self.number = self.row.number
@@ -201,6 +203,12 @@ class LedgerState:
         if not self.row.importing:
             return "live"
         return "copying" if self.replayed is None else "replaying"
+
+    @property
+    def references(self) -> References:
+        if self._references is None:
+            self._references = References(each.entry for each in self.tables.values())
+        return self._references
 
     @property
     def has_rules(self) -> bool:
@@ -245,6 +253,7 @@ class LedgerState:
 
     def take_entry(self, seq: int, entry: TableEntry) -> TableState:
         """Create or change a table by its checked entry in block `seq`."""
+        self._references = None
         table = self.tables.get(entry.name)
         if table is not None and not entry.is_creation:
             table.take(entry)

@@ -42,6 +42,7 @@ _TWINS: dict[type, Waiver] = {
 """Commands that a stricter subclass has replaced, and the rule that each does not obey."""
 
 _MEMBERS_OF_SHARED_RULES = b'"declaration":', b'"write_once_seq":', b'"system":'
+_MEMBERS_OF_WHOLE_RECORDS = b'"concealed_holds":', b'"primary_key":', b'"references":', b'"op":"*"'
 _SHORT_NONCE_LENGTH = 32
 _SHORT_NONCE_PREFIX_LENGTH = 12
 
@@ -125,14 +126,14 @@ def version_of_block(block: ImportedBlock) -> int:
     """6 for a block with `CatalogueEntry.released_in`, 5 with `released_by` or `Signed.nonce`, or else 0.
 
     Also 6 if it lacks contents: earlier versions do not check that a later block has erased them. 12 for a
-    system table, or one with a declaration. 13 for a table with concealed holds.
+    system table, or one with a declaration. 13 for concealed holds, keys, references or products.
     """
     nonce, found = b'"nonce":', 0
     if nonce in block.information:
         found = 5
     for each in block.revisions:
         is_entry = b'"table":"$tables@0"' in each.leaf
-        if is_entry and b'"concealed_holds":' in each.payload:
+        if is_entry and any(member in each.payload for member in _MEMBERS_OF_WHOLE_RECORDS):
             return WHOLE_RECORD_VERSION
         if is_entry and any(member in each.payload for member in _MEMBERS_OF_SHARED_RULES):
             return SHARED_RULES_VERSION

@@ -26,13 +26,21 @@ from storage.attachments import StoredFiles, files_table
 from storage.clearing import Clearing
 from storage.commands import CreateTable, UndropTable
 from storage.engine import Batch, Engine, RaftRows
-from storage.errors import BlockUnknown, FormatUnknown, LedgerReplaced, LedgerUnknown, NotSealed, TableUnknown
+from storage.errors import (
+    BlockUnknown,
+    FormatUnknown,
+    InvariantBroken,
+    LedgerReplaced,
+    LedgerUnknown,
+    NotSealed,
+    TableUnknown,
+)
 from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.holds import opened_holds
 from storage.index.sealed import SealedIndex, sealed_index
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
-from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, first_outcome
+from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, decode_entry, first_outcome
 from storage.legacy import Legacy, legacy_at
 from storage.outcomes import Committed, Refused
 from storage.retention import TableRules
@@ -300,6 +308,17 @@ class Store:
         changes = self.engine.scan(stem, keys.end_of(stem))
         entries = (decode_entry(rows.decode_revision(row).payload) for _, row in changes)
         return next((each.indexes for each in entries if each.state == "active"), ())
+
+    def dropped_seq(self, ledger: str, table: str) -> int:
+        """The block that has dropped the newest table with this name, which must be dropped."""
+        view = self.view(ledger)
+        change = view.get(CATALOGUE_TABLE, table)
+        while change is not None:
+            before = view.version(CATALOGUE_TABLE, table, change.version - 1)
+            if before is not None and decode_entry(before.payload).state == "active":
+                return change.seq
+            change = before
+        raise InvariantBroken(f"table {table!r} of ledger {ledger!r} was never dropped")
 
     def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
         """The refusal of a table that would hide a protected one from reads. Raises LedgerUnknown."""

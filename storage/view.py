@@ -14,6 +14,7 @@ from stele.format.index_keys import Range
 from stele.format.names import split_table_id
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
+from stele.rules.references import References
 from storage import keys, limits, rows
 from storage.declarations import Declarations
 from storage.disk import Cursor, Disk, FrozenRows
@@ -155,6 +156,11 @@ class View:
     @property
     def ledger_id(self) -> bytes:
         return self._state.row.id
+
+    @property
+    def references(self) -> References:
+        """Those of the newest block, which may be later than the view's."""
+        return self._state.references
 
     def etag(self, table: str, version: int) -> str:
         """ETag of a document's version, distinct from those of other tables that had this name.

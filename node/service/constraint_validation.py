@@ -7,12 +7,17 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from node import limits
+from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.index_layout import Document, is_rekeyed, key_of, parse_field
+from stele.rules.keys import check_key
+from stele.rules.references import new_targets
+from stele.rules.table import TableEntry
 from storage.index.reading import IndexInfo
 from storage.journal.blocks import Journal, decode_leaf
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.view import View
 
 UNIQUE_VALUES_MAX = 500_000
@@ -46,13 +51,26 @@ class Validation:
     """Reads a table once, and then the blocks that were written meanwhile."""
 
     def __init__(
-        self, view: View, table: str, before: Declaration | None, wanted: Declaration | None
+        self,
+        view: View,
+        table: str,
+        before: Declaration | None,
+        wanted: Declaration | None,
+        dropped: View | None = None,
     ) -> None:
+        """`dropped`: for a dropped table, the last view that has it. Only its references are checked."""
         self._table = table
         self._wanted = wanted
+        self._entry = TableEntry(table, "active", declaration=wanted)
+        self.targets = new_targets(before, wanted)
+        """The newly referenced tables, which can still lose keys."""
+        self.restarts = 0
+        self._dropped = dropped
         self._rules = rules_of(wanted or Declaration())
         self.unique = [
-            each for each in unique_indexes(view, table) if is_rekeyed(each.fields, before, wanted)
+            each
+            for each in ([] if dropped else unique_indexes(view, table))
+            if is_rekeyed(each.fields, before, wanted)
         ]
         self._holders: dict[int, str] = {}
         """Keys of documents, by the hash of an index's name and their values in it."""
@@ -66,7 +84,7 @@ class Validation:
     def step(self, view: View, journal: Journal, table_id: str) -> None:
         """Check more documents of the newest view. Raises InvalidDocument, Duplicate or TooManyValues."""
         if self._after is not None:
-            documents, after = view.contents(
+            documents, after = (self._dropped or view).contents(
                 self._table, "", self._after, limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
             )
             self._check(view, documents)
@@ -75,18 +93,37 @@ class Validation:
         marker, keys, seq = f'"table":"{table_id}"'.encode(), dict[str, None](), self.seq
         while seq < min(view.seq, self.seq + _BLOCKS_AT_ONCE) and len(keys) < limits.QUERY_PAGE_ROWS:
             seq += 1
-            keys |= {decode_leaf(each).key: None for each in journal.block(seq).leaves if marker in each}
+            leaves = journal.block(seq).leaves
+            keys |= {decode_leaf(each).key: None for each in leaves if marker in each}
+            if self.targets and any(map(self._changes_target, leaves)):
+                # A document that was checked may have lost its target.
+                self._after, self.seq, self.restarts = "", view.seq, self.restarts + 1
+                return
         self._check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
         self.seq = seq
+
+    def _changes_target(self, encoded: bytes) -> bool:
+        leaf = decode_leaf(encoded)
+        name = table_name(leaf.table)
+        return (
+            leaf.key in self.targets if name == CATALOGUE_TABLE else leaf.op != "put" and name in self.targets
+        )
 
     def _content(self, view: View, key: str) -> bytes:
         found = view.get(self._table, key)
         return b"" if found is None or found.erased_by is not None else found.payload
 
     def _check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
+        def exists(table: str, key: str) -> bool:
+            source = self._dropped if self._dropped and table == self._table else view
+            return (found := source.get(table, key)) is not None and found.op == "put"
+
         for key, payload in documents:
             try:
-                self._rules.check(self._rules.stored(_decode(payload)))
+                self._rules.check(document := self._rules.stored(_decode(payload)))
+                check_key(self._rules.declaration, key, document)
+                if put := view.references.referring(self._entry, key, document):
+                    put.check(exists)
             except ConstraintViolated as error:
                 raise InvalidDocument(key, error) from None
             for index in self.unique:

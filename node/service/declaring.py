@@ -19,6 +19,7 @@ from node.service.constraint_validation import (
     Validation,
     unique_indexes,
 )
+from node.service.referencing import check_targets, resolved
 from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.query.errors import QueryError
@@ -60,12 +61,13 @@ class Declaring:
         while True:
             view, info = self._table(ledger, ledger_id, table)
             try:
-                wanted = alter(info.declaration)
+                wanted = resolved(view, table, alter(info.declaration))
             except QueryError as error:
                 raise Problem("query-invalid", str(error)) from error
             is_write_once = info.write_once_seq is not None if write_once is None else write_once
             if (wanted, is_write_once) == (info.declaration, info.write_once_seq is not None):
                 return view.seq
+            check_targets(view, sender.principal, table, info.declaration, wanted)
             origin = self.writer.origin(tx, at_us, sender.principal.name, ledger_id)
             command = DeclareTable(
                 ledger, table, *origin, info.id, wanted, is_write_once, info.declaration, None
@@ -105,7 +107,7 @@ class Declaring:
                 await self._validate(validation, command, deadline_s)
             await sender.check()
             require(sender.principal, "define", ledger, table)
-            async with self.writer.committer.locked(ledger, [table]) as submit:
+            async with self.writer.committer.locked(ledger, [table, *validation.targets]) as submit:
                 view = await self._validate(validation, command, deadline_s)
                 if _unique_numbers(view, table) != indexes:
                     return Refused("condition-failed", "another unique index has to be checked")

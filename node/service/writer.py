@@ -22,10 +22,13 @@ from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
+from node.service.constraint_validation import InvalidDocument, Validation
+from node.service.referencing import check_targets, resolved
 from node.stamps import Stamps
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.names import table_name
 from stele.rules.declaration import Declaration
+from stele.rules.references import references_of
 from stele.rules.system import CONTEXTS_TABLE
 from storage.commands import (
     Command,
@@ -54,6 +57,9 @@ FORWARDED_IDS_MAX = 65_536
 
 TURNS_PER_READ_MAX = 4
 """Turns for which one read of a transaction waits, each followed by a new attempt."""
+
+VALIDATION_RESTARTS_MAX = 3
+"""How often deletes in a referenced table make the restoration of a table check its documents again."""
 
 T = TypeVar("T")
 Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex
@@ -291,8 +297,46 @@ class Writer:
             if refused is not None:
                 return refused
             if isinstance(command, UndropTable):
-                command = self._with_indexes(command)
+                return await self._undrop(self._with_indexes(command), principal)
+            if isinstance(command, CreateDeclaredTable) and references_of(command.declaration):
+                view = self.store.view(command.ledger)
+                wanted = resolved(view, command.table, command.declaration)
+                if (found := view.table(command.table)) is None or found.state == "dropped":
+                    check_targets(view, principal, command.table, None, wanted)
+                command = replace(command, declaration=wanted)
         return await self._unless_abandoned(self.committer.submit, command)
+
+    async def _undrop(self, command: UndropTable, principal: Principal) -> Outcome:
+        """Restore a table, if the documents that it references still exist. Raises Problem."""
+        ledger, table = command.ledger, command.table
+        view = self.store.view(ledger)
+        info = view.table(table)
+        is_dropped = info is not None and (info.id, info.state) == (command.table_id, "dropped")
+        if not (info and is_dropped and references_of(info.declaration)):
+            return await self._unless_abandoned(self.committer.submit, command)
+        check_targets(view, principal, table, None, info.declaration)
+        last = self.store.view(ledger, self.store.dropped_seq(ledger, table) - 1)
+        validation = Validation(view, table, None, info.declaration, last)
+
+        async def validate() -> None:
+            while not validation.is_done(self.store.view(ledger)):
+                if validation.restarts > VALIDATION_RESTARTS_MAX:
+                    raise Problem("condition-failed", "a referenced table keeps losing keys: try again")
+                async with self.reads.turn():
+                    self.store.check_identity(ledger, command.ledger_id)
+                    validation.step(self.store.view(ledger), self.store.journal(ledger), command.table_id)
+
+        try:
+            await validate()
+            async with self.committer.locked(ledger, validation.targets) as submit:
+                await validate()
+                checked = replace(UndropWithIndexes(*astuple(command)), checked_seq=validation.seq)
+                return await self._unless_abandoned(submit, checked)
+        except InvalidDocument as invalid:
+            cause = invalid.cause
+            what = f"document {invalid.key!r}" if principal.may("read", ledger, table) else "a document"
+            detail = f"table {table!r} was not restored, because {what} does not fit: {cause.fact}"
+            raise Problem("constraint-violation", detail, field=cause.field, rule=cause.rule) from invalid
 
     async def make_system_table(self, ledger: str, table: str, ledger_id: bytes) -> None:
         """Create a system table unless the ledger has it. `ledger_id` may be empty.

@@ -20,6 +20,7 @@ from stele.rules.changes import check_change, check_concealed, is_former
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_concealed, is_replaced, opening_of
+from stele.rules.references import new_targets
 from stele.rules.system import check_not_reserved
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
@@ -101,6 +102,7 @@ def _change(
             rules_of(entry.declaration)
         check_change(state.row.id.hex(), before, after, state.size, at_us, waived_for(command))
         check_concealed(entry, state.size, opening)
+        state.references.check_entry(entry)
         is_of_user = entry.is_creation and not entry.system and state.phase == "live"
         if is_of_user and not transition.legacy.reserves_no_names:
             check_not_reserved(entry.name)
@@ -158,10 +160,17 @@ def _next_entry(
         case DropTable():
             return replace(entry, state="dropped")
         case UndropTable():
-            return replace(entry, state="active", undropped_seq=state.size)
+            checked_seq = command.checked_seq if isinstance(command, UndropWithIndexes) else None
+            restored = replace(entry, state="active", undropped_seq=state.size)
+            return _targets_changed(state, new_targets(None, entry.declaration), checked_seq) or restored
         case DeclareTable():
             declared = _declared(state, entry, command)
-            return _UNCHANGED if declared == entry else _outdated(table, command) or declared
+            if declared == entry:
+                return _UNCHANGED
+            targets = new_targets(entry.declaration, declared.declaration)
+            return (
+                _outdated(table, command) or _targets_changed(state, targets, command.checked_seq) or declared
+            )
         case CreateIndex():
             index = IndexDefinition(command.index, state.size, command.fields, command.unique)
             if isinstance(command, CreateProvableIndex):
@@ -215,6 +224,14 @@ def _outdated(table: TableState, command: DeclareTable) -> Refused | None:
     is_written = command.checked_seq is not None and table.last_seq > command.checked_seq
     if is_written or table.entry.declaration != command.replaced:
         return Refused("condition-failed", f"table {table.name!r} has changed meanwhile: try again")
+    return None
+
+
+def _targets_changed(state: LedgerState, targets: set[str], checked_seq: int | None) -> Refused | None:
+    """Refuse new references if their tables may have lost keys since the leader has checked them."""
+    tables = [state.tables[each] for each in (*targets, CATALOGUE_TABLE) if each in state.tables]
+    if targets and (checked_seq is None or any(each.last_seq > checked_seq for each in tables)):
+        return Refused("condition-failed", "a referenced table has changed meanwhile: try again")
     return None
 
 

@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterator, Sequence
 
 from stele.rules.errors import ConstraintViolated, RuleBroken
+from stele.rules.references import Referring
 from stele.rules.writes import check_revision
+from storage import rows
 from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.ledger_state import LedgerState
 from storage.outcomes import Refused, Violated
 
+_DELETE = rows.OP_NUMBERS["delete"]
+
 
 def violations(
     state: LedgerState, transition: Transition, operations: Sequence[Operation], left_out: Container[int] = ()
 ) -> Iterator[tuple[int, Refused]]:
-    """The operations that a declaration or a write-once table forbids, by index.
+    """The operations that a declaration, a reference or a write-once table forbids, by index.
 
     Those that are forbidden or `left_out` do not count as written.
     """
     written: set[bytes] = set()
+    references = state.references
+    referring: dict[int, Referring] = {}
+    refused: set[int] = set()
     for index, operation in enumerate(operations):
         if index in left_out:
             continue
@@ -28,10 +36,61 @@ def violations(
             key = table.current_prefix + operation.key.encode()
             is_first = key not in written and transition.current_row(table, key) is None
         try:
-            check_revision(table.entry, operation.op, operation.key, operation.payload, is_first=is_first)
-        except ConstraintViolated as error:
-            yield index, Violated(error.code, str(error), field=error.field, rule=error.rule)
+            document = check_revision(
+                table.entry, operation.op, operation.key, operation.payload, is_first=is_first
+            )
+            if operation.op == "delete":
+                references.check_delete(table.name, operation.key)
         except RuleBroken as error:
-            yield index, Refused(error.code, str(error))
+            refused.add(index)
+            yield index, _refusal(error)
         else:
             written.add(key)
+            if references.referrers and (found := references.referring(table.entry, operation.key, document)):
+                referring[index] = found
+    if referring:
+        kept = [each for at, each in enumerate(operations) if at not in left_out and at not in refused]
+        yield from _dangling(state, transition, kept, referring)
+
+
+def has_key(state: LedgerState, transition: Transition, name: str, key: str) -> bool:
+    """Whether a table has a document with this key, even an erased one."""
+    table = state.tables[name]
+    row = transition.current_row(table, table.current_prefix + key.encode())
+    return row is not None and row[-1] != _DELETE
+
+
+def _dangling(
+    state: LedgerState,
+    transition: Transition,
+    operations: Sequence[Operation],
+    referring: dict[int, Referring],
+) -> Iterator[tuple[int, Refused]]:
+    """The puts that lack a target after the operations, and then those that needed such a put."""
+    puts = Counter([(each.table, each.key) for each in operations])  # A referenced table has no deletes.
+
+    def exists(table: str, key: str) -> bool:
+        return bool(puts.get((table, key))) or has_key(state, transition, table, key)
+
+    needing: dict[tuple[str, str], list[int]] = {}
+    waiting = [*referring][::-1]
+    while waiting:
+        if (each := referring.get(index := waiting.pop())) is None:
+            continue
+        try:
+            each.check_written(exists)
+        except ConstraintViolated as error:
+            yield index, _refusal(error)
+            del referring[index]
+            if not needing:
+                for at, other in referring.items():
+                    for table, key, _ in other.targets:
+                        needing.setdefault((table, key), []).append(at)
+            puts[place := (each.entry.name, each.key)] -= 1
+            waiting += [] if puts[place] else needing.get(place, [])
+
+
+def _refusal(error: RuleBroken) -> Refused:
+    if isinstance(error, ConstraintViolated):
+        return Violated(error.code, str(error), field=error.field, rule=error.rule)
+    return Refused(error.code, str(error))

@@ -22,6 +22,7 @@ from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.block_times import keep_longer
+from storage.apply.declaration_checks import has_key
 from storage.apply.erasure import chosen_revisions, erase_rows, find_table, named_revisions
 from storage.apply.imported_indexes import (
     adopt_roots,
@@ -32,7 +33,14 @@ from storage.apply.imported_indexes import (
 )
 from storage.apply.index_writes import write_changes
 from storage.apply.retention_checks import check_imported_erasure
-from storage.apply.revision_checks import INVALID, BlockInvalid, check_revision, checked_leaf, described
+from storage.apply.revision_checks import (
+    INVALID,
+    BlockInvalid,
+    check_references,
+    check_revision,
+    checked_leaf,
+    described,
+)
 from storage.apply.seal import update_map
 from storage.apply.signature_checks import erasure_refusal
 from storage.apply.transact import extend_journal, write_revisions
@@ -299,6 +307,7 @@ def _checked(
     newest: dict[tuple[str, str], Leaf] = {}
     expected: tuple[int, int | None]
     spend = partial(_spend, transition)
+    puts = []
     for revision in block.revisions:
         table, leaf = checked_leaf(state, header, revision.leaf)
         former = newest.get((leaf.table, leaf.key))
@@ -311,9 +320,16 @@ def _checked(
             raise BlockInvalid(
                 f"{described(header, leaf)}: version {leaf.version} does not follow the one before"
             )
-        check_revision(state, header, table, leaf, revision, transition.legacy, spend, block.information)
+        puts.append(
+            check_revision(state, header, table, leaf, revision, transition.legacy, spend, block.information)
+        )
         newest[leaf.table, leaf.key] = leaf
         found.append((table, leaf, revision))
+
+    def exists(name: str, key: str) -> bool:
+        return (state.tables[name].id, key) in newest or has_key(state, transition, name, key)
+
+    check_references(header.seq, puts, exists)
     return found
 
 

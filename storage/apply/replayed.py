@@ -11,6 +11,7 @@ import hashlib
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from storage import limits
+from storage.apply.declaration_checks import violations
 from storage.apply.transact import write_block
 from storage.apply.transition import Transition
 from storage.commands import Replay, ReplayedTransaction
@@ -71,4 +72,8 @@ def _wrong(state: LedgerState, transition: Transition, transaction: ReplayedTran
             check_document_key(operation.key)
         except InvalidName as error:
             return str(error)
+    declared = [state.tables[each.table].entry.declaration for each in transaction.operations]
+    # Earlier versions replay without regard to the declarations that they know.
+    if state.references.referrers or any(each and each != each.released_form for each in declared):
+        return next((each.detail for _, each in violations(state, transition, transaction.operations)), None)
     return None

@@ -6,7 +6,7 @@ Both must be what commands could have written. Deterministic, like all of apply.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 import msgspec
@@ -18,6 +18,7 @@ from stele.format.signed_write import Signature, SignerKey, encode_signed, signe
 from stele.rules import writes
 from stele.rules.changes import check_change, check_concealed, differences, table_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
+from stele.rules.references import Referring
 from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 from storage import rows
@@ -68,10 +69,11 @@ def check_revision(
     legacy: Legacy,
     spend: Spend,
     information: bytes = b"",
-) -> None:
+) -> Referring | None:
     """Check a revision's content against its table's rules, and the change if it is of the catalogue.
 
-    `table` and `leaf` are from `checked_leaf`. The caller checks the version. Raises one of INVALID.
+    `table` and `leaf` are from `checked_leaf`. The caller checks the version, and passes the results for a
+    block to `check_references`. Raises one of INVALID.
     """
     what = described(header, leaf)
     if revision.erased_by is None:
@@ -97,16 +99,29 @@ def check_revision(
         spend(signed.signatures)
         statement = statement_of(state.row.id.hex(), leaf, signed.expires, signed.nonce)
         signers = signers_of(statement, signed, header.at_us)
+    document = None
     try:
         writes.check_write(table.entry, leaf.op, leaf.key, signers)
         if not (table.entry.system and Waiver.SYSTEM_DOCUMENTS in legacy.waived_in_imports):
-            writes.check_revision(
+            document = writes.check_revision(
                 table.entry, leaf.op, leaf.key, revision.payload, is_first=leaf.version == 0
             )
+        if leaf.op != "put":
+            state.references.check_delete(table.name, leaf.key)
     except ApprovalsMissing as error:
         raise BlockInvalid(f"{what}: it lacks approvals that its table required at that time") from error
     except RuleBroken as error:
         raise BlockInvalid(f"block {header.seq}: {error.fact}") from error
+    return state.references.referring(table.entry, leaf.key, document)
+
+
+def check_references(seq: int, puts: Iterable[Referring | None], exists: Callable[[str, str], bool]) -> None:
+    """Check the references of a block, given the keys that exist after it. Raises BlockInvalid."""
+    try:
+        for each in filter(None, puts):
+            each.check_written(exists)
+    except RuleBroken as error:
+        raise BlockInvalid(f"block {seq}: {error.fact}") from error
 
 
 def statement_of(ledger: str, leaf: Leaf, expires: str | None, nonce: str | None) -> bytes:
@@ -121,6 +136,7 @@ def _check_entry(state: LedgerState, header: Header, leaf: Leaf, entry: TableEnt
     before = state.tables[leaf.key].definition if leaf.key in state.tables else None
     after = table_of(check_table_name(leaf.key), entry, header.seq, leaf.prev_seq)
     check_change(state.row.id.hex(), before, after, header.seq, header.at_us, legacy.waived_in_imports)
+    state.references.check_entry(entry)
     if refused := table_refusal(state, entry, header.seq, legacy):
         raise RuleBroken("rule-refused", refused.detail)
     roots_id = None if state.roots_table is None else state.roots_table.id

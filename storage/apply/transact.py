@@ -125,19 +125,26 @@ def commit(
         lines = lines_refused(state, transition, operations, signed)
         if isinstance(lines, Refused):
             return lines
-        if any(restricts_revisions(state.tables[name].entry) for name in set(map(_table_of, operations))):
+        if any(_is_restricted(state, state.tables[name]) for name in set(map(_table_of, operations))):
             lines |= dict(violations(state, transition, operations, lines))
         if lines:
             forbidden = tuple([(indexes[at], each) for at, each in lines.items()])
             operations = [operation for at, operation in enumerate(operations) if at not in lines]
             indexes = [index for at, index in enumerate(indexes) if at not in lines]
     changes = changes_of(state, transition, operations) if state.indexed else ()
-    if is_load and isinstance(changes, Refused):
+    while is_load and isinstance(changes, Refused):
         lines = forbidden_lines(state, transition, operations)
+        # Other lines may reference these. Without those, an index may refuse further ones.
+        dangling = (
+            dict(violations(state, transition, operations, lines)) if state.references.referrers else {}
+        )
+        lines |= dangling
         forbidden += tuple([(indexes[at], each) for at, each in lines.items()])
         operations = [operation for at, operation in enumerate(operations) if at not in lines]
         indexes = [index for at, index in enumerate(indexes) if at not in lines]
         changes = changes_of(state, transition, operations)
+        if not dangling:
+            break
     # Only now: a line may delete a document that only a forbidden line would have created.
     if (
         is_load
@@ -179,6 +186,11 @@ def commit(
     return outcome
 
 
+def _is_restricted(state: LedgerState, table: TableState) -> bool:
+    """Whether `violations` can refuse a write to the table."""
+    return restricts_revisions(table.entry) or table.name in state.references.referrers
+
+
 def _signatures(signed: SignedOperation | None) -> bytes:
     """The canonical JSON of an operation's signatures; empty if it has none."""
     return b"" if signed is None else encode_signed(signed.signed)
@@ -205,7 +217,7 @@ def refusal(
             if table.kept_indexes and (refused := _restoring_refusal(table)):
                 return refused
             has_rules = has_rules or restricts_writes(table.entry)
-            is_declared = is_declared or restricts_revisions(table.entry)
+            is_declared = is_declared or _is_restricted(state, table)
         if operation.op == "delete":
             deletes = True
     for operation in command.system:

@@ -10,7 +10,7 @@ from copy import copy
 
 from stele.format.block import Header, parse_header
 from storage import keys, rows
-from storage.apply.revision_checks import INVALID, check_revision, checked_leaf
+from storage.apply.revision_checks import INVALID, check_references, check_revision, checked_leaf
 from storage.check.findings import Progress
 from storage.check.fsck_journal import PROGRESS_EVERY_BLOCKS
 from storage.commands import ImportedRevision
@@ -45,13 +45,21 @@ def check_missed_revisions(
 def _check_block(
     received: Engine, state: LedgerState, header: Header, block: rows.StoredBlock, legacy: Legacy
 ) -> None:
+    def exists(name: str, key: str) -> bool:
+        stem = state.tables[name].revisions_prefix + key.encode() + b"\0"
+        newest = next(
+            received.scan(stem + keys.revision_suffix(header.seq, len(block.leaves)), keys.end_of(stem)), None
+        )
+        return newest is not None and rows.decode_revision(newest[1]).op == rows.OP_NUMBERS["put"]
+
     for index, encoded in enumerate(block.leaves):
         table, leaf = checked_leaf(state, header, encoded)
         key = table.revisions_prefix + leaf.key.encode() + b"\0" + keys.revision_suffix(header.seq, index)
         row = rows.decode_revision(received.get(key) or b"")
         revision = ImportedRevision(encoded, row.salt, row.payload, row.erased_by)
-        check_revision(
+        put = check_revision(
             state, header, table, leaf, revision, legacy, lambda signatures: None, block.information
         )
+        check_references(header.seq, [put], exists)
         if table.name == CATALOGUE_TABLE:
             state.take_entry(header.seq, decode_entry(row.payload))

@@ -21,6 +21,7 @@ from chaos.trials.files import Files
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
+from chaos.trials.invoices import Invoices
 from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
@@ -44,6 +45,7 @@ TRIALS: dict[type[Trial], str] = {
     Heavy: "",
     Imports: "import_forgets_a_document",
     Indexes: "index_lacks_documents",
+    Invoices: "transaction_key_dropped",
     Keeping: "hold_forgotten",
     Lives: "",
     Loads: "",

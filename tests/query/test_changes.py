@@ -190,7 +190,7 @@ def test_schema_changes_come_back_for_the_node(statement: str, change: SchemaCha
     [
         ("INSERT INTO tt {}", "column 13: there is no table 'tt'; did you mean t"),
         ("INSERT INTO t VALUE {'a': 1} AT 'k'", "has a document 'k' already; change it with UPDATE"),
-        ("INSERT INTO t {} ON CONFLICT DO NOTHING", "column 18: ON CONFLICT needs AT 'key' before it"),
+        ("INSERT INTO t {} ON CONFLICT DO NOTHING", "ON CONFLICT needs AT 'key' before it"),
         (
             "INSERT INTO t (a) VALUES (1), (2) ON CONFLICT (a) DO UPDATE EXCLUDED",
             "write INSERT INTO t VALUE {…} AT 'key' ON",

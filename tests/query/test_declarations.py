@@ -115,7 +115,7 @@ def test_checks(condition, passes, fails):
         ("a OBJECT<b INT CHECK (b > 0)>", "outermost"),
         ("N INT", "twice"),
         ("a INT) WITH (closed = TRUE", "end of the definition"),
-        ("CHECK (n * 2 > 0)", "+, -"),
+        ("CHECK (n / 2 > 0)", "+, -"),
         ("CHECK (UPPER(s) = s)", "LENGTH"),
         ("CHECK (s NOT LIKE 'a%')", "IN"),
         ("CHECK (n <> NULL)", "IS NOT NULL"),

@@ -9,7 +9,7 @@ from msgspec.structs import astuple, replace
 
 from stele.format.attachment import FileKeys, owner_part
 from stele.rules import holds
-from stele.rules.declaration import Check, Condition, Declaration, Field
+from stele.rules.declaration import Check, Condition, Declaration, Field, Reference
 from stele.rules.erasure import DAY_US
 from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.chain import Chain
@@ -19,6 +19,7 @@ from storage import limits
 from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ConcealHold,
+    CreateDeclaredTable,
     CreateLedger,
     CreateSystemTable,
     Erase,
@@ -164,7 +165,36 @@ ERASE_CHUNK = erasure(ATTACHMENTS_TABLE, FILE.chunk(0))
 CONTEXT, ERASE_CONTEXT = system(CONTEXTS_TABLE, "tx", put="ab"), erasure(CONTEXTS_TABLE, "tx")
 ONCE = declare(None, write_once=True)
 GUARDED = [retain(0, 100), require("erase")]
+PARENT = Reference("parent_fkey", (("parent",),), "cars")
+CHILDREN = Declaration((Field("STRING", "parent"),), references=(PARENT,))
+KEYED = declare(Declaration((Field("STRING", "id", True),), primary_key=("id",)))
+
+
+def refer(driver):
+    checked_seq = driver.store.view(LEDGER).seq
+    return driver.one(replace(driver.declare("cars", CHILDREN), checked_seq=checked_seq))
+
+
+def create_referrer(driver):
+    return driver.one(CreateDeclaredTable(*astuple(driver.create_table("parts")), CHILDREN, False))
+
+
+def store_child_first(driver):
+    return driver.one(driver.transact(driver.put("cars", "b", {"parent": "c"}), driver.put("cars", "c", {})))
+
+
 CASES = {
+    "derived key": ([KEYED], store("a%2Fb", id="a/b"), None),
+    "wrong key": ([KEYED], store("b", id="c"), "constraint-violation"),
+    "reference": ([refer], store("b", parent="a"), None),
+    "reference to a later put": ([refer], store_child_first, None),
+    "reference to erased content": ([refer, erase], store("b", parent="a"), None),
+    "dangling reference": ([refer], store("b", parent="c"), "constraint-violation"),
+    "reference to a deleted key": ([delete, refer], store("b", parent="a"), "constraint-violation"),
+    "referenced delete": ([create_referrer], delete, "constraint-violation"),
+    "referenced drop": ([create_referrer], drop_table, "rule-refused"),
+    "referenced table gets a key": ([create_referrer], KEYED, "rule-refused"),
+    "reference to a dropped table": ([drop_table], create_referrer, "rule-refused"),
     "later expiry": (GUARDED, retain(0, 200), None),
     "sooner expiry": (GUARDED, retain(0, 1), "approval-required"),
     "new rule": (GUARDED, require("erase", "put"), "approval-required"),
@@ -264,6 +294,8 @@ def prepared(folder, steps, act, version=LATEST_VERSION):
     with pytest.MonkeyPatch.context() as patch:
         for name in CHECKS:
             patch.setattr(f"storage.apply.{name}", lambda *_, **__: None)
+        for name in ("check_delete", "check_entry", "referring"):
+            patch.setattr(f"stele.rules.references.References.{name}", lambda *_: None)
         patch.setattr("storage.apply.catalogue.is_former", lambda *_: True)
         committed(act(lax))
     return honest, lax

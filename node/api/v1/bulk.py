@@ -41,6 +41,7 @@ from node.telemetry import Metrics
 from stele.client.bulk.load import ENDING_PROBLEMS
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name
+from stele.rules.conversion import payload_key
 from storage.commands import Load, Operation, SignedLoad, StreamPart
 from storage.errors import LedgerUnknown, TableDropped
 from storage.outcomes import Committed, Outcome, Refused
@@ -352,12 +353,14 @@ class _Load:
             signed=tuple(chunk.signed),
         )
 
-    def _new_key(self) -> str:
-        """Generate a key for the next line.
+    def _new_key(self, table: str, payload: bytes) -> str:
+        """The primary key of the next line, or a generated key.
 
         With an Idempotency-Key, the key is derived from it and the line's number, so that a repeated line
         gets the same key.
         """
+        if derived := payload_key(self._writer.store.declaration(self._ledger, table), payload):
+            return derived
         if self._key is not None:
             return f"{self._key_stem}{self._line + 1:014x}"
         return self._writer.new_stamp()[0].hex()

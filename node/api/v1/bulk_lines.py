@@ -109,13 +109,13 @@ _decode_puts = msgspec.json.Decoder(_Put, float_hook=read_fraction).decode_lines
 class LineReader:
     """Parses the lines of one stream.
 
-    `check_table(name)` raises Problem for a table that cannot be written; `new_key()` generates a key for a
-    line without one; `new_salts(count)` returns `count` salts of 32 random bytes.
+    `check_table(name)` raises Problem for a table that cannot be written; `new_key(table, data)` makes a key
+    for a line without one; `new_salts(count)` returns `count` salts of 32 random bytes.
     """
 
     _default_table: str
     _check_table: Callable[[str], None]
-    _new_key: Callable[[], str]
+    _new_key: Callable[[str, bytes], str]
     _new_salts: Callable[[int], list[bytes]]
 
     def read(self, canonical: bytes) -> Operation | SignedLine:
@@ -127,7 +127,7 @@ class LineReader:
         op = _op(members)
         table = self._default_table if "table" not in members else _string(members, "table")
         self._check_table(table)
-        key = self._key(members, op)
+        key = self._key(members, op, table)
         payload = b"" if op == "delete" else bytes(members["data"])
         if len(payload) > limits.DOCUMENT_SIZE_BYTES_MAX:
             raise document_too_large("data")
@@ -157,13 +157,13 @@ class LineReader:
         each = zip(tables, keys, payloads, self._new_salts(len(puts)), strict=True)
         return [Operation("put", table, key, payload, salt) for table, key, payload, salt in each]
 
-    def _key(self, members: dict[str, msgspec.Raw], op: str) -> str:
+    def _key(self, members: dict[str, msgspec.Raw], op: str, table: str) -> str:
         if "key" not in members:
             if op == "delete":
                 raise Problem("invalid-field", "a delete needs a key", field="key")
             if "signed" in members:
                 raise Problem("invalid-field", "a signed line needs a key", field="key")
-            return self._new_key()
+            return self._new_key(table, bytes(members["data"]))
         try:
             return check_document_key(_string(members, "key"))
         except InvalidName as error:

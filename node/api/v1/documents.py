@@ -55,9 +55,10 @@ from node.service.authors import Authors, Proved
 from node.service.proofs import Proofs, Prover
 from node.service.views import Views
 from node.service.writer import Writer, committed
+from stele.rules.conversion import payload_key
 from stele.rules.value_types import declared_types
 from stele.verify.proof_shape import DocumentProof
-from storage.commands import Operation, Transact, Updating
+from storage.commands import Condition, Operation, Transact, Updating
 from storage.errors import TableDropped, TableUnknown
 from storage.view import Revision, View
 
@@ -263,11 +264,12 @@ async def patch_document(
 async def post_document(
     call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
 ) -> WholeAnswer[schemas.Written]:
-    """Create a document under a generated key."""
+    """Create a document under a generated key, or under its primary key, which must be unused."""
     ledger, table = call.names
     payload = await bodies.document(call)
-    key = _generated_key(call, writer)
-    response = await _write(call, query, writer, "put", key, payload)
+    derived = payload_key(writer.store.declaration(ledger, table), payload)
+    key = derived or _generated_key(call, writer)
+    response = await _write(call, query, writer, "put", key, payload, must_be_new=derived is not None)
     response.headers["Location"] = f"/v1/ledgers/{ledger}/tables/{table}/documents/{quote(key, safe='')}"
     return response
 
@@ -279,10 +281,14 @@ async def _write(
     op: Literal["put", "delete", "update"],
     key: str,
     payload: bytes,
+    *,
+    must_be_new: bool = False,
 ) -> WholeAnswer[Any]:
     """Commit one revision, with the request's preconditions and idempotency key."""
     ledger, table = call.names[:2]
     conditions = write_conditions(call, table, key)
+    if must_be_new:
+        conditions = (*conditions, Condition(table, key, None, None, "absent"))
     repeat_key = idempotency_key(call)
     draft = (Updating if op == "update" else Transact)(
         ledger,

@@ -21,6 +21,7 @@ from node.api.v1 import schemas
 from node.api.v1.indexes import check_settings, create_index, described_indexes
 from node.problems import Problem
 from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring
+from node.service.referencing import resolved
 from node.service.statement_reads import tables_of
 from node.service.views import Views
 from node.service.writer import Writer, creation
@@ -78,6 +79,7 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
         "retained",
         "write-once",
         "condition-failed",
+        "rule-refused",
     ),
 )
 async def put_table(
@@ -99,7 +101,8 @@ async def put_table(
     if not existed:
         writer.accepted(command, outcome)
     elif declaration is not None or write_once:
-        found = _changed(call, writer.store)
+        found = _table(writer.store.view(ledger), name)
+        declaration = resolved(writer.store.view(ledger), name, declaration)
         if found.declaration != declaration or (write_once and found.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
@@ -159,7 +162,9 @@ async def _alteration(settings: schemas.DeclarationSettings) -> Alter:
 
 def _names(declaration: Declaration) -> set[str]:
     fields = {f"field {each.name!r}" for each in declaration.fields}
-    return fields | {f"check {each.name!r}" for each in declaration.checks}
+    key = {"primary key"} if declaration.primary_key else set()
+    references = {f"reference {each.name!r}" for each in declaration.references}
+    return fields | key | references | {f"check {each.name!r}" for each in declaration.checks}
 
 
 @ROUTES(
@@ -194,10 +199,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     """Get a table and its indexes."""
     _, name = call.names
     view = await views.view(call.reading(query))
-    info = view.table(name)
-    if info is None:
-        raise TableUnknown(name)
-    return answer_struct(_described(call, view, info, view.seq))
+    return answer_struct(_described(call, view, _table(view, name), view.seq))
 
 
 @ROUTES(
@@ -206,7 +208,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     "The table is dropped.",
     permission="define",
     headers=(IMPORT,),
-    problems=("approval-required",),
+    problems=("approval-required", "rule-refused"),
 )
 async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[wire.TableInfo]:
     """Drop a table. Its history stays readable."""
@@ -218,18 +220,25 @@ async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAns
     return answer_struct(_changed(call, writer.store))
 
 
+def _table(view: View, name: str) -> TableInfo:
+    info = view.table(name)
+    if info is None:
+        raise TableUnknown(name)
+    return info
+
+
 def _changed(call: Call, store: Store) -> wire.TableInfo:
     """The table after a change."""
     ledger, name = call.names
     view = store.view(ledger)
-    info = view.table(name)
-    if info is None:
-        raise TableUnknown(name)
+    info = _table(view, name)
     call.shows(view.ledger_id, view.seq)
     return _described(call, view, info, view.seq)
 
 
 def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> wire.TableInfo:
+    # The Python client of 0.2.0, which has aiohttp's user agent, refuses unknown members of a declaration.
+    is_older = " aiohttp/" in (call.header("User-Agent") or "")
     return wire.TableInfo(
         name=info.name,
         id=info.id,
@@ -237,7 +246,7 @@ def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> w
         created_seq=info.created_seq,
         indexes=[] if info.state == "dropped" else described_indexes(call, view, info.name),
         read_seq=read_seq,
-        declaration=info.declaration,
+        declaration=info.declaration.released_form if info.declaration and is_older else info.declaration,
         definitions=None if info.declaration is None else definitions_of(info.declaration),
         write_once_seq=info.write_once_seq,
     )

@@ -9,6 +9,8 @@ from typing import Any
 
 from stele.errors import UsageError
 from stele.format.limits import INTEGER_MAX
+from stele.rules.declaration import Declaration
+from stele.rules.keys import document_key
 
 _placeholders = re.compile(r"\{([^{}]+)\}")
 
@@ -25,6 +27,8 @@ class KeyRule:
     """
 
     parts: tuple[str, ...]
+    declaration: Declaration | None = None
+    """If given, its primary key makes the keys."""
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -37,11 +41,18 @@ class KeyRule:
     def renamed(self, names: Mapping[str, str]) -> KeyRule:
         """The rule for documents whose fields have other names."""
         return KeyRule(
-            tuple(names.get(part, part) if place % 2 else part for place, part in enumerate(self.parts))
+            tuple(names.get(part, part) if place % 2 else part for place, part in enumerate(self.parts)),
+            self.declaration,
         )
 
     def key_of(self, document: Mapping[str, Any], number: int) -> str:
         """Raises RecordRefused."""
+        if self.declaration is not None:
+            if (key := document_key(self.declaration, document)) is None:
+                raise RecordRefused(
+                    f"the primary key ({', '.join(self.fields)}) is missing, unfit or too long"
+                )
+            return key
         if len(self.parts) == 3 and not self.parts[0] and not self.parts[2]:
             return _key_part(document, self.parts[1], number)
         return "".join(
@@ -52,10 +63,20 @@ class KeyRule:
         )
 
 
-def key_rule(field_name: str | None, template: str | None) -> KeyRule | None:
+def key_rule(
+    field_name: str | None, template: str | None, declaration: Declaration | None = None
+) -> KeyRule | None:
     """The rule that makes keys, or None if the lines contain them. Raises UsageError."""
     if field_name is not None and template is not None:
         raise UsageError("--key and --key-template cannot be combined")
+    if declaration is not None and (names := declaration.primary_key):
+        if template is not None or (
+            field_name is not None and (field_name.lower(),) != tuple(map(str.lower, names))
+        ):
+            raise UsageError(
+                f"the table has the primary key ({', '.join(names)}): omit --key and --key-template"
+            )
+        return KeyRule(("", *[part for name in names for part in (name, "")]), declaration)
     if field_name is not None:
         return KeyRule(("", field_name, ""))
     if template is None:

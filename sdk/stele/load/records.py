@@ -102,7 +102,9 @@ class Records:
 
     def lines(self, source: Source) -> Iterator[Line]:
         """One line for each record of the open file."""
-        self._rule = key_rule(self._options.key, self._options.key_template)
+        self._rule = key_rule(self._options.key, self._options.key_template, self._target.declaration)
+        if self._options.key is None and not self._is_table(source) and self._has_envelopes(source):
+            self._rule = key_rule(None, self._options.key_template)
         self.reasons, self._keys = {}, set()
         lines = self._table_lines(source) if self._is_table(source) else self._json_lines(source)
         if (
@@ -164,6 +166,16 @@ class Records:
                 raise InputError(f"{source.name}: line {line}: the record {error}") from None
             if document is not None:
                 yield document
+
+    def _has_envelopes(self, source: Source) -> bool:
+        """Whether a JSON file for a table with a primary key begins with {"key", "data", …}."""
+        if self._rule is None or self._rule.declaration is None or not source.rewindable:
+            return False
+        text = next((text for _, text in json_values(source.begin(), source.name) if text), b"")
+        with suppress(ValueError):  # The load reports it.
+            first = exact_json(text.decode())
+            return isinstance(first, dict) and "data" in first and not first.keys() >= {*self._rule.fields}
+        return False
 
     def _document_in(self, text: bytes, target: BulkTarget) -> dict[str, Any] | None:
         """The exact document that a JSON record writes to the table, if any. Raises ValueError."""

@@ -17,6 +17,7 @@ from stele.format.errors import CanonicalError
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.rules.declaration import Declaration, Field
 from stele.rules.documents import DECLARATIONS_CACHED
+from stele.rules.keys import document_key
 from stele.rules.values import Unfit, is_stored, stored_value
 
 
@@ -48,6 +49,11 @@ def stored_payload(declaration: Declaration, payload: bytes) -> bytes:
         return payload
     converted = _encode(convert(_decode_with_texts(payload)))
     return converted if len(converted) <= DOCUMENT_SIZE_BYTES_MAX else payload
+
+
+def payload_key(declaration: Declaration | None, payload: bytes) -> str | None:
+    """As `document_key`, for a document in canonical JSON."""
+    return document_key(declaration, _decode(payload)) if declaration and declaration.primary_key else None
 
 
 def stored_document(declaration: Declaration | None, text: bytes) -> bytes:

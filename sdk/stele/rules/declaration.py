@@ -104,6 +104,16 @@ class Declaration(
     """The exact names of the fields from which a document's key derives (stele.rules.keys)."""
     references: tuple[Reference, ...] = ()
 
+    @property
+    def released_form(self) -> Declaration:
+        """Without keys, references and products, which protocol 12 and its clients do not know."""
+        checks = tuple([each for each in self.checks if not _has_product(each.condition)])
+        return Declaration(self.fields, checks, self.closed)
+
+
+def _has_product(condition: Condition) -> bool:
+    return condition.op == "*" or any(map(_has_product, condition.operands))
+
 
 def field_named(fields: Sequence[Field], name: str) -> Field | None:
     """The field with this name in any case. No two fields of an object differ only in case."""

@@ -63,13 +63,14 @@ class DocumentRules:
             if evaluate(document) is False:
                 raise self._failed(check)
 
-    def check_payload(self, payload: bytes) -> None:
-        """As `check`, for the JSON of a document."""
+    def check_payload(self, payload: bytes) -> Document:
+        """As `check`, for the JSON of a document. Returns the document."""
         try:
             document = _decode(payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise ConstraintViolated("", "type", "its content is not valid JSON") from None
         self.check(document)
+        return document
 
     def stored(self, document: Mapping[str, Any]) -> Document:
         """A copy with the declared fields in their stored form. Raises ConstraintViolated for a wrong type.

@@ -53,8 +53,9 @@ class DeclarationInvalid(RuleBroken):
 class ConstraintViolated(RuleBroken):
     """A document does not obey a declaration.
 
-    `field` is a path such as `legs[1].amount`. `rule` is "type", "not-null", "closed" or the name of a check;
-    for an update that cannot be evaluated, it is "add", "set" or "remove".
+    `field` is a path such as `legs[1].amount`. `rule` is "type", "not-null", "closed", "primary-key",
+    "references" or the name of a check; for an update that cannot be evaluated, it is "add", "set" or
+    "remove".
     The message quotes no value: replicas store it, and it would outlive an erasure.
     """
 

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import SignerKey, lacking
-from stele.rules.documents import rules_of
+from stele.rules.documents import Document, rules_of
 from stele.rules.errors import ApprovalsMissing, ConstraintViolated, RuleBroken
+from stele.rules.keys import check_key
 from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 
@@ -35,20 +36,26 @@ def _is_write_once(entry: TableEntry) -> bool:
     return entry.write_once_seq is not None
 
 
-def check_revision(entry: TableEntry, op: str, key: str, payload: bytes, *, is_first: bool) -> None:
+def check_revision(
+    entry: TableEntry, op: str, key: str, payload: bytes, *, is_first: bool
+) -> Document | None:
     """Check a put or delete against the table's declaration. Raises RuleBroken.
 
     `is_first`: the key has no earlier revision. `payload` is empty if the content is erased or withheld.
+    Returns the document of a declared table, for `References.referring`.
     """
     if _is_write_once(entry) and not (is_first and op == "put"):
         what = "cannot be deleted" if op != "put" else "was written before"
         fact = f"table {entry.name!r} is write-once, and document {key!r} {what}"
         raise RuleBroken("write-once", fact, "write a correction under a new key")
-    if entry.declaration is not None and payload:
-        try:
-            rules_of(entry.declaration).check_payload(payload)
-        except ConstraintViolated as error:
-            raise error.within(entry.name, key) from None
+    if entry.declaration is None or not payload:
+        return None
+    try:
+        document = rules_of(entry.declaration).check_payload(payload)
+        check_key(entry.declaration, key, document)
+    except ConstraintViolated as error:
+        raise error.within(entry.name, key) from None
+    return document
 
 
 def check_names(entry: TableEntry, signers: Iterable[SignerKey]) -> None:

@@ -80,11 +80,6 @@ class StatementCompiler(compiler.SQLCompiler):
 
 
 class DefinitionCompiler(compiler.DDLCompiler):
-    def visit_primary_key_constraint(self, constraint: Any, **options: Any) -> str:
-        if len(constraint):
-            raise CompileError("documents have their own keys: use Index(…, unique=True), not a primary key")
-        return ""
-
     def visit_drop_index(self, drop: Any, **options: Any) -> str:
         table = self.preparer.format_table(drop.element.table)
         return f"{super().visit_drop_index(drop, **options)} ON {table}"

@@ -12,7 +12,7 @@ from sqlalchemy.sql import functions
 from sqlalchemy.util import asbool
 
 import stele.sql
-from stele.rules.declaration import Field, quoted
+from stele.rules.declaration import Declaration, Field, fields_on, quoted
 from stele.sql.compiler import DefinitionCompiler, Preparer, StatementCompiler, TypeCompiler
 from stele.sql.dialect_errors import with_both_classes
 from stele.sql.dialect_types import ADAPTED, DateTime, DeclaredDecimal
@@ -161,13 +161,33 @@ class SteleDialect(DefaultDialect):
     def get_pk_constraint(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
     ) -> interfaces.ReflectedPrimaryKeyConstraint:
-        """The key of a document is not a column."""
-        return {"name": None, "constrained_columns": []}
+        declaration = self._table(connection, table_name, schema, **options).declaration
+        return {"name": None, "constrained_columns": [*declaration.primary_key] if declaration else []}
 
     def get_foreign_keys(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
     ) -> list[interfaces.ReflectedForeignKeyConstraint]:
-        return []
+        """The references from columns to columns: not those of nested fields, or to undeclared keys."""
+        table = self._table(connection, table_name, schema, **options)
+        declaration = table.declaration or Declaration()
+        found: list[interfaces.ReflectedForeignKeyConstraint] = []
+        for each in declaration.references:
+            target = self._table(connection, each.table, schema, **options).declaration
+            if (
+                target
+                and target.primary_key
+                and all(len(fields_on(declaration.fields, path)) == 1 for path in each.fields)
+            ):
+                found.append(
+                    {
+                        "name": each.name,
+                        "constrained_columns": [path[0] for path in each.fields],
+                        "referred_schema": None,
+                        "referred_table": each.table,
+                        "referred_columns": [*target.primary_key],
+                    }
+                )
+        return found
 
 
 event.listen(SteleDialect, "handle_error", with_both_classes, retval=True)

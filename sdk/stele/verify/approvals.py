@@ -9,7 +9,7 @@ from msgspec import UnsetType
 
 from stele.format.errors import InvalidName, InvalidSignedWrite
 from stele.format.hold import Hold
-from stele.format.names import check_ledger_name, check_table_name, table_name
+from stele.format.names import check_ledger_name, check_table_name, table_name, table_number
 from stele.format.signed_write import (
     ApprovalRule,
     Approvals,
@@ -24,13 +24,14 @@ from stele.format.times import parse_time
 from stele.rules.changes import check_change, check_concealed, is_former, released_holds
 from stele.rules.erasure import Protection
 from stele.rules.errors import Waiver
+from stele.rules.references import References, Referring
 from stele.rules.table import Retention, Table
 from stele.rules.writes import check_revision, check_write, restricts_revisions, restricts_writes
 from stele.verify import shape
 from stele.verify.catalogue import parse_table, rules_checked
 from stele.verify.corrections import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, InvalidSignature, Malformed, Unapproved
-from stele.verify.history import CATALOGUE
+from stele.verify.history import CATALOGUE, History
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +147,9 @@ class ApprovalHistory:
         self._ledger = ledger
         self._signers = signers
         self._is_whole = first_seq == 0
+        self._first_seq = first_seq
+        self._known_references: References | None = None
+        self._referring: list[Referring] = []
         self.tables: dict[str, Table] = {}
         """By name. Tables whose entry was not seen are absent."""
         self.keep_days: dict[str, int] = {}
@@ -181,9 +185,37 @@ class ApprovalHistory:
                     check_write(table.entry, leaf.op, leaf.key, map(SignerKey.parse, signers))
             if restricts_revisions(table.entry):
                 with rules_checked(f"block {seq}"):
-                    check_revision(table.entry, leaf.op, leaf.key, payload, is_first=leaf.version == 0)
+                    document = check_revision(
+                        table.entry, leaf.op, leaf.key, payload, is_first=leaf.version == 0
+                    )
+                if put := self._references.referring(table.entry, leaf.key, document):
+                    self._referring.append(put)
+        if leaf.op != "put" and name in self._references.referrers:
+            with rules_checked(f"block {seq}"):
+                self._references.check_delete(name, leaf.key)
         for wanted in self._signers:
             wanted.check(name, leaf.key, leaf.version, seq, signers)
+
+    def end_block(self, seq: int, history: History | None) -> None:
+        """Check the block's references to tables whose keys `history` has. Raises VerificationError."""
+        puts, self._referring = self._referring, []
+        if not puts or history is None:
+            return
+
+        def exists(name: str, key: str) -> bool:
+            table_id = self.tables[name].id
+            return table_number(table_id) < self._first_seq or history.newest_put(table_id, key) is not None
+
+        with rules_checked(f"block {seq}"):
+            for each in puts:
+                each.check_written(exists)
+
+    @property
+    def _references(self) -> References:
+        if self._known_references is None:
+            entries = (each.entry for each in self.tables.values())
+            self._known_references = References(entries, is_whole=self._is_whole)
+        return self._known_references
 
     def _take(self, leaf: shape.Leaf, seq: int, at: str, payload: bytes) -> None:
         try:
@@ -202,7 +234,9 @@ class ApprovalHistory:
         for held in {each.table_id for each in after.entry.holds if each.table_id is not None}:
             if not is_former(after, held, self._may_exist):
                 raise Malformed(f"block {seq}: a hold names {held!r}, not a former table {leaf.key!r}")
-        self.tables[leaf.key] = after
+        with rules_checked(f"block {seq}"):
+            self._references.check_entry(after.entry)
+        self.tables[leaf.key], self._known_references = after, None
         self.keep_days[after.id] = after.entry.keep_days
 
     def open_hold(self, table: str, seq: int, information: bytes) -> None:

@@ -258,6 +258,7 @@ class Chain:
             # One for leaf, one for data.
             colons += 1 + opens + leaf.count(b":") + (payload.count(b":") + 1 if payload else 0)
         _expect(seq, "revision_root", block.header.revision_root, root_of(hashes).hex())
+        self.approvals.end_block(seq, self.history)
         if self.history is not None:
             self.lifetimes.append(block, at_us)
         return colons

@@ -250,6 +250,20 @@ def outcomes_in_order_of_arrival() -> None:
     _Lines.add = numbered  # type: ignore[method-assign]
 
 
+def transaction_key_dropped() -> None:
+    """An interactive transaction is committed without its idempotency key."""
+    from msgspec.structs import replace
+
+    from node.ledger.transaction import Transaction
+
+    draft = Transaction.draft
+
+    def without_key(self: Any, *arguments: Any) -> Any:
+        return replace(draft(self, *arguments), idempotency_key=None, request_digest=b"")
+
+    Transaction.draft = without_key  # type: ignore[method-assign, assignment]
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio

@@ -6,6 +6,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from itertools import compress
 from typing import Any, Literal, NamedTuple
 
@@ -26,7 +27,7 @@ from stele.format.names import table_name, table_number
 from stele.format.signed_write import transaction_nonce, write_statement
 from stele.format.signing import sign_statement
 from stele.format.times import format_time
-from stele.rules.conversion import stored_document
+from stele.rules.conversion import payload_key, stored_document
 from stele.rules.declaration import Declaration
 from stele.verify.proof import Proven
 from stele.wire.ledgers import TableInfo
@@ -168,6 +169,16 @@ class SignedWrites:
         signature = sign_statement(statement, self._session.signer)
         made = {"version": version, "salt": salt.hex(), "signatures": [signature], "expires": expires}
         return made if nonce is None else {**made, "nonce": nonce}
+
+    async def primary_key(self, table: str, data: Json) -> str | None:
+        """The key of a new document, if the table derives one. Replicas refuse a wrong key."""
+        info = await self._session.fetch(Request("GET", self._session.table_path(table)), TableInfo)
+        declaration = info.declaration
+        if declaration is None or not declaration.primary_key:
+            return None
+        with suppress(CanonicalError):  # The write reports it.
+            return payload_key(declaration, stored_document(declaration, encode_json(data)))
+        return None
 
     async def next_version(self, table: str, key: str, read_seq: int | None = None) -> NextVersion:
         """The table's id, the version of the document's next revision, and whether there is a document.

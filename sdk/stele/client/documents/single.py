@@ -53,12 +53,18 @@ class Documents:
         return await self._write(Put(table, key, data), if_version, if_absent, idempotency_key)
 
     async def add(self, table: str, data: Json, *, idempotency_key: str | None = None) -> Written:
-        """Write a document under a generated key."""
+        """Write a document under a generated key, or under its primary key.
+
+        Raises VersionMismatch if a document has that primary key, and as `put`.
+        """
         if self._session.signer is not None:
             # The key is signed, so it is made here: from the idempotency key, so that it can be repeated.
             repeat_key = idempotency_key_of(idempotency_key)
-            key = hashlib.sha256(repeat_key.encode()).hexdigest()[:32]
-            return await self._signing.write_signed(Put(table, key, data), idempotency_key=repeat_key)
+            derived = await self._signing.primary_key(table, data)
+            put = Put(table, derived or hashlib.sha256(repeat_key.encode()).hexdigest()[:32], data)
+            return await self._signing.write_signed(
+                put, if_absent=derived is not None, idempotency_key=repeat_key
+            )
         return await self._send(
             "POST", self._session.table_path(table) + "/documents", data, {}, idempotency_key
         )

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from stele import __version__
 from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
 from stele.client.proofs.reads import ProvedReads
@@ -131,8 +130,6 @@ class Retentions:
             "POST",
             self._session.table_path(name) + "/holds",
             query,
-            # Nodes do not conceal the holds of older clients, which cannot prove them.
-            headers={"User-Agent": f"stele-python/{__version__}"},
             body=encode_json({**body, **signers, "reason": reason}),
             repeat=False,
         )

@@ -20,6 +20,7 @@ import aiohttp
 from aiohttp.abc import AbstractStreamWriter
 from aiohttp.connector import Connection
 
+from stele import __version__
 from stele.client.errors import SteleError
 from stele.client.limits import CONNECT_TIMEOUT_S, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_S
 from stele.client.transport.proxies import proxy_to_cluster
@@ -116,7 +117,8 @@ class Connections:
                     socket_factory=self._new_socket,
                     ssl=True if self._tls is None else self._tls,
                 ),
-                headers=self._headers,
+                # Nodes send less to older clients, which have aiohttp's user agent.
+                headers={"User-Agent": f"stele-python/{__version__}", **self._headers},
                 proxy=proxy_to_cluster(),
                 request_class=_Request,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),

@@ -18,7 +18,9 @@ from stele.query.execute.edits import Editor
 from stele.query.execute.run import Evaluate, Row, Rows, Table
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
 from stele.query.execute.type_warnings import clearing_suspects
+from stele.query.plan.primary_key import inserted_key
 from stele.query.plan.sources import UNNAMED, SourcePlanner
+from stele.query.syntax.other_databases import UPSERT
 from stele.query.syntax.tree import (
     Column,
     Delete,
@@ -36,6 +38,7 @@ from stele.query.syntax.tree import (
 from stele.query.values.model import MISSING, Exact, Value, as_whole, kind_of, plain
 from stele.query.values.names import COMMITTED
 from stele.query.values.order import order_key
+from stele.rules.declaration import folded
 
 
 class Change(NamedTuple):
@@ -128,6 +131,16 @@ class ChangeCompiler:
                 "document with REPLACE EXCLUDED"
             )
             raise self.binder.wrong(message, node.table)
+        declaration = self.binder.declarations.get(table)
+        if node.on_conflict and node.key is None and not (declaration and declaration.primary_key):
+            message = f"ON CONFLICT needs AT 'key' before it, or a table with a PRIMARY KEY: {UPSERT}"
+            raise self.binder.wrong(message, node)
+        own = {folded(each) for each in declaration.primary_key} if declaration else set()
+        if node.conflicting and {*map(folded, node.conflicting)} != own:
+            message = (
+                "a conflict is always one of keys: write it without names of fields, or with the PRIMARY KEY"
+            )
+            raise self.binder.wrong(message, node)
         value = self._compiler.collection(node.value, scope)
         key = None if node.key is None else self._compiler.compile(node.key, scope)
         inner = scope.nested().bound(Variable(table, scope.width, is_implied=True, origin=node.at))
@@ -146,8 +159,17 @@ class ChangeCompiler:
                 given = self.dialect.stored(plain(key(row)))
                 yield from self._with_key(given, self._object(documents[0], node), table, row, node)
                 return
+            seen: set[str] = set()
             for each in documents:
-                yield Change(table, None, self._object(each, node))
+                derived = inserted_key(declaration, table, self._object(each, node), row)
+                if derived is None:
+                    yield Change(table, None, each)
+                elif derived not in seen:
+                    seen.add(derived)
+                    yield from self._with_key(derived, each, table, row, node)
+                elif node.on_conflict != "NOTHING":
+                    message = f"the statement has two documents with the primary key {derived!r}"
+                    raise KeyExists(message, self.binder.text, node.at)
 
         return changes
 

@@ -28,6 +28,7 @@ from stele.query.plan.join_order import (
     is_recursion,
     reads_working_table,
 )
+from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
@@ -216,7 +217,7 @@ class SourcePlanner:
             on = [each for each in chain.conditions_within(inner, scope) if not has_query(each.node)]
             conditions = [*[Condition(each, inner) for each in simple], *on]
             fields = self._order_of(table, terms, () if read else order, inner, may_stop=may_stop)
-            found = terms.of(conditions)
+            found = self._with_key(table, terms.of(conditions))
             _, selectivity = choose(self._indexes.get(table, ()), found, fields)
             is_joined = any(each.values and max(each.slots, default=0) >= scope.width for each in found)
             return Rank(selectivity.is_unique, is_joined and not self.dialect.is_unbound, selectivity)
@@ -283,13 +284,13 @@ class SourcePlanner:
         self.used_tables.add(table)
         own = bound(node, scope).levels[0][len(scope.levels[0]) :]
         terms = self._terms(node, table, own)
-        found = _usable(terms.of(wishes.where), wishes.is_kept)
+        found = self._with_key(table, _usable(terms.of(wishes.where), wishes.is_kept))
         past = self._past_tables.get(table)
         # The documents of several sides of an OR are merged by key, which is not unique in a history.
         ors = [] if past is not None and past.is_history else terms.alternatives(wishes.where)
         order = self._order_of(table, terms, wishes.order, inner, may_stop=wishes.may_stop)
         indexes = self._indexes.get(table, ())
-        alternatives = [[_usable(arm, wishes.is_kept) for arm in arms] for arms in ors]
+        alternatives = [[self._with_key(table, _usable(arm, wishes.is_kept)) for arm in arms] for arms in ors]
         matches = self._index_matches(table, terms, inner) if any(wishes.needs) else []
         needs, where = wishes.needs, [each.node for each in wishes.where]
         totals = totals_of(table, matches, needs.aggregates, where, needs.group)
@@ -322,6 +323,11 @@ class SourcePlanner:
             node, table, access, first, is_repeated=len(scope.levels) > 1 or any(scope.levels)
         )
         return Found(_binding(node, documents), access.slots, access.is_ordered, not found, totals)
+
+    def _with_key(self, table: str, terms: Sequence[Term]) -> list[Term]:
+        """Add the term on the primary key. Revisions in a history may be older than that key."""
+        past = self._past_tables.get(table)
+        return with_key_term(terms, None if past and past.is_history else self.binder.declarations.get(table))
 
     def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
         """The provable indexes of a table. They do not keep the past."""

@@ -218,6 +218,12 @@ def _declared(
     named = {scope.table(scope.unscoped(each)) for each in names}
     named.add(scope.table(tree.table) if isinstance(tree, Insert) else None)
     found = {table: each for table, each in given.items() if table in named or table in past_tables}
+    if isinstance(tree, Insert):  # A writer who cannot read the table needs its primary key, too.
+        found |= {
+            name: each
+            for name, each in given.items()
+            if each and each.primary_key and tree.table.matches(name)
+        }
     for name, past in past_tables.items():
         if past.is_committed and not past.moments:
             found[name] = given.get(scope.table(past.table) or "")

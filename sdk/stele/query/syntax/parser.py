@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from stele.format.wording import plural
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.definitions import DefinitionParser
-from stele.query.syntax.other_databases import UPSERT, instead_of
+from stele.query.syntax.other_databases import instead_of
 from stele.query.syntax.schema import AlterTable, CreateIndex, DropIndex, DropTable, UndropTable, index_name
 from stele.query.syntax.statements import QueryParser
 from stele.query.syntax.tokens import TEXT_SIZE_MAX, behind_with
@@ -124,8 +124,8 @@ class _StatementParser(QueryParser, DefinitionParser):
         columns = self.column_names()
         if columns:
             values = self.rows(columns) if self.next_is("VALUES") else self.renamed(columns)
-            self.on_conflict(None)
-            return Insert(table, values, at=at)
+            action, conflicting = self.on_conflict()
+            return Insert(table, values, None, action, conflicting=conflicting, at=at)
         if self.next_is("VALUES"):
             raise QueryInvalid(
                 "VALUES needs the names of the fields before it, INSERT INTO t (a, b) VALUES (1, 2); "
@@ -136,25 +136,24 @@ class _StatementParser(QueryParser, DefinitionParser):
         self.take("VALUE")
         value = self.statement()
         key = self.expression() if self.take("AT") else None
-        return Insert(table, value, key, self.on_conflict(key), at=at)
+        action, conflicting = self.on_conflict()
+        return Insert(table, value, key, action, conflicting=conflicting, at=at)
 
-    def on_conflict(self, key: Node | None) -> Literal["", "NOTHING", "REPLACE", "UPDATE"]:
-        """Parse `ON CONFLICT DO NOTHING`, or `REPLACE EXCLUDED` or `UPDATE EXCLUDED`."""
-        begin = self.take("ON")
-        if begin is None:
-            return ""
+    def on_conflict(self) -> tuple[Literal["", "NOTHING", "REPLACE", "UPDATE"], tuple[str, ...]]:
+        """Parse `ON CONFLICT [(fields)] DO NOTHING`, or `REPLACE EXCLUDED` or `UPDATE EXCLUDED`."""
+        if not self.take("ON"):
+            return "", ()
         self.need("CONFLICT")
-        if key is None:
-            detail = f"ON CONFLICT needs AT 'key' before it, because other documents get a new key: {UPSERT}"
-            raise QueryInvalid(detail, self.text, begin.at)
-        if self.next_is("("):
-            detail = f"a conflict is always one of keys, without names of fields: {UPSERT}"
-            raise QueryInvalid(detail, self.text, self.token.at)
+        names: list[str] = []
+        if self.take("("):
+            while not names or self.take(","):
+                names.append(self.field_name().text)
+            self.need(")")
         self.need("DO")
         action = self.need("NOTHING", "REPLACE", "UPDATE")
         if action.word != "NOTHING" and not self.take("EXCLUDED"):
             raise self.wrong("EXCLUDED (the new document)")
-        return action.word  # type: ignore[return-value]
+        return action.word, tuple(names)  # type: ignore[return-value]
 
     def column_names(self) -> list[Name]:
         """Parse the optional column names between a table and VALUES or SELECT."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stele.query.syntax.schema import Index, Table, path_of, quoted
 from stele.rules.conditions import condition_text, terms_of
-from stele.rules.declaration import Condition, Declaration, Field, field_named, folded, type_text
+from stele.rules.declaration import Condition, Declaration, Field, field_named, folded, path_text, type_text
 
 MOVE = "UPDATE {t} SET {d} = {c} REMOVE {c} WHERE {c} IS NOT MISSING LIMIT 1000"
 
@@ -49,6 +49,18 @@ def _alterations(declaration: Declaration, field: Field, new: str) -> tuple[list
             before.append(f"DROP CONSTRAINT {name}")
             tests_null = any(each.op == "is-null" for each in terms_of(condition))
             (after if tests_null else before).append(f"ADD CONSTRAINT {name} CHECK ({text})")
+    for each in declaration.references:
+        paths = [_renamed_path(path, field.name, new) for path in each.fields]
+        if paths != [*each.fields]:
+            listed = ", ".join(path_text(fields, path, quoted) for path in paths)
+            after.append(f"DROP CONSTRAINT {quoted(each.name)}")
+            after.append(
+                f"ADD CONSTRAINT {quoted(each.name)} FOREIGN KEY ({listed}) REFERENCES {quoted(each.table)}"
+            )
+    if field.name in declaration.primary_key:
+        key = ", ".join(quoted(new if each == field.name else each) for each in declaration.primary_key)
+        before.insert(0, "DROP PRIMARY KEY")
+        after.append(f"ADD PRIMARY KEY ({key})")
     return before, [*after, f"DROP COLUMN {quoted(field.name)}"]
 
 

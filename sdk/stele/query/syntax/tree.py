@@ -401,6 +401,8 @@ class Insert(Node):
     key: Node | None = None
     on_conflict: Literal["", "NOTHING", "REPLACE", "UPDATE"] = ""
     returning: Returning | None = None
+    conflicting: tuple[str, ...] = ()
+    """The fields after ON CONFLICT."""
 
 
 @dataclass(frozen=True, slots=True)

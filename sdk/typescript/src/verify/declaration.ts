@@ -33,6 +33,8 @@ export const Declaration = struct({
   fields: optional(list(Field)),
   checks: optional(list(object)),
   closed: optional(flag),
+  primary_key: optional(list(text)),
+  references: optional(list(object)),
 });
 
 /** A name in a path. Unless it is exact, the case of A to Z is ignored. */

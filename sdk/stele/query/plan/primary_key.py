@@ -1,0 +1,85 @@
+"""The keys of documents from values of their primary key: in conditions, and in INSERT."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import product
+from math import prod
+
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.run import Row
+from stele.query.plan.terms import KEY, Term
+from stele.query.values.answers import document_of
+from stele.query.values.indexed import ANYTHING, Contents, IndexField, Matches
+from stele.query.values.model import Value, plain
+from stele.query.values.timestamps import Timestamp
+from stele.rules.conversion import payload_key
+from stele.rules.declaration import Declaration, Field, folded
+from stele.rules.keys import derived_key, document_key, key_fields
+from stele.rules.values import Unfit, stored_value
+
+KEYS_MAX = 100_000
+"""Combinations of values that one access reads by key."""
+
+_HELD = {
+    "DECIMAL": IndexField("number", lambda _: Contents()),
+    "DATE": IndexField("time", lambda _: Contents()),
+    "TIMESTAMP": IndexField("time", lambda _: Contents()),
+    "STRING": IndexField("", lambda _: ANYTHING),
+}
+_PLAIN = IndexField("", lambda _: Contents())
+
+
+def inserted_key(declaration: Declaration | None, table: str, document: Value, row: Row) -> str | None:
+    """As `document_key`, for a value of a statement. Raises ConstraintViolated for a wrong type."""
+    if declaration is None or not declaration.primary_key:
+        return None
+    given = {name: each for name, each in plain(document).items() if name in declaration.primary_key}
+    if all(type(each) in (str, int) for each in given.values()):
+        return document_key(declaration, given)
+    stored = plain(row[0].context.as_stored(table, None, given))
+    return payload_key(
+        declaration, document_of({name: plain(each) for name, each in stored.items()}, declaration)
+    )
+
+
+def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> list[Term]:
+    """The terms, and one on the key if they have an equality for each field of the primary key."""
+    parts: list[tuple[Field, Term]] = []
+    for field in key_fields(declaration):
+        path = [folded(field.name)]
+        equal = [each for each in terms if each.values is not None and [*map(folded, each.path)] == path]
+        if not equal:
+            return [*terms]
+        parts.append((field, max(equal, key=lambda each: each.is_single)))
+    if not parts:
+        return [*terms]
+
+    def keys(row: Row, held: IndexField) -> Matches:
+        values = [_stored_values(field, term, row) for field, term in parts]
+        if prod(map(len, values)) > KEYS_MAX:
+            raise EvaluationFailed("too many keys")
+        return Matches([*map(derived_key, product(*values))], [])
+
+    text = " AND ".join(term.text for _, term in parts)
+    slots = frozenset().union(*(term.slots for _, term in parts))
+    return [*terms, Term(KEY, text, slots, keys, is_single=all(term.is_single for _, term in parts))]
+
+
+def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
+    """Raises EvaluationFailed for a value of another type: a scan then decides, and warns."""
+    matches = term.values and term.values(row, _HELD.get(field.type, _PLAIN))
+    if not matches or matches.spans:
+        raise EvaluationFailed("a value has several forms")
+    try:
+        return [stored_value(field, _as_text(field, each)) for each in matches.values if each is not None]
+    except Unfit as error:
+        raise EvaluationFailed(f"the value {error}") from None
+
+
+def _as_text(field: Field, value: Value) -> Value:
+    """A time as a field of its type takes it. Other values are unchanged."""
+    if type(value) is not Timestamp:
+        return value
+    text = value.in_utc
+    return text if field.type == "DATE" else f"{text}{'0000-00-00T00:00:00'[len(text) :]}Z"

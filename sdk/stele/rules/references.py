@@ -1,0 +1,165 @@
+"""References between tables: the keys that a document needs, and what a referenced table refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from stele.format.errors import InvalidName
+from stele.format.names import check_document_key
+from stele.rules.declaration import (
+    Declaration,
+    Field,
+    Reference,
+    fields_on,
+    folded,
+    path_text,
+    quoted,
+    type_text,
+)
+from stele.rules.errors import ConstraintViolated, DeclarationInvalid, RuleBroken
+from stele.rules.keys import derived_key, key_fields, value_text
+from stele.rules.table import TableEntry
+
+RULE = "references"
+
+Target = tuple[str, str, Reference]
+"""The table and the key that a reference needs."""
+
+
+class Referring(NamedTuple):
+    """A put that needs other documents at the end of its transaction."""
+
+    entry: TableEntry
+    key: str
+    targets: Sequence[Target]
+
+    def check(self, exists: Callable[[str, str], bool]) -> None:
+        """Raise ConstraintViolated unless all targets exist. An erased document does."""
+        for table, key, reference in self.targets:
+            if not exists(table, key):
+                field = _field_text(self.entry, reference)
+                fact = f"field {field} references no document of table {table!r}: write that document first"
+                raise ConstraintViolated(field, RULE, fact)
+
+    def check_written(self, exists: Callable[[str, str], bool]) -> None:
+        """As `check`, with the document's place in the error."""
+        try:
+            self.check(exists)
+        except ConstraintViolated as error:
+            raise error.within(self.entry.name, self.key) from None
+
+
+def references_of(declaration: Declaration | None) -> tuple[Reference, ...]:
+    return () if declaration is None else declaration.references
+
+
+def new_targets(before: Declaration | None, after: Declaration | None) -> set[str]:
+    """The tables that only `after` references."""
+    return {each.table for each in references_of(after)} - {each.table for each in references_of(before)}
+
+
+class References:
+    """The references among the active tables of a ledger. A change of the catalogue needs a new one."""
+
+    def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
+        """Unless `is_whole`, there may be other tables. References to those are not checked."""
+        self._entries = {each.name: each for each in entries if each.state == "active"}
+        self._is_whole = is_whole
+        self.referrers: dict[str, list[tuple[TableEntry, Reference]]] = {}
+        """By the name of the referenced table."""
+        for _, entry in sorted(self._entries.items()):
+            for each in references_of(entry.declaration):
+                self.referrers.setdefault(each.table, []).append((entry, each))
+
+    def referring(self, entry: TableEntry, key: str, document: Mapping[str, Any] | None) -> Referring | None:
+        """What a valid document in its stored form needs; None if nothing."""
+        if document is None or entry.declaration is None:
+            return None
+        targets: list[Target] = []
+        for each in entry.declaration.references:
+            target = entry if each.table == entry.name else self._entries.get(each.table)
+            if target is None:
+                continue
+            key_of = derived_key if target.declaration and target.declaration.primary_key else _plain_key
+            if len(each.fields) == 1:
+                targets += [(each.table, key_of((one,)), each) for one in _values(document, each.fields[0])]
+                continue
+            values = [one for path in each.fields for one in _values(document, path)]
+            if len(values) == len(each.fields):
+                targets.append((each.table, key_of(values), each))
+        return Referring(entry, key, targets) if targets else None
+
+    def check_delete(self, table: str, key: str) -> None:
+        """Raise ConstraintViolated if the table is referenced."""
+        for entry, reference in self.referrers.get(table, ()):
+            field = _field_text(entry, reference)
+            fact = f"it cannot be deleted, because field {field} of table {entry.name!r} references the table"
+            raise ConstraintViolated(field, RULE, fact).within(table, key)
+
+    def check_entry(self, after: TableEntry) -> None:
+        """Check a table's next entry against the other tables. Raises RuleBroken."""
+        before = self._entries.get(after.name)
+        for entry, reference in self.referrers.get(after.name, ()):
+            if before is None or entry.name == after.name:
+                continue
+            if after.state == "dropped" or key_fields(before.declaration) != key_fields(after.declaration):
+                what = "be dropped" if after.state == "dropped" else "change its primary key"
+                fact = f"table {after.name!r} cannot {what}, because table {entry.name!r} references it"
+                advice = (
+                    f"run ALTER TABLE {quoted(entry.name)} DROP CONSTRAINT {quoted(reference.name)} first"
+                )
+                raise RuleBroken("rule-refused", fact, advice)
+        if after.state == "dropped" or after.declaration is None:
+            return
+        for each in after.declaration.references:
+            target = after if each.table == after.name else self._entries.get(each.table)
+            if target is not None or self._is_whole:
+                _check_target(after.declaration, each, target)
+
+
+def _check_target(declaration: Declaration, reference: Reference, target: TableEntry | None) -> None:
+    what = f"reference {quoted(reference.name)}"
+    if target is None or target.system or target.name.startswith("$"):
+        raise DeclarationInvalid(
+            f"{what} needs table {reference.table!r}: create or restore that table first"
+        )
+    own = [fields_on(declaration.fields, path)[-1] for path in reference.fields]
+    key = key_fields(target.declaration)
+    if not key:
+        if reference.key or [each.type for each in own] not in (["STRING"], ["INT"]):
+            raise DeclarationInvalid(
+                f"table {target.name!r} has no primary key, so {what} takes one STRING or INT with the key "
+                f"of a document: write REFERENCES {quoted(target.name)}"
+            )
+    elif _types(own) != _types(key) or [*map(folded, reference.key)] not in (
+        [],
+        [folded(each.name) for each in key],
+    ):
+        shown = ", ".join(f"{quoted(each.name)} {type_text(each)}" for each in key)
+        raise DeclarationInvalid(f"{what} must match the primary key of table {target.name!r}: ({shown})")
+
+
+def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:
+    return [(each.type, each.scale) for each in fields]
+
+
+def _plain_key(values: Sequence[str | int]) -> str:
+    """The key in a table without a primary key; empty if no document can have it."""
+    with suppress(InvalidName):
+        return check_document_key(value_text(values[0]))
+    return ""
+
+
+def _values(value: Any, path: Sequence[str]) -> list[Any]:
+    """The values other than null at a path, in all elements of the arrays on it."""
+    if type(value) is list:
+        return [found for each in value for found in _values(each, path)]
+    if value is None:
+        return []
+    return _values(value.get(path[0]), path[1:]) if path else [value]
+
+
+def _field_text(entry: TableEntry, reference: Reference) -> str:
+    return path_text((entry.declaration or Declaration()).fields, reference.fields[0], quoted)
