@@ -104,6 +104,7 @@ CATALOGUE: dict[str, Kind] = {
     "member-not-caught-up": Kind(409, "A member has not caught up yet"),
     "quorum-at-risk": Kind(409, "Too few reachable voters would be left"),
     "cosigners-unknown": Kind(409, "Some of the requested cosigners no longer sign here"),
+    "replicas-disagree": Kind(409, "Replicas give different answers to the query"),
     "upgrade-incomplete": Kind(409, "Some nodes have a version that does not support the request"),
     "change-in-progress": Kind(409, "Another membership change is in progress", True),
     "gone": Kind(410, "The document was deleted; its history stays readable"),

@@ -68,6 +68,7 @@ from node.qldb.session_api import SessionCommands
 from node.qldb.sessions import DriverSessions
 from node.qldb.statements import DriverStatements
 from node.qldb.strand import Strands
+from node.service.cosigned_answers import CosignedAnswers
 from node.service.declaring import Declaring
 from node.service.proofs import Proofs
 from node.service.query_workers import QueryWorkers
@@ -256,6 +257,14 @@ class Services:
         self.uploads = Uploads(self.writer)
         self.declaring = Declaring(self.writer)
         self.statements = Statements(self.views, self.writer, self.workers, self.declaring)
+        self.cosigned_answers = CosignedAnswers(
+            self.config.node_id,
+            self.views,
+            self.statements,
+            self.proofs,
+            self.signing,
+            self.clocks.steady_us,
+        )
 
     def _wire_api(self, config: Config, store: Store, replica: Replica) -> None:
         self.forwarder = forwarder = Forwarder(

@@ -20,7 +20,7 @@ from chaos.model.exchange import Wrong
 from chaos.model.ledgers import Revision, Table
 from stele.client import Gone, NotFound, Put, SteleError, TrustPolicy, Unchanged, VersionIs
 from stele.journal import verify_journal
-from stele.verify import VerificationError, verify_receipt
+from stele.verify import VerificationError, verify_answer, verify_receipt
 
 Check = Callable[[World, Copy], None]
 
@@ -66,6 +66,7 @@ def _compare_paths(world: World, copy: Copy, table: Table, seq: int | None) -> N
         "a scan": (unindexed, {}),
         "an index": (f"note > 'a' AND {unindexed}", {}),
         "a provable index": ("owner = ?", {}),
+        "cosigners": ("owner = ?", {"cosigned": True}),
         "proved keys": (f"id IN {KEYS} AND {unindexed}", {"verify": True}),
         "a proof": ("owner = ?", {"verify": True, "complete": seq is None}),
     }
@@ -207,6 +208,18 @@ def receipts(world: World, copy: Copy) -> None:
         world.receipts.append(Proof(text, copy.policy))
 
 
+def cosigned_receipts(world: World, copy: Copy) -> None:
+    """The receipt of a cosigned answer shows nothing but its rows."""
+    table, key = world.pick(_active(copy)), world.pick(KEYS)
+    statement = f"SELECT VALUE t FROM {table.name} AS t BY id WHERE UPPER(id) = UPPER(?)"  # noqa: S608
+    ledger = copy.restricted("reader") if table.name == OPEN_TABLE else copy.ledger
+    text = ledger.query_receipt(statement, key, cosigned=True)
+    verify_answer(text, TrustPolicy.parse(copy.policy))
+    others = _marks_in(world, text) - _marks_of(copy, table.documents.get(key, [])[-1:])
+    others |= {each for each in KEYS if each != key and each.encode() in text}
+    world.expect("a cosigned answer shows only its rows", f"{table.id} {key}", others, set())
+
+
 def roles(world: World, copy: Copy) -> None:
     """Without the right to read, a request gets the same error for a document as for an unused key."""
     reader, writer = copy.restricted("reader"), copy.restricted("writer")
@@ -215,9 +228,11 @@ def roles(world: World, copy: Copy) -> None:
     write = partial(writer.write, [Put(OPEN_TABLE, "new", {"amount": 1})], read_seq=1)
     never = VersionIs(OPEN_TABLE, "new", 1_000)
     upsert = f"INSERT INTO {OPEN_TABLE} VALUE {{'paid': 1000}} AT ? ON CONFLICT DO UPDATE EXCLUDED"
+    by_key = f"SELECT * FROM {hidden} BY id WHERE id = ?"  # noqa: S608
     requests: dict[str, Callable[[str], object]] = {
         "a read": lambda key: reader.get(hidden, key),
         "a history": lambda key: [*reader.history(hidden, key)],
+        "a cosigned query": lambda key: reader.query(by_key, key, cosigned=True),
         "a list of files": lambda key: reader.attachments(hidden, key),
         "a list of holds": lambda _: reader.retention(hidden),
         "a scan of contexts": lambda _: [*reader.scan("_stele_contexts")],
@@ -269,6 +284,7 @@ CHECKS: tuple[Check, ...] = (
     erased_content,
     stream,
     receipts,
+    cosigned_receipts,
     proofs,
 )
 """After each round."""

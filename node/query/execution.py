@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node import limits
+from node.query.canonical_rows import canonical_result, check_repeatable
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Ask, Lacks, Read, Refusal, Rows, Write
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
@@ -37,7 +38,7 @@ from stele.rules.declaration import Declaration
 from stele.rules.errors import ConstraintViolated
 from stele.rules.value_types import Types
 
-_LESS = "select less, page it with ORDER BY, LIMIT and OFFSET, or have it streamed"
+_LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
 
 ROWS_AT_ONCE_SIZE_BYTES = 64 << 10
 ROWS_AT_ONCE_S = 0.05
@@ -160,11 +161,15 @@ def execute(
         found.send()
         return read_pages(wanted)
 
+    if ask.is_cosigned:
+        check_repeatable(ask.statement, planned)
     planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
     if planned.schema_change is not None:
         return Answer(b"", schema_change=planned.schema_change)
     lacking = {each.table: each.missing_index for each in planned.readings if each.missing_index}
+    if ask.scans:
+        lacking = {}
     if lacking:
         send(Lacks([*lacking.values()]))
     readers = Tables(tables, read_on, values, lacking, ask.scanned_max)
@@ -181,12 +186,15 @@ def execute(
             return replace(
                 changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
             )
-        for value in planned.rows(readers, parameters, context):
-            found.add(value)
+        rows = planned.rows(readers, parameters, context)
+        if ask.is_cosigned:
+            lines = canonical_result(planned, found.counted(rows))
+        else:
+            for value in rows:
+                found.add(value)
+            lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
-        return Answer(
-            found.take(), documents_read=context.rows, statement=shown, warnings=warnings, sources=sources
-        )
+        return Answer(lines, documents_read=context.rows, statement=shown, warnings=warnings, sources=sources)
     except _TooLarge as error:
         return Refusal("query-too-large", str(error))
     finally:
@@ -233,24 +241,35 @@ class _Found:
     def __init__(self, ask: Ask, values: Codec, send: Send) -> None:
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
-        self._line_of = _Lines(ask, values).of
+        self._line_of = values.row if ask.is_cosigned else _Lines(ask, values).of
+        self._less = _LESS if ask.is_cosigned else f"{_LESS}, or have it streamed"
         self._send = send
         self._waiting: list[bytes] = []
         self._waiting_size_bytes = 0
         self._waiting_since_s = 0.0
         self._rows = self._size_bytes = 0
 
-    def add(self, value: Value) -> None:
-        """Add a row. Raises _TooLarge."""
+    def counted(self, values: Iterable[Value]) -> Iterator[Value]:
+        """Pass on rows within the limits, without sending them. Raises _TooLarge."""
+        for value in values:
+            self._line(value)
+            yield value
+
+    def _line(self, value: Value) -> bytes:
         row = self._line_of(value)
         if len(row) > limits.PAGE_SIZE_BYTES_MAX:
             raise _TooLarge(f"a row has more than {limits.PAGE_SIZE_BYTES_MAX} bytes: select less")
         self._rows += 1
         self._size_bytes += len(row) + 1
         if self._rows > self._rows_max:
-            raise _TooLarge(f"the answer has more than {self._rows_max} rows: {_LESS}")
+            raise _TooLarge(f"the answer has more than {self._rows_max} rows: {self._less}")
         if self._size_bytes > self._size_bytes_max:
-            raise _TooLarge(f"the answer has more than {self._size_bytes_max} bytes: {_LESS}")
+            raise _TooLarge(f"the answer has more than {self._size_bytes_max} bytes: {self._less}")
+        return row
+
+    def add(self, value: Value) -> None:
+        """Add a row. Raises _TooLarge."""
+        row = self._line(value)
         if not self._waiting:
             self._waiting_since_s = monotonic()
         self._waiting.append(row)

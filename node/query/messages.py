@@ -59,6 +59,12 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
     """An encoded conversion (qldb_blocks.py) to execute in place of a statement. Its result takes the place
     of rows."""
 
+    is_cosigned: bool = False
+    """Whether the answer has the result of canonical_rows.py in place of rows."""
+
+    scans: bool = False
+    """Whether the tables lack their indexes on purpose, so that a scan is not limited."""
+
 
 class Wants(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: a request for documents."""

@@ -146,6 +146,19 @@ class Statements:
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
         return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased)
 
+    async def canonical(self, reads: StatementReads, ask: Ask) -> Done:
+        """As `query`, with the result of a cosigned answer in `lines`."""
+        with reads.tables() as tables:
+            if ask.scans:
+                tables = [replace(each, indexes=(), documents=0, is_counted=False) for each in tables]
+            ledger_id = b"" if ask.scans else reads.view.ledger_id
+            ask = replace(_in_one_page(ask), tables=tables, ledger_id=ledger_id, is_cosigned=True)
+            async with reads.sender.unless_gone():
+                found = await self.workers.whole(ask, reads.pages_for(ask.statement))
+            erased = await reads.erased(found.sources)
+            await reads.check()
+        return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
+
     async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> Done:
         """As `query`, but pass any number of rows to `take` as they are found."""
         reads = StatementReads(sender, self.views, view)

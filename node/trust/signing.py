@@ -21,14 +21,16 @@ from node.notices import is_about_disks, is_about_time
 from node.stamps import Stamps
 from node.trust.checkpoints import Checkpoints, Demand, LogKeyMissing
 from node.trust.cosigning import Cosigning
-from node.trust.hardware import failures, watch_tokens
+from node.trust.hardware import failures, sign_with, watch_tokens
 from node.trust.keys.hardware_key_files import outdated_setting
 from node.trust.keys.key_journal import KeyJournal
 from node.trust.keys.key_publishing import KeyPublishing
 from node.trust.keys.own_keys import LogKeys, ReplicaKeys
 from node.trust.quorum import CosignerQuorum
+from stele.format.answer import sign_answer
+from stele.hardware import HardwareKeyError
 from storage.rows import Sealed
-from storage.store import Store
+from storage.store import LedgerInfo, Store
 
 COSIGNING_PAUSE_S = 0.02
 """The shortest pause between two rounds of cosigning, each of which syncs the disk at most a few times."""
@@ -151,6 +153,16 @@ class Signing:
         except TimeoutError:
             return None
         return note
+
+    async def sign_answer(self, info: LedgerInfo, text: str) -> str:
+        """This node's signature lines for an answer; none while it cannot cosign the ledger."""
+        if self.cosigning.contradictions.forbid_cosigning(info):
+            return ""
+        signers = self._own.signers(self._config.node_id, self.keys.history())
+        try:
+            return await sign_with(signers, lambda: "".join(sign_answer(each, text) for each in signers))
+        except HardwareKeyError:
+            return ""  # An alarm has the reason, and the other replicas may suffice.
 
     async def keys_cosigned(self, by: Collection[str], voter_ids: Collection[str]) -> None:
         """Wait a few seconds until these replicas have cosigned the present keys of all voters.

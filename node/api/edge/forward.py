@@ -29,8 +29,8 @@ from consensus.wire.handshake import PROTOCOL_VERSION_MAX
 from node import limits
 from node.access.aws_signature import parse_signature
 from node.access.http_tls import HttpTls, expiry_s
-from node.access.node_requests import HARDWARE_MAC, NodeRequests
-from node.access.roles import NOBODY, NODE, RESERVED
+from node.access.node_requests import HARDWARE_MAC, SCHEME, NodeRequests
+from node.access.roles import ANONYMOUS, NOBODY, NODE, RESERVED
 from node.api.edge.answers import Response, StreamedAnswer, WholeAnswer
 from node.api.edge.bodies import BROKEN_BODY, accept_body, broken_off, check_encoding
 from node.api.edge.carried import carried
@@ -300,6 +300,34 @@ class Forwarder:
                 return await answer.read() if answer.status == 200 else None
         except (aiohttp.ClientError, TimeoutError, UnicodeError):  # The last: no host has such a name.
             return None
+
+    async def post_as(self, call: Call, node_id: str, target: str, body: bytes) -> tuple[int, bytes]:
+        """POST JSON to another node with the credentials of `call`. The caller limits the time.
+
+        Returns status and body, or 0 and the reason for which there is no response.
+        """
+        url = self._url_of_node(node_id)
+        if url is None:
+            return 0, b"its address is unknown"
+        headers = {"Accept-Encoding": "identity", "Content-Type": "application/json"}
+        headers |= {"X-Request-Id": call.request_id, FORWARDED: self._node_id}
+        try:
+            # The MAC of another node covers only the target that it has sent.
+            if (sent := call.header("Authorization")) is not None and not sent.startswith(SCHEME):
+                headers["Authorization"] = sent
+            elif call.principal.name not in (NOBODY.name, ANONYMOUS.name):
+                headers |= self._vouch("POST", target, call.principal.name)
+            async with self._session.post(
+                URL(url + target, encoded=True),
+                data=io.BytesIO(body),
+                headers=headers,
+                timeout=_timeout(call),
+                ssl=self._trusted(),
+                allow_redirects=False,
+            ) as answer:
+                return answer.status, await answer.read()
+        except (aiohttp.ClientError, TimeoutError, UnicodeError, Problem) as error:
+            return 0, f"it cannot be asked: {error}".encode("utf-8", "replace")
 
     @property
     def can_vouch(self) -> bool:

@@ -38,6 +38,7 @@ def query(
     strict: Flag = False,
     verify: Flag = False,
     complete: Flag = False,
+    cosigned: Flag = False,
     unverified: Unverified = False,
     context: Context = (),
     author: Author = AUTHOR,
@@ -62,6 +63,8 @@ def query(
         Verify the answer. Without a key, trust the server's key on first use.
     complete
         As --verify, but fail unless it is proved that no document is missing.
+    cosigned
+        Have the replicas of --policy each run the query, and check their signatures. It needs no index.
     output
         table (plain when piped), json, csv or parquet. csv puts ' before a text that a spreadsheet would take
         for a formula; raw-csv does not.
@@ -70,6 +73,8 @@ def query(
         _check_parquet()
     if complete and unverified:
         raise UsageError("give either --complete or --unverified")
+    if cosigned:
+        check_cosigned(session, is_excluded=complete or unverified)
     verify = verify or complete
     text = statement_text(statement)
     view = {**moment.options(), "strict": strict, "complete": complete}
@@ -77,6 +82,22 @@ def query(
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
         found = client.ledger(ledger, signer=signer).with_context(context_of(context))
+        if cosigned:
+            answer = found.query(text, *values, cosigned=True, **view)
+            if output == "parquet":
+                from stele.client.results.arrow import write_parquet
+
+                write_parquet(
+                    ResultTable(found.columns(text, *values, **moment.options()), answer), sys.stdout.buffer
+                )
+            else:
+                Printer(output).rows(answer, columns_of(text))
+            sys.stdout.flush()
+            complain(
+                f"{cosigned_words(answer)} as of block {answer.read_seq}; "
+                f"{plural(answer.erased or 0, 'erased document')}"
+            )
+            return
         if verify:
             session.trusted_key(client, ledger)
         proves = verify or (session.trusts and not unverified and can_be_proved(text))
@@ -97,6 +118,14 @@ def query(
             if proves:
                 report_completeness(rows.last)
             report_erased(rows.last)
+
+
+def check_cosigned(connection: Connection, *, is_excluded: bool = False) -> None:
+    """Raise UsageError unless the options allow --cosigned."""
+    if is_excluded:
+        raise UsageError("give only one of --cosigned, --complete and --unverified")
+    if connection.policy is None:
+        raise UsageError("--cosigned needs --policy, which names the replicas: see `stele policy make`")
 
 
 def statement_text(argument: str) -> str:
@@ -130,6 +159,10 @@ class VerifiedRows(StreamedRows):
     def __init__(self, parts: Iterator[Rows]) -> None:
         super().__init__(parts)
         self.last = next(parts)
+
+
+def cosigned_words(answer: Rows) -> str:
+    return f"cosigned by {len(answer.cosigned_by)} of {plural(answer.replicas, 'replica')}"
 
 
 def report_erased(answer: Rows | ResultTable) -> None:

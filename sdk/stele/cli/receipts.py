@@ -7,20 +7,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from cryptography.x509 import Certificate
 from cyclopts import App
 from msgspec import UNSET
 
-from stele.cli.connection import CONNECTION, Connection, File, Flag, InputArgument
-from stele.cli.exits import InputError, complain
-from stele.cli.queries import showing_warnings, statement_text, value_of
+from stele.cli.connection import CONNECTION, NOW, Connection, File, Flag, InputArgument, Moment
+from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.queries import check_cosigned, cosigned_words, showing_warnings, statement_text, value_of
 from stele.client.queries.receipts import QueryReceiptReport, verify_query_receipt
 from stele.files import destination, write_whole
 from stele.format.names import table_name
 from stele.load.sources import read_whole
 from stele.verify import shape
+from stele.verify.answer import is_cosigned, verify_answer
 from stele.verify.approvals import RequiredSigners
 from stele.verify.attachment import files_in
 from stele.verify.checkpoint import parse_checkpoint
@@ -111,13 +112,15 @@ def get_query_receipt(
     statement: InputArgument,
     /,
     *parameters: str,
+    cosigned: Flag = False,
+    moment: Moment = NOW,
     file: File = None,
     connection: Connection = CONNECTION,
 ) -> None:
     """Get and check a receipt of a query's complete answer, such as a closing balance.
 
-    The query needs a provable index. The receipt discloses more than the answer, so give it only to
-    readers of the whole table.
+    Without --cosigned, the query needs a provable index, and the receipt discloses more than the answer:
+    give it only to readers of the whole table.
 
     Parameters
     ----------
@@ -125,13 +128,28 @@ def get_query_receipt(
         The text itself, @FILE, or - for standard input.
     parameters
         Values for the question marks, in order. Valid JSON is taken as such, anything else as text.
+    cosigned
+        Have the replicas of --policy each run the query and sign the answer. The receipt discloses only its
+        rows, and may be about the past.
     """
+    if cosigned:
+        check_cosigned(connection)
+    elif moment.as_of is not None or moment.as_of_seq is not None:
+        raise UsageError("--as-of and --as-of-seq need --cosigned: an index proves only the present")
     query = statement_text(statement)
     with connection.open(first_use=True) as client, showing_warnings():
         connection.trusted_key(client, ledger)
-        text = client.ledger(ledger).query_receipt(query, *map(value_of, parameters))
+        text = client.ledger(ledger).query_receipt(
+            query,
+            *map(value_of, parameters),
+            cosigned=cosigned,
+            as_of_seq=moment.as_of_seq,
+            as_of=moment.as_of,
+        )
     with destination(file) as out:
         out.write(text)
+    if cosigned:
+        return
     complain(
         "warning: the receipt also discloses the table's total, subtotals, neighbouring keys and amounts, "
         "and all fields of the documents read. Give it only to readers of the whole table"
@@ -207,6 +225,10 @@ def verify_receipt_file(
     default all. `attachment`: a file that it must prove. Raises InputError and VerificationError.
     """
     text = read_whole(path, RECEIPT_SIZE_BYTES_MAX)
+    if is_cosigned(text):
+        if signers or authorities or attachment is not None:
+            raise InputError(f"{path} is a cosigned answer: it has no timestamp, file or author's signature")
+        return _cosigned_item(text, policy)
     try:
         receipt = parse_receipt(text)
     except Malformed as error:
@@ -229,7 +251,8 @@ def verify_receipt_file(
             raise InputError(f"--signer: {error}") from error
     if receipt.kind == "statement":
         answer = verify_query_receipt(text, policy, authorities, demanded, typed=False)
-        report, claim = answer.proofs, _answer_members(answer)
+        report = cast(ReceiptReport, answer.proofs)
+        claim = _answer_members(answer)
     else:
         report, claim = verify_receipt(text, policy, authorities, demanded), {}
     has_rows = any(each.rows for each in report.ranges)
@@ -246,6 +269,36 @@ def verify_receipt_file(
     for warning in hold_warnings(text):
         complain(f"warning: {warning}")
     return _item(report, policy, claim) | _file_members(report, attachment)
+
+
+def _cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
+    from stele.client.queries.cosigned import cosigned_rows
+
+    answer = verify_answer(text, policy)
+    with showing_warnings():
+        receipt, rows = answer.receipt, cosigned_rows(answer, typed=False)
+    is_later = receipt.as_of is not None and receipt.as_of > receipt.sealed_at
+    optional = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
+    optional |= {"proved_until": is_later and receipt.sealed_at}
+    return {
+        "result": "verified",
+        "kind": receipt.kind,
+        "proof": cosigned_words(rows),
+        "ledger": receipt.ledger,
+        "ledger_id": receipt.ledger_id,
+        "dialect": receipt.dialect,
+        "statement": receipt.statement,
+        "parameters": receipt.parameters,
+        **{name: value for name, value in optional.items() if value},
+        "rows": [*rows],
+        **({"warnings": [*rows.warnings]} if rows.warnings else {}),
+        "erased": receipt.erased,
+        "seq": receipt.read_seq,
+        "at": receipt.at,
+        "sealed_at": receipt.sealed_at,
+        "checkpoint_size": answer.checkpoint.size,
+        "signed_by": ", ".join(answer.signers),
+    }
 
 
 def _answer_members(answer: QueryReceiptReport) -> dict[str, Any]:

@@ -5,6 +5,7 @@ note parsing. Every failure raises a `VerificationError`.
 """
 
 from stele.format.structures import work_out_structures
+from stele.verify.answer import CosignedAnswer, verify_answer
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, verify_growth
 from stele.verify.document import verify_absence, verify_document
 from stele.verify.errors import NewerFormat, VerificationError
@@ -19,6 +20,7 @@ from stele.verify.state_map import StateRow, place_of, verify_state
 
 __all__ = [
     "Checkpoint",
+    "CosignedAnswer",
     "ExportReport",
     "ExportVerifier",
     "KeyRange",
@@ -37,6 +39,7 @@ __all__ = [
     "parse_checkpoint",
     "place_of",
     "verify_absence",
+    "verify_answer",
     "verify_document",
     "verify_export",
     "verify_growth",

@@ -19,6 +19,7 @@ from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.names import check_document_key, check_table_name
 from stele.verify import shape
+from stele.verify.answer import is_cosigned
 from stele.verify.approvals import RequiredSigners, signers_of_erasure
 from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
 from stele.verify.document import found_in
@@ -247,7 +248,15 @@ def parse_receipt(text: bytes) -> Receipt:
     """Parse a receipt without verifying it. Raises Malformed."""
     if len(text) > RECEIPT_SIZE_BYTES_MAX:
         raise Malformed("bytes of a receipt", expected=f"<= {RECEIPT_SIZE_BYTES_MAX}", found=len(text))
-    receipt = shape.decode(_decoder, text, "receipt")
+    try:
+        receipt = shape.decode(_decoder, text, "receipt")
+    except (NewerFormat, UnknownForm):
+        if is_cosigned(text):
+            raise Malformed(
+                "this is a cosigned answer, which takes no timestamp: check it with `stele verify`, "
+                "stele.verify.verify_answer or stele.client.verify_query_receipt"
+            ) from None
+        raise
     shape.refuse_repeated_members(text, "receipt")
     if receipt.receipt > 1 and receipt.kind != "statement":
         raise NewerFormat(f"receipt of format {receipt.receipt}")

@@ -66,3 +66,11 @@ class QueryRows(Response, frozen=True):
     types: Omitted[Types] = {}
     warnings: Omitted[tuple[str, ...]] = ()
     erased: Omitted[Count | None] = None
+
+
+class AnswerSignatures(Response, frozen=True):
+    """One replica's signature lines for the `text` of its answer, which has counted `erased` documents."""
+
+    text: str
+    signatures: str
+    erased: Count

@@ -10,9 +10,10 @@ import msgspec
 
 from stele.client.results.rows import Rows, decode_exactly
 from stele.rules.value_types import with_types
+from stele.verify.answer import CosignedAnswer, is_cosigned, verify_answer
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Trust
-from stele.verify.errors import Malformed
+from stele.verify.errors import Malformed, Unapproved
 from stele.verify.receipt import ReceiptReport, verify_proofs
 
 if TYPE_CHECKING:
@@ -25,14 +26,14 @@ EVALUATION_TIMEOUT_S = 30.0
 class QueryReceiptReport:
     """The complete answer to a statement as of the seal at `sealed_at`.
 
-    `proofs` has the ledger, the checkpoint and the timestamp.
+    `proofs` has the ledger, the checkpoint and the timestamp; for a cosigned answer, its block and signers.
     """
 
     statement: str
     parameters: list[Any]
     rows: Rows
     sealed_at: str
-    proofs: ReceiptReport
+    proofs: ReceiptReport | CosignedAnswer
 
 
 def verify_query_receipt(
@@ -47,8 +48,19 @@ def verify_query_receipt(
     """As stele.verify.verify_receipt, for a receipt from Ledger.query_receipt. Raises VerificationError.
 
     A child process evaluates the statement on the proved ranges, for at most `timeout_s`. `typed` is as for
-    Client.
+    Client. A cosigned answer needs no evaluation.
     """
+    if is_cosigned(text):
+        from stele.client.queries.cosigned import cosigned_rows
+
+        if signers:
+            raise Unapproved("a cosigned answer does not show the signatures of authors and approvers")
+        answer = verify_answer(text, policy)
+        claim = answer.receipt
+        given = with_types(claim.parameters, claim.types if typed else None)
+        return QueryReceiptReport(
+            claim.statement, given, cosigned_rows(answer, typed=typed), claim.sealed_at, answer
+        )
     from stele.client.queries.complete.receipt import checked_rows
 
     report = verify_proofs(text, policy, authorities, signers)

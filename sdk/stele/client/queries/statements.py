@@ -95,6 +95,7 @@ class Queries:
         verify: bool = False,
         complete: bool = False,
         idempotency_key: str | None = None,
+        cosigned: bool = False,
     ) -> Rows:
         """Run a PartiQL statement and return its rows, at most 10,000 unless they are verified.
 
@@ -117,11 +118,22 @@ class Queries:
         server names the documents, at most 1,000, and can omit some. Raises VerificationFailed.
 
         `complete`: as `verify`, but raises NotProvable unless the result is complete.
+
+        `cosigned`: the policy's replicas each run the query, and sign the answer. It needs no index, and may
+        be about the past. Raises NotTrusted if the policy demands no replicas, and VerificationFailed.
         """
         moment = moment_of(as_of_seq, as_of)
         writes = may_change(statement) and first_word(statement) not in DEFINING
         if idempotency_key is not None and (not writes or self._session.signer is not None):
             raise Invalid("idempotency_key is only for unsigned statements that write documents")
+        if cosigned:
+            from stele.client.queries.cosigned import CosignedQuery, cosigned_rows
+
+            if complete:
+                raise Invalid("complete and cosigned are different proofs: choose one")
+            asked = CosignedQuery(statement, parameters, moment, consistency, min_seq, strict)
+            _, answer = await asked.ask(self._session, self._reads)
+            return cosigned_rows(answer, typed=self._session.typed)
         if verify or complete:
             return await self._verified_query(
                 statement, parameters, moment, consistency, min_seq, strict=strict, complete=complete
@@ -151,13 +163,31 @@ class Queries:
             decode_exactly((await self._session.call(request)).body, QueryRows).read_seq
         )
 
-    async def query_receipt(self, statement: str, *parameters: object) -> bytes:
+    async def query_receipt(
+        self,
+        statement: str,
+        *parameters: object,
+        cosigned: bool = False,
+        as_of_seq: int | None = None,
+        as_of: datetime | str | None = None,
+    ) -> bytes:
         """A receipt of a query's complete answer, as JSON text, for `verify_query_receipt`.
 
         The query must read only provable indexes. The receipt discloses more than its rows: the table's
         total, subtotals, neighbouring keys and amounts, and all fields of the documents that the query reads.
         Raises NotProvable, Invalid and VerificationFailed.
+
+        `cosigned`: as for `query`. The receipt discloses only its rows, and may be about the past.
         """
+        moment = moment_of(as_of_seq, as_of)
+        if cosigned:
+            from stele.client.queries.cosigned import CosignedQuery
+
+            text, answer = await CosignedQuery(statement, parameters, moment).ask(self._session, self._reads)
+            warn(answer.receipt.warnings)
+            return text
+        if moment is not None:
+            raise Invalid("only a cosigned receipt can be about the past")
         from stele.client.queries.complete.answering import Answering, Asked
         from stele.client.queries.complete.receipt import make_receipt
 

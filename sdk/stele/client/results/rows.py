@@ -32,7 +32,8 @@ class Rows(list[Any]):
     `complete`: the client has proved that the answer lacks no document as of block `read_seq`. `erased` is
     the number of erased documents, which no answer includes, in the tables that a query reads; None for a
     write, and if the node is too old to say. `erased_proved`: provable indexes prove that number.
-    `read_seq` is None if it is unknown.
+    `read_seq` is None if it is unknown. `cosigned_by` names the replicas that signed a cosigned answer,
+    of the policy's `replicas`.
     """
 
     warnings: tuple[str, ...] = ()
@@ -40,6 +41,8 @@ class Rows(list[Any]):
     erased: int | None = None
     erased_proved: bool = False
     read_seq: int | None = None
+    cosigned_by: tuple[str, ...] = ()
+    replicas: int = 0
 
 
 class _Typed(msgspec.Struct):

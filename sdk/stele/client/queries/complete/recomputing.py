@@ -17,11 +17,9 @@ from stele.client.queries.complete.statement import outline_of, statement_of
 from stele.client.queries.complete.trial import Proved, Trial
 from stele.format.errors import CanonicalError
 from stele.query.errors import QueryError
-from stele.query.syntax.parser import parse
-from stele.query.syntax.tree import Call, outermost
+from stele.query.repeatable import changing_function
 from stele.query.values.answers import json_of, types_of
 from stele.query.values.decimals import is_numeric
-from stele.query.values.functions import FUNCTIONS
 from stele.query.values.parameters import exact_request, values_of
 from stele.rules.table import TableEntry
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
@@ -62,16 +60,11 @@ def check_repeatable(statement: str) -> None:
             "a name in the statement could be a field or a table, and a receipt does not list the tables: "
             "give fields a prefix, as in p.tags, and read tables in FROM clauses"
         )
-    calls = [*outermost(parse(statement).tree, Call)]
-    while calls:
-        call = calls.pop()
-        calls += outermost(call.arguments, Call)
-        function = FUNCTIONS.get(call.function)
-        if not call.arguments and (call.function == "TXID" or (function and function.defaults_to_now)):
-            raise NotProvable(
-                f"a receipt must give the same rows at any time, and {call.function}() changes: pass its "
-                "value as a parameter"
-            )
+    if (name := changing_function(statement)) is not None:
+        raise NotProvable(
+            f"a receipt must give the same rows at any time, and {name}() changes: pass its value as a "
+            "parameter"
+        )
 
 
 def recompute(case: Case) -> Outcome:

@@ -1,0 +1,165 @@
+"""Answers to queries that several replicas have computed and signed."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, Meta
+
+from node import limits
+from node.api.edge.answers import Response, WholeAnswer
+from node.api.edge.bodies import Bodies
+from node.api.edge.forward import Forwarder
+from node.api.edge.gate import Gate
+from node.api.edge.parameters import (
+    COSIGNERS_LENGTH_MAX,
+    Cosignatures,
+    Cosigners,
+    ReadQuery,
+    Seq,
+    Size,
+    Time,
+    ViewQuery,
+    Witnesses,
+)
+from node.api.edge.route import JSON, Call, Content, Routes
+from node.api.edge.sender import HttpSender
+from node.api.v1.queries import ask_of, parse_statement
+from node.api.v1.schemas import QueryBody
+from node.problems import Problem
+from node.service.cosigned_answers import CosignedAnswers, Question
+from node.trust.quorum import CosignerQuorum, QuorumInvalid
+from stele.format.errors import InvalidTime
+from stele.format.times import format_time, parse_time
+from stele.wire.documents import AnswerSignatures
+
+ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
+
+_BODY_SIZE_BYTES_MAX = 2 * limits.QUERY_SIZE_BYTES_MAX
+_RUN_TIMEOUT_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
+_PROBLEMS = (
+    "table-unknown",
+    "table-dropped",
+    "query-invalid",
+    "query-too-large",
+    "client-gone",
+    "ledger-importing",
+    "not-sealed",
+    "not-cosigned",
+)
+
+
+class CosignedQuery(ViewQuery, kw_only=True, frozen=True):
+    cosignatures: Cosignatures = 0
+    cosigners: Cosigners = ""
+    witnesses: Witnesses = ""
+    signers: Annotated[
+        str,
+        Meta(
+            max_length=COSIGNERS_LENGTH_MAX,
+            description="The keys of the replicas that must sign the answer, written as `cosigners`. By "
+            "default, a majority of the replicas.",
+        ),
+    ] = ""
+
+
+class QuestionBody(QueryBody, kw_only=True, frozen=True):
+    """A query of block `read_seq`, under the checkpoint of `size` blocks.
+
+    `as_of` is the time that selected the block. With `scans`, the plan uses neither indexes nor statistics.
+    """
+
+    size: Size
+    read_seq: Seq
+    as_of: Time | None = None
+    scans: bool = False
+
+
+@ROUTES(
+    "POST",
+    "/cosigned",
+    "The receipt, with the rows.",
+    permission="verify",
+    by_table=True,
+    only_reads=True,
+    body=QueryBody,
+    body_size_bytes_max=_BODY_SIZE_BYTES_MAX,
+    content=Content(JSON, {"type": "object"}),
+    work_timeout_s=2 * _RUN_TIMEOUT_S,
+    problems=(*_PROBLEMS, "cosigners-unknown", "replicas-disagree", "upgrade-incomplete", "log-key-missing"),
+)
+async def post_cosigned_query(
+    call: Call,
+    query: CosignedQuery,
+    bodies: Bodies,
+    answers: CosignedAnswers,
+    forwarder: Forwarder,
+    gate: Gate,
+) -> Response:
+    """Run a query on several replicas, and return the answer with their signatures.
+
+    The answer is a receipt that can be verified offline. It shows nothing of documents outside its rows.
+    """
+    asked, _ = await parse_statement(call, bodies, QueryBody)
+    try:
+        quorum = CosignerQuorum.parse(query.signers) if query.signers else None
+    except QuorumInvalid as error:
+        raise Problem("invalid-parameter", str(error), field="signers") from error
+    sender = HttpSender(call, answers.statements.writer, gate.check)
+    ask_replica = partial(_ask_replica, call, forwarder)
+    receipt = await answers.receipt(sender, call.reading(query), query, quorum, ask_of(asked), ask_replica)
+    return WholeAnswer(receipt, 200, {"Content-Type": JSON})
+
+
+async def _ask_replica(
+    call: Call, forwarder: Forwarder, node_id: str, question: Question, ledger_id: bytes, min_seq: int
+) -> tuple[int, bytes]:
+    ask, size, read_seq, as_of = question
+    body = QuestionBody(
+        statement=ask.statement,
+        parameters=tuple(ask.parameters),
+        types=ask.types or UNSET,
+        strict=ask.strict,
+        size=size,
+        read_seq=read_seq,
+        as_of=as_of,
+        scans=ask.scans,
+    )
+    path = call.raw_path.partition("?")[0].rpartition("/")[0]
+    target = f"{path}/signatures?consistency=snapshot&ledger_id={ledger_id.hex()}&min_seq={min_seq}"
+    return await forwarder.post_as(call, node_id, target, msgspec.json.encode(body))
+
+
+@ROUTES(
+    "POST",
+    "/signatures",
+    "The signed text and this node's signatures.",
+    permission="verify",
+    by_table=True,
+    only_reads=True,
+    leader="never",
+    body=QuestionBody,
+    body_size_bytes_max=_BODY_SIZE_BYTES_MAX + limits.SETTINGS_SIZE_BYTES_MAX,
+    work_timeout_s=_RUN_TIMEOUT_S,
+    problems=(*_PROBLEMS, "as-of-in-future", "block-unknown", "not-found"),
+)
+async def post_query_signatures(
+    call: Call, query: ReadQuery, bodies: Bodies, answers: CosignedAnswers, gate: Gate
+) -> WholeAnswer[AnswerSignatures]:
+    """Run a query on this node, and sign the answer without returning its rows.
+
+    Nodes send this to each other for a cosigned query, with the credentials of their client.
+    """
+    asked, _ = await parse_statement(call, bodies, QuestionBody)
+    if asked.read_seq >= asked.size:
+        raise Problem("invalid-field", "read_seq must be below size", field="read_seq")
+    try:
+        as_of = None if asked.as_of is None else format_time(parse_time(asked.as_of))
+    except InvalidTime as error:
+        raise Problem("invalid-field", str(error), field="as_of") from error
+    ask = msgspec.structs.replace(ask_of(asked), scans=asked.scans)
+    sender = HttpSender(call, answers.statements.writer, gate.check)
+    signed = await answers.sign(sender, call.reading(query), Question(ask, asked.size, asked.read_seq, as_of))
+    return WholeAnswer(msgspec.json.encode(signed), 200, {"Content-Type": JSON})

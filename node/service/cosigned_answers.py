@@ -1,0 +1,326 @@
+"""Cosigned answers: replicas each run a query on their own copy, and sign the result.
+
+The node that has the request chooses a checkpoint and a block. It runs the query while the others do, and
+answers once enough have signed the same text.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from node import limits
+from node.ledger.past import NotPast
+from node.problems import TYPE_PREFIX, Problem
+from node.query.messages import Ask
+from node.service.proofs import AsksCosignatures, Proofs
+from node.service.sender import Sender
+from node.service.statement_reads import StatementReads
+from node.service.statements import Statements
+from node.service.views import Reading, Views
+from node.trust.quorum import CosignerQuorum
+from node.trust.signing import Signing
+from stele.format.answer import DIALECT, RECEIPT_FORMAT, answer_receipt, answer_text
+from stele.format.block import parse_header
+from stele.format.times import format_time, parse_time
+from stele.query.plan.past import Moment
+from stele.verify.errors import VerificationError
+from stele.verify.limits import CLOCKS_DIFFER_MAX
+from stele.verify.note import VerifierKey, parse_signature_line
+from stele.wire.documents import AnswerSignatures
+from storage.errors import BlockUnknown, LedgerImporting
+from storage.rows import Sealed
+
+ROUNDS_MAX = 5
+"""How often the replicas run a query while erasures or later blocks interfere."""
+
+LATE_REPLICA_S = 0.25
+"""How long, besides the query's own time, a replica may take after another one has disagreed."""
+
+UNNEEDED_REPLICA_S = 2.0
+"""How long, besides the query's own time, an unneeded replica may go on. A cancellation ends its worker."""
+
+
+class Question(NamedTuple):
+    """A query of block `read_seq` under the checkpoint of `size` blocks, which `as_of` may have selected."""
+
+    ask: Ask
+    size: int
+    read_seq: int
+    as_of: str | None
+
+
+class Signed(NamedTuple):
+    """One replica's answer."""
+
+    claim: dict[str, Any]
+    result: bytes
+    signed: AnswerSignatures
+
+
+AskReplica = Callable[[str, Question, bytes, int], Awaitable[tuple[int, bytes]]]
+"""Sends a question to a node, with the ledger's id and a block that the node must have first.
+
+Returns the status and body of the response; status 0 and the reason if there is none.
+"""
+
+
+class _Uncovered(Problem):
+    """The query reads a block after its checkpoint."""
+
+    def __init__(self, seq: int) -> None:
+        super().__init__("not-sealed", f"the query reads block {seq}, which is after the checkpoint")
+        self.seq = seq
+
+
+class _Refusal(msgspec.Struct):
+    type: str = ""
+    detail: str = ""
+
+
+@dataclass
+class _CoveredReads(StatementReads):
+    """Reads only the first `size` blocks. `reached` refuses a time that is not past."""
+
+    size: int = 0
+    reached: Callable[[int], Awaitable[None]] | None = None
+
+    async def seq_at(self, time_us: int) -> int | None:
+        return await self._seq_of(Moment(time_us=time_us))
+
+    async def _seq_of(self, moment: Moment) -> int | None:
+        store, ledger, seq = self.views.store, self.view.ledger, moment.seq
+        if moment.time_us is not None and self.reached is not None:
+            await self.reached(moment.time_us)
+            store.check_identity(ledger, self.view.ledger_id)
+            seq = store.seq_at(ledger, moment.time_us)
+        if seq is not None and seq >= self.size:
+            size = store.journal(ledger).size
+            raise _Uncovered(seq) if seq < size else BlockUnknown(seq, size)
+        return seq
+
+
+@dataclass
+class CosignedAnswers:
+    """Signs this node's answers, and collects the signatures of the other replicas."""
+
+    node_id: str
+    views: Views
+    statements: Statements
+    proofs: Proofs
+    signing: Signing
+    now_us: Callable[[], int]
+
+    async def sign(self, sender: Sender, reading: Reading, question: Question) -> AnswerSignatures:
+        """Answer another node's question. Raises Problem, and what reading raises."""
+
+        async def reached(time_us: int) -> None:
+            # Only the leader can make a time final. The claim has the checkpoint's time instead.
+            if time_us > self.now_us() + CLOCKS_DIFFER_MAX.total_seconds() * 1_000_000:
+                raise NotPast(time_us, self.now_us())
+
+        await self.views.fresh(reading)
+        return (await self._signed(sender, reading.ledger, question, reached)).signed
+
+    async def receipt(
+        self,
+        sender: Sender,
+        reading: Reading,
+        demand: AsksCosignatures,
+        quorum: CosignerQuorum | None,
+        ask: Ask,
+        ask_replica: AskReplica,
+    ) -> bytes:
+        """The answer, signed by `quorum`, or else by a majority. Raises Problem, and what reading raises."""
+        ledger = reading.ledger
+
+        async def choose() -> tuple[tuple[bytes, Question], Sealed]:
+            view, sealed = await self.views.proved(reading)
+            as_of = None if reading.as_of is None else format_time(parse_time(reading.as_of))
+            return (view.ledger_id, Question(ask, sealed.size, view.seq, as_of)), sealed
+
+        if reading.as_of is not None and reading.as_of_seq is not None:
+            raise Problem("invalid-parameter", "give either as_of or as_of_seq", field="as_of")
+        if reading.as_of is not None:
+            await self.views.view(reading)  # Refuses a time before the ledger existed.
+        for _ in range(ROUNDS_MAX):
+            (reading.ledger_id, question), note = await self.proofs.cosigned(ledger, demand, choose)
+            self.views.store.check_identity(ledger, reading.ledger_id)
+            newest_seq = self.views.store.journal(ledger).size - 1
+            try:
+                own, votes = await self._round(
+                    sender,
+                    ledger,
+                    question,
+                    quorum,
+                    partial(_sent, ask_replica, reading.ledger_id, newest_seq),
+                )
+            except _Uncovered as error:
+                reading.min_seq = error.seq
+                continue
+            if votes.is_met:
+                return answer_receipt(own.claim, own.result, note, "".join(votes.lines.values()))
+            if not votes.differing:
+                raise votes.problem()
+            if all(each.erased == own.signed.erased for each in votes.differing.values()):
+                if ask.scans:
+                    raise Problem(
+                        "replicas-disagree",
+                        f"{', '.join(votes.differing)} and {self.node_id} give different answers as of block "
+                        f"{question.read_seq}: check that they have the same version, and run steled fsck",
+                    )
+                # Plans depend on each replica's statistics, and the order of unsorted rows on the plan.
+                ask = replace(ask, scans=True)
+        raise Problem("not-cosigned", f"erasures or writes changed the answer {ROUNDS_MAX} times; retry")
+
+    async def _round(
+        self,
+        sender: Sender,
+        ledger: str,
+        question: Question,
+        quorum: CosignerQuorum | None,
+        send: Callable[[str, Question], Awaitable[AnswerSignatures | _Refusal]],
+    ) -> tuple[Signed, _Votes]:
+        """Run a query here and on the others, until the quorum is met or no more signatures are expected."""
+        loop, votes = asyncio.get_running_loop(), _Votes(self.signing, quorum)
+
+        began_s = loop.time()
+        pending = {asyncio.ensure_future(send(each, question)): each for each in votes.others(self.node_id)}
+        try:
+            own = await self._signed(sender, ledger, question, partial(self.views.past.reached, ledger))
+            took_s = loop.time() - began_s
+            votes.add(self.node_id, own.signed, own.signed.text)
+            until_s = loop.time() + 2 * took_s + limits.COSIGNATURES_TIMEOUT_S
+            async with sender.unless_gone():
+                while not votes.is_met and votes.may_be_met(pending.values()) and loop.time() < until_s:
+                    done, _ = await asyncio.wait(
+                        pending, timeout=until_s - loop.time(), return_when=asyncio.FIRST_COMPLETED
+                    )
+                    for task in done:
+                        votes.add(pending.pop(task), task.result(), own.signed.text)
+                    if votes.differing:
+                        until_s = min(until_s, loop.time() + took_s + LATE_REPLICA_S)
+        finally:
+            for task in pending:
+                loop.call_later(loop.time() - began_s + UNNEEDED_REPLICA_S, task.cancel)
+        votes.refusals |= dict.fromkeys(pending.values(), _Refusal(detail="no answer yet"))
+        return own, votes
+
+    async def _signed(
+        self, sender: Sender, ledger: str, question: Question, reached: Callable[[int], Awaitable[None]]
+    ) -> Signed:
+        """Run a query and sign its answer. All that is signed comes from this node's store."""
+        ask, size, read_seq, as_of = question
+        store = self.views.store
+        view, journal, info = store.view(ledger, read_seq), store.journal(ledger), store.ledger(ledger)
+        if info is None or info.importing:
+            raise LedgerImporting(ledger, "has no cosigned answers yet")
+        sender.shows(view.ledger_id, read_seq)
+        tree = self.signing.checkpoints.tree(info, size)
+        at, sealed_at = (format_time(parse_header(journal.header(seq)).at_us) for seq in (read_seq, size - 1))
+        reads = _CoveredReads(sender, self.views, view, size=size, reached=reached)
+        if as_of is not None and await reads.seq_at(parse_time(as_of)) != read_seq:
+            raise Problem("not-sealed", f"block {read_seq} is not the newest one at {as_of}")
+        found = await self.statements.canonical(reads, ask)
+        optional = {"types": ask.types, "strict": ask.strict, "as_of": as_of}
+        claim: dict[str, Any] = {
+            "receipt": RECEIPT_FORMAT,
+            "kind": "cosigned",
+            "ledger": tree.origin,
+            "ledger_id": view.ledger_id.hex(),
+            "dialect": DIALECT,
+            "statement": ask.statement,
+            "parameters": ask.parameters,
+            **{name: value for name, value in optional.items() if value},
+            "read_seq": read_seq,
+            "at": at,
+            "sealed_at": sealed_at,
+            "warnings": sorted(found.warnings),
+            "erased": found.erased or 0,
+        }
+        text = answer_text(tree.text, claim, found.lines)
+        lines = await self.signing.sign_answer(info, text)
+        return Signed(claim, found.lines, AnswerSignatures(text, lines, claim["erased"]))
+
+
+async def _sent(
+    ask_replica: AskReplica, ledger_id: bytes, min_seq: int, node_id: str, question: Question
+) -> AnswerSignatures | _Refusal:
+    status, body = await ask_replica(node_id, question, ledger_id, min_seq)
+    if not status:
+        return _Refusal(detail=body.decode("utf-8", "replace"))
+    try:
+        if status == 200:
+            return msgspec.json.decode(body, type=AnswerSignatures)
+        return msgspec.json.decode(body, type=_Refusal)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return _Refusal(detail=f"an unreadable response with status {status}")
+
+
+class _Votes:
+    """The valid signatures of one text, and why the other replicas gave none."""
+
+    def __init__(self, signing: Signing, quorum: CosignerQuorum | None) -> None:
+        history = signing.keys.history()
+        if quorum is None:
+            ids = [keys[0].key_id for keys in history.replicas.values()]
+            quorum = CosignerQuorum((*ids, (len(ids) // 2 + 1, len(ids))))
+        self._quorum, wanted = quorum, quorum.key_ids
+        self._keys: dict[str, list[VerifierKey]] = {
+            node_id: [key for key in (*keys, *history.former.get(node_id, ())) if key.key_id in wanted]
+            for node_id, keys in history.replicas.items()
+        }
+        self.lines: dict[bytes, str] = {}
+        self.differing: dict[str, AnswerSignatures] = {}
+        self.refusals: dict[str, _Refusal] = {}
+
+    def others(self, node_id: str) -> list[str]:
+        return [each for each, keys in self._keys.items() if keys and each != node_id]
+
+    @property
+    def is_met(self) -> bool:
+        return self._quorum.is_met_by(self.lines)
+
+    def may_be_met(self, pending: Iterable[str]) -> bool:
+        """Whether the pending replicas can complete the quorum, now or in another round."""
+        nodes = [*pending]
+        ids = {key.key_id for each in (*nodes, *self.differing) for key in self._keys[each]}
+        return bool(nodes) and self._quorum.is_met_by({*self.lines, *ids})
+
+    def add(self, node_id: str, answer: AnswerSignatures | _Refusal, text: str) -> None:
+        if isinstance(answer, _Refusal):
+            self.refusals[node_id] = answer
+            return
+        if answer.text != text:
+            self.differing[node_id] = answer
+            return
+        keys = {(key.name, key.key_id): key for key in self._keys.get(node_id, ())}
+        if keys:
+            self.refusals[node_id] = _Refusal(detail="it cannot sign with the requested key")
+        try:
+            for line in answer.signatures.splitlines():
+                name, key_id, signature = parse_signature_line(line)
+                if (key := keys.pop((name, key_id), None)) is not None:
+                    key.verify_message(text.encode(), signature)
+                    self.lines[key_id] = f"{line}\n"
+                    self.refusals.pop(node_id, None)
+        except VerificationError as error:
+            self.refusals[node_id] = _Refusal(detail=str(error))
+
+    def problem(self) -> Problem:
+        """Why the quorum is not met."""
+        if not self._quorum.is_met_by({key.key_id for keys in self._keys.values() for key in keys}):
+            detail = "too few of the requested signers are replicas of this cluster"
+            return Problem("cosigners-unknown", detail, field="signers")
+        older = [name for name, each in self.refusals.items() if each.type == f"{TYPE_PREFIX}route-unknown"]
+        if not self.may_be_met(self._keys.keys() - older):
+            detail = f"{', '.join(older)}: an older version, which cannot cosign answers. Upgrade all nodes"
+            return Problem("upgrade-incomplete", detail)
+        reasons = "; ".join(f"{name}: {each.detail}" for name, each in sorted(self.refusals.items()))
+        return Problem("not-cosigned", f"too few replicas signed the answer ({reasons})", field="signers")

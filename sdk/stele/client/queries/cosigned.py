@@ -1,0 +1,121 @@
+"""Request answers that replicas have cosigned, and verify them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Any
+
+from stele.client.documents.single import ReadConsistency, view_query
+from stele.client.encoding import encode_json, parameter_members
+from stele.client.errors import Invalid, NotFound, NotTrusted, VerificationFailed
+from stele.client.limits import QUERY_TIMEOUT_S
+from stele.client.proofs.reads import UNPROVED, ProvedReads, checked
+from stele.client.results.rows import Rows, decode_exactly, rows_with
+from stele.client.session import LedgerSession
+from stele.client.transport.http import Request
+from stele.format.answer import DIALECT
+from stele.format.canonical import canonicalize
+from stele.format.errors import CanonicalError
+from stele.query.syntax.tokens import may_read_past
+from stele.query.values.parameters import exact_request
+from stele.rules.value_types import python_value, with_types
+from stele.verify.answer import AnswerProof, CosignedAnswer, replica_policy, verify_answer
+from stele.verify.entry import Moment
+from stele.verify.errors import Unsigned
+from stele.wire.members import Response
+
+
+class _Proved(Response, frozen=True):
+    proof: AnswerProof
+
+
+@dataclass(frozen=True)
+class CosignedQuery:
+    statement: str
+    parameters: tuple[object, ...]
+    moment: Moment | None
+    consistency: ReadConsistency = "strong"
+    min_seq: int | None = None
+    strict: bool = False
+
+    async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, CosignedAnswer]:
+        """The receipt and its verified contents. Raises NotTrusted, Invalid and VerificationFailed."""
+        members = {"statement": self.statement, **parameter_members(self.parameters)}
+        try:
+            body = exact_request(encode_json(members | {"strict": True} if self.strict else members))
+        except CanonicalError as error:
+            raise Invalid(f"parameters: {error}") from error
+        floor = await reads.floor(strong=self.consistency == "strong", min_seq=self.min_seq)
+
+        async def read() -> tuple[bytes, CosignedAnswer]:
+            guard = await session.guard()
+            try:
+                signers = replica_policy(guard.policy, guard.origin).cosigners()
+            except Unsigned as error:
+                raise NotTrusted(str(error)) from None
+            if guard.signers:
+                raise NotTrusted("a cosigned answer does not show the signatures that the policy requires")
+            query = view_query(self.moment, self.consistency, None) | floor.query() | guard.wait_query()
+            request = Request("POST", f"{session.path}/query/cosigned", query | {"signers": signers}, body)
+            try:
+                response = await session.call(
+                    replace(request, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
+                )
+            except NotFound as error:
+                if error.slug in UNPROVED and (error.slug != "block-unknown" or self._names_block(floor.seq)):
+                    await reads.check_unproved(error.slug, self.moment, floor)
+                raise
+            note = response.decode(_Proved).proof.checkpoint
+            guard.check_origin(note)
+            answer = checked(
+                "the answer is not cosigned", note, lambda: verify_answer(response.body, guard.policy)
+            )
+            self._check_claim(answer, body, guard.origin, guard.ledger_id)
+            await reads.admit_covering(guard, note, answer.checkpoint, floor)
+            return response.body, answer
+
+        return await session.with_quorum(read)
+
+    def _names_block(self, min_seq: int | None) -> bool:
+        """Whether an unknown block is one of the request, and not one in the statement."""
+        named = min_seq if self.moment is None or self.moment.seq is None else self.moment.seq
+        return named is not None and not may_read_past(self.statement)
+
+    def _check_claim(self, answer: CosignedAnswer, body: bytes, origin: str, ledger_id: str) -> None:
+        """Raise VerificationFailed for the answer to another request."""
+        receipt, moment = answer.receipt, self.moment or Moment(seq=answer.checkpoint.size - 1)
+        shown: dict[str, Any] = {"statement": receipt.statement, "parameters": receipt.parameters}
+        shown |= {name: value for name in ("types", "strict") if (value := getattr(receipt, name))}
+        for what, is_same in (
+            ("ledger", (receipt.ledger, receipt.ledger_id) == (origin, ledger_id)),
+            ("statement or parameter", receipt.dialect == DIALECT and canonicalize(shown) == body),
+            ("block or time", receipt.as_of == moment.at and moment.seq in (None, receipt.read_seq)),
+        ):
+            if not is_same:
+                raise VerificationFailed(
+                    f"the cosigned answer is for another {what}", seen=receipt.proof.checkpoint
+                )
+
+
+def cosigned_rows(answer: CosignedAnswer, *, typed: bool) -> Rows:
+    """The rows as a plain query returns them. `typed` is as for Client."""
+
+    def convert(kind: str, value: Any) -> Any:
+        if type(value) is not str:
+            return value
+        if kind == "number":
+            return decode_exactly(value.encode(), object)
+        return python_value(kind, value) if typed else value
+
+    receipt = answer.receipt
+    places = {name: place for place, name in enumerate(receipt.columns)}
+    ordered = [
+        {name: row[name] for name in sorted(row, key=lambda name: places.get(name, 0))}
+        if type(row) is dict
+        else row
+        for row in with_types(receipt.rows, receipt.row_types, convert)
+    ]
+    rows = rows_with(ordered, receipt.warnings)
+    rows.read_seq, rows.erased = receipt.read_seq, receipt.erased
+    rows.cosigned_by, rows.replicas = answer.signers, answer.replicas
+    return rows
