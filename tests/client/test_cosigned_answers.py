@@ -58,7 +58,8 @@ def cluster(tmp_path_factory):
     root, ports = tmp_path_factory.mktemp("cluster"), {f"n{n}": (free_port(), free_port()) for n in range(3)}
     create_log_key(root / "log-key.pem")
     peers = tuple(
-        Peer(name, name, "127.0.0.1", raft, f"http://127.0.0.1:{http}") for name, (http, raft) in ports.items()
+        Peer.parse(f"{name},{name},127.0.0.1:{raft},http://127.0.0.1:{http}")
+        for name, (http, raft) in ports.items()
     )
     nodes = []
     with ExitStack() as stack:
@@ -72,7 +73,7 @@ def cluster(tmp_path_factory):
             with patch.object(served, "PATIENT", eager if name == "n0" else served.PATIENT):
                 node.begin()
             stack.callback(lambda node=node: node.running and node.stop())
-        eventually(lambda: all(len(signing(each).keys.history().replicas) == 3 for each in nodes), "keys")
+        eventually(lambda: all(each.run(replicas(each)) == 3 for each in nodes), "keys")
         token = make_admin_token(nodes[0].config, "admin", now_us() + DAY_US)
         environment = {"STELE_TOKEN": token, "STELE_ENDPOINTS": nodes[0].url}
         with BlockingClient(nodes[0].url, token=token) as client:
@@ -82,11 +83,12 @@ def cluster(tmp_path_factory):
             books.query("CREATE TABLE wages")
             books.put("wages", "w", {"pay": 1})
             books.write([Put("invoices", f"i{n}", invoice(n, "ann")) for n in range(100)])
-            books.put("invoices", "OTHER-KEY", invoice(100, "OTHER-NAME") | {"total": "7654321.99", "x": "5551"})
-            books.add_hold("invoices", key="OTHER-KEY", reason="OTHER-REASON")
-        made = stele("policy", "make", "books", **environment)
-        (root / "trust.policy").write_text(made.out)
-        trust = TrustPolicy.parse(made.out)
+            books.put(
+                "invoices", "OTHER-KEY", invoice(100, "OTHER-NAME") | {"total": "7654321.99", "x": "5551"}
+            )
+            books.place_hold("invoices", key="OTHER-KEY", reason="OTHER-REASON")
+        stele("policy", "make", "books", "-o", root / "trust.policy", **environment)
+        trust = TrustPolicy.parse((root / "trust.policy").read_text())
         client = stack.enter_context(BlockingClient(nodes[0].url, token=token, trust=trust, timeout_s=60))
         books = client.ledger("books")
         yield SimpleNamespace(**locals(), receipt=books.query_receipt(MINE, "ann", cosigned=True))
@@ -99,6 +101,10 @@ def invoice(n, customer):
 
 def signing(node):
     return node.node.services.signing
+
+
+async def replicas(node):
+    return len(signing(node).keys.history().replicas)
 
 
 def answers(node):
@@ -139,7 +145,9 @@ def test_the_rows_are_those_of_a_plain_query(cluster, statement):
 
 
 async def test_the_past_and_exact_parameters_through_a_follower(cluster):
-    async with Client(cluster.nodes[1].url, token=cluster.token, trust=cluster.trust, only_these=True) as client:
+    async with Client(
+        cluster.nodes[1].url, token=cluster.token, trust=cluster.trust, only_these=True
+    ) as client:
         books = client.ledger("books")
         table = new_table(cluster.books, {"a": {"n": 1}})
         first, then = await books.get(table, "a"), datetime.now(UTC)
@@ -149,7 +157,7 @@ async def test_the_past_and_exact_parameters_through_a_follower(cluster):
         for moment in ({"as_of_seq": first.seq}, {"as_of": then}):
             assert await books.query(select, cosigned=True, **moment) == [1]
         assert await books.query(select, cosigned=True, as_of=datetime.now(UTC)) == [2]
-        assert await books.query(f"{select} AS OF ?", datetime.now(UTC), cosigned=True) == [2]
+        assert await books.query(f"{select} AS OF TIMESTAMP ?", datetime.now(UTC), cosigned=True) == [2]
         assert await books.query(select, cosigned=True, consistency="snapshot", min_seq=first.seq)
         given = [Decimal("0.10"), 2**70, 0.5, {"é": None}]
         assert await books.query("[?, ?, ?, ?]", *given, cosigned=True, strict=True) == [given]
@@ -178,7 +186,9 @@ def signed_text(receipt):
     result = {name: receipt[name] for name in ("columns", "rows", "row_types") if name in receipt}
     claim = {name: value for name, value in receipt.items() if name not in (*result, "proof")}
     head = receipt["proof"]["checkpoint"].partition("\n\n")[0]
-    return "\n".join(["stele.answer/v1", head, *(sha256(rfc8785.dumps(x)).hexdigest() for x in (claim, result)), ""])
+    return "\n".join(
+        ["stele.answer/v1", head, *(sha256(rfc8785.dumps(x)).hexdigest() for x in (claim, result)), ""]
+    )
 
 
 def cosigner(node):
@@ -228,7 +238,9 @@ def test_only_enough_distinct_replicas_count(cluster):
     with pytest.raises(VerificationError):
         verify_answer(cluster.receipt, policy.logs[0])
     with (
-        BlockingClient(cluster.nodes[0].url, token=cluster.token, trust=TrustPolicy(str(policy.logs[0]))) as c,
+        BlockingClient(
+            cluster.nodes[0].url, token=cluster.token, trust=TrustPolicy(str(policy.logs[0]))
+        ) as c,
         pytest.raises(NotTrusted),
     ):
         c.ledger("books").query("1", cosigned=True)
@@ -246,7 +258,9 @@ def test_signatures_for_other_purposes_do_not_count(cluster):
     others = [text.partition("\n")[2], f"cosignature/v1\ntime 0\n{text}", f"{head}\n"]
     for lines in (cosignatures, untimed, *("".join(sign_answer(k, each) for k in keys) for each in others)):
         with pytest.raises(VerificationError):
-            verify_answer(json.dumps(receipt | {"proof": proof | {"signatures": lines}}).encode(), cluster.trust)
+            verify_answer(
+                json.dumps(receipt | {"proof": proof | {"signatures": lines}}).encode(), cluster.trust
+            )
 
 
 def test_the_client_refuses_a_genuine_answer_to_another_request(cluster):
@@ -274,7 +288,7 @@ def test_the_client_refuses_a_genuine_answer_to_another_request(cluster):
     [
         "SELECT no FROM invoices WHERE no < 0 AND day < CURRENT_DATE",
         "SELECT (SELECT VALUE UNIX_TIMESTAMP() FROM wages) AS t FROM wages",
-        "SELECT * FROM wages AS OF DATE_ADD(second, -1, UTCNOW())",
+        "SELECT * FROM wages AS OF TIMESTAMP DATE_ADD(second, -1, UTCNOW())",
         "EXPLAIN SELECT * FROM wages",
         "DELETE FROM wages",
         "DROP TABLE wages",
@@ -303,7 +317,9 @@ def test_each_replica_checks_rights_and_logs_the_read(cluster):
 
 
 def test_replicas_with_other_plans_agree(cluster):
-    table = new_table(cluster.books, {"a": {"n": 3, "f": 0.1}, "b": {"n": 2, "f": 0.2}, "c": {"n": 1, "f": 0.3}})
+    table = new_table(
+        cluster.books, {"a": {"n": 3, "f": 0.1}, "b": {"n": 2, "f": 0.2}, "c": {"n": 1, "f": 0.3}}
+    )
     cluster.books.query(f"CREATE UNIQUE INDEX by_n ON {table} (n)")
     statements = answers(cluster.nodes[0]).statements
     canonical = statements.canonical
@@ -317,7 +333,7 @@ def test_replicas_with_other_plans_agree(cluster):
             ("n", "LIMIT 1", [3]),
             ("n", "ORDER BY n > 0", [3, 2, 1]),
             ("SUM(CAST(f AS FLOAT))", "", [pytest.approx(0.6)]),
-            ("STRING_AGG(CAST(n AS STRING), ',')", "", ["3,2,1"]),
+            ("STRING_AGG(CAST(n AS STRING), ',')", "", ["1,2,3"]),
         ):
             statement = f"SELECT VALUE {select} FROM {table} WHERE n > 0 {rest}"
             assert cluster.books.query(statement, cosigned=True) == rows
@@ -395,7 +411,9 @@ def test_commands(cluster, tmp_path):
     assert (found.code, json.loads(found.out)) in ((0, [{"pay": 1}]), (0, {"pay": 1}))
     assert "of 3 replicas" in found.err
     seq = json.loads(cluster.receipt)["read_seq"] - 1
-    made = stele("receipt", "query", "books", MINE, "ann", "--cosigned", "--as-of-seq", seq, "-o", file, **environment)
+    made = stele(
+        "receipt", "query", "books", MINE, "ann", "--cosigned", "--as-of-seq", seq, "-o", file, **environment
+    )
     assert (made.code, made.err) == (0, "")
     file.write_bytes(with_signers(json.loads(file.read_text()), *map(cosigner, cluster.nodes[:2])))
     checked = stele("verify", file, "--policy", policy)
@@ -412,14 +430,18 @@ def test_after_a_rotation_with_a_node_down(cluster):
     cluster.nodes[1].config.cosigner_key_path.with_suffix(".pem.former").unlink()
     cluster.books.put("wages", "w", {"pay": 1})
     cluster.nodes[2].stop()
-    assert cluster.books.query("SELECT VALUE pay FROM wages", cosigned=True).cosigned_by == ("stele/n0", "stele/n1")
+    assert cluster.books.query("SELECT VALUE pay FROM wages", cosigned=True).cosigned_by == (
+        "stele/n0",
+        "stele/n1",
+    )
 
 
 def test_one_node_with_an_ml_dsa_key(tmp_path):
     with ServedNode(tmp_path) as node:
         name = node.ledger("books")
         rotate_replica(node.config, ml_dsa=True)
-        trust = TrustPolicy.parse(stele("policy", "make", name, "--ml-dsa", STELE_ENDPOINTS=node.url).out)
+        stele("policy", "make", name, "--ml-dsa", "-o", tmp_path / "policy", STELE_ENDPOINTS=node.url)
+        trust = TrustPolicy.parse((tmp_path / "policy").read_text())
         with BlockingClient(node.url, trust=trust) as client:
             client.ledger(name).put("cars", "a", {"n": 1})
             rows = client.ledger(name).query("SELECT VALUE n FROM cars", cosigned=True)

@@ -104,6 +104,7 @@ def check_proved(node: ServedNode, key: str) -> None:
     with BlockingClient(node.url) as client:
         assert client.ledger("cars").get("cars", key).key == key
         assert client.ledger("cars").checkpoint(cosignatures=1).size > 0
+    assert node.ask("POST", "/v1/ledgers/cars/query/cosigned", {"statement": "1"}).json["rows"] == [1]
 
 
 def test_a_removed_token_is_an_alarm_and_the_node_goes_on(softhsm: SoftHsm, node: ServedNode) -> None:
