@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 from aiohttp import web
 from msgspec import UnsetType
@@ -10,10 +12,13 @@ from node import limits
 from node.api.edge.parameters import Query, Seq
 from node.api.edge.route import Call, Routes
 from node.console.contents import preview
-from node.console.own_api import OwnApi
+from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.problems import Problem
+from stele.format.names import table_name
+from stele.rules.names import CATALOGUE_TABLE
 from stele.verify.shape import Header, Information, Leaf, Revision
+from stele.wire.inventory import Inventory
 
 ROUTES = Routes("console", ROOT)
 
@@ -36,6 +41,37 @@ class _Block(msgspec.Struct):
     header: Header
     info: Information
     revisions: list[Revision]
+
+
+class _SystemTables(NamedTuple):
+    """The ids of the tables that nodes alone write to. Pages fold their rows away."""
+
+    ids: frozenset[str]
+
+    def own(self, leaf: Leaf) -> bool:
+        """Whether a revision is in a system table, or creates one."""
+        if table_name(leaf.table) == CATALOGUE_TABLE:
+            return any(table_name(each) == leaf.key for each in self.ids)
+        return leaf.table in self.ids
+
+    def fill(self, block: _ListedBlock) -> bool:
+        """Whether a block is a seal, or concerns only system tables."""
+        if not isinstance(block.info.erasure, UnsetType):
+            return block.info.erasure.table in self.ids
+        is_own = [self.own(each.leaf) for each in block.revisions]
+        return block.header.kind == "seal" or (bool(is_own) and all(is_own))
+
+
+async def _system_tables(call: Call, api: OwnApi) -> _SystemTables:
+    """Raises Refused. A name does not tell: a user's table may have that of a system table."""
+    try:
+        found: Inventory = await api.get(call, "ledgers", call.names[0], "inventory", kind=Inventory)
+    except Refused as refused:
+        # An unfinished import has no inventory, nor has a leader of version 0.2.0.
+        if refused.slug not in ("ledger-importing", "route-unknown"):
+            raise
+        return _SystemTables(frozenset())
+    return _SystemTables(frozenset(each.id for each in found.tables if each.system))
 
 
 class BlocksQuery(Query, kw_only=True, frozen=True):
@@ -65,9 +101,12 @@ async def show_blocks(call: Call, query: BlocksQuery, api: OwnApi) -> web.Respon
         first = start + len(blocks)
         found = await api.get(call, "ledgers", ledger, "blocks", kind=_Blocks, from_=first, limit=end - first)
         blocks += found.blocks
-    return await show_of_ledger(
-        call, api, "blocks.html", size=size, blocks=blocks[::-1], start=start, end=end
-    )
+    system = await _system_tables(call, api)
+    rows = [
+        (block, system.fill(block), [each.leaf for each in block.revisions if not system.own(each.leaf)])
+        for block in reversed(blocks)
+    ]
+    return await show_of_ledger(call, api, "blocks.html", size=size, blocks=rows, start=start, end=end)
 
 
 @ROUTES("GET", "/ledgers/{ledger}/blocks/{seq}", "A page.", permission="public", content=HTML)
@@ -77,8 +116,9 @@ async def show_block(call: Call, query: BlockQuery, api: OwnApi) -> web.Response
     ledger, seq = call.names
     block = await api.get(call, "ledgers", ledger, "blocks", seq, kind=_Block)
     end = query.after + limits.CONSOLE_PAGE_ROWS
+    system = await _system_tables(call, api)
     revisions = [
-        (each, None if isinstance(each.data, UnsetType) else preview(each.data))
+        (each, system.own(each.leaf), None if isinstance(each.data, UnsetType) else preview(each.data))
         for each in block.revisions[query.after : end]
     ]
     return await show_of_ledger(

@@ -1,4 +1,4 @@
-"""The start page: nodes by zone with leader, lag and alarms, and the ledgers."""
+"""The start pages: the ledgers, and for operators the nodes by zone with leader, lag and alarms."""
 
 from __future__ import annotations
 
@@ -20,8 +20,35 @@ _METRIC = re.compile(rb"^(stele_disk_free_bytes|stele_clock_offset_seconds) (\S+
 
 @ROUTES("GET", "", "A page.", permission="public", content=HTML)
 @page
+async def show_start(call: Call, api: OwnApi) -> web.Response:
+    """Show the cluster to an operator, and their ledgers to everyone else."""
+    is_operator = (await api.principal(call)).may("operate")
+    return await (_cluster_page if is_operator else _ledgers_page)(call, api)
+
+
+@ROUTES("GET", "/ledgers", "A page.", permission="public", content=HTML)
+@page
+async def show_ledgers(call: Call, api: OwnApi) -> web.Response:
+    """List the ledgers on which the reader has a role."""
+    return await _ledgers_page(call, api)
+
+
+@ROUTES("GET", "/cluster", "A page.", permission="public", content=HTML)
+@page
 async def show_cluster(call: Call, api: OwnApi) -> web.Response:
     """Show the nodes by zone, their alarms, and the ledgers."""
+    return await _cluster_page(call, api)
+
+
+async def _ledgers_page(call: Call, api: OwnApi) -> web.Response:
+    ledgers = await _ledgers(call, api, "strong")
+    if ledgers is None:
+        ledgers = await _ledgers(call, api, "snapshot")
+    may_create = (await api.principal(call)).may("define")
+    return await show(call, api, "ledgers.html", ledgers=ledgers, may_create=may_create)
+
+
+async def _cluster_page(call: Call, api: OwnApi) -> web.Response:
     consistency = "strong"
     try:
         cluster = await api.get(call, "cluster", consistency=consistency)

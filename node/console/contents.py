@@ -16,6 +16,16 @@ CONSOLE_CHANGES_MAX = 100
 """Differences between two revisions that a page lists."""
 
 
+class Document(msgspec.Struct):
+    """A document as the API returns it; its content stays JSON text."""
+
+    key: str
+    version: int
+    seq: int
+    at: str
+    data: msgspec.Raw
+
+
 class Shown(NamedTuple):
     """The text of a document.
 

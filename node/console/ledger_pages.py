@@ -1,23 +1,23 @@
-"""Pages of a ledger, its tables and documents, and their histories."""
+"""Pages of a ledger, and of a document with its history."""
 
 from __future__ import annotations
 
 import asyncio
-from http import HTTPStatus
 
-import msgspec
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
-from node import limits
-from node.api.edge.parameters import Query, Version
+from node.api.edge.parameters import Query, Seq, Version
 from node.api.edge.route import Call, Routes
 from node.console.attachments import attachments_of
-from node.console.contents import laid_out, preview
+from node.console.contents import Document, laid_out
 from node.console.history import history_page
 from node.console.own_api import OwnApi, Refused
-from node.console.pages import HTML, ROOT, page, show_of_ledger
+from node.console.pages import HTML, ROOT, page, path_of, redirect, show_of_ledger
 from node.console.protection import protection_of
+
+CONSOLE_PROTECTIONS_MAX = 200
+"""Tables whose retention and holds the list of tables shows. Each takes a request."""
 
 ROUTES = Routes("console", ROOT)
 
@@ -25,32 +25,11 @@ _PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "tab
 """Why there is no document to show, and the state that its proof shows."""
 
 
-class _Document(msgspec.Struct):
-    """A document as the API returns it; its content stays JSON text."""
-
-    key: str
-    version: int
-    seq: int
-    at: str
-    data: msgspec.Raw
-
-
-class _Documents(msgspec.Struct):
-    documents: list[_Document]
-    next: str | None = None
-    erased: int = 0
-
-
-class TableQuery(Query, kw_only=True, frozen=True):
-    prefix: str = ""
-    after: str = ""
-    block: str = ""
-    """The block as of which to show the table. Default: the newest. The API validates it."""
-
-
 class DocumentQuery(Query, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
     after: str | UnsetType = UNSET
+    block: Seq | UnsetType = UNSET
+    """Show the version that was the newest at this block."""
 
 
 @ROUTES("GET", "/ledgers/{ledger}", "A page.", permission="public", content=HTML)
@@ -62,45 +41,18 @@ async def show_ledger(call: Call, api: OwnApi) -> web.Response:
         api.get(call, "ledgers", ledger, "tables"), api.get(call, "ledgers", ledger, "usage")
     )
     held = {each["id"]: each for each in usage["tables"]}
-    return await show_of_ledger(call, api, "ledger.html", tables=tables["tables"], usage=usage, held=held)
-
-
-@ROUTES("GET", "/ledgers/{ledger}/tables/{table}", "A page.", permission="public", content=HTML)
-@page
-async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response:
-    """List the documents of a table by key."""
-    ledger, table = call.names
-    # As of an earlier block, the name may mean a table with other rules.
-    block = query.block.strip() or None
-    protection = None if block else await protection_of(call, api, table)
-    found, denied = _Documents([]), None
-    try:
-        found = await api.get(
-            call,
-            *("ledgers", ledger, "tables", table, "documents"),
-            kind=_Documents,
-            prefix=query.prefix,
-            after=query.after,
-            as_of_seq=block,
-            limit=limits.CONSOLE_PAGE_ROWS,
-        )
-    except Refused as refused:
-        if refused.slug != "forbidden" or protection is None:
-            raise
-        denied = refused  # An auditor sees the rules, but no documents.
+    reader = await api.principal(call)
+    audited = [each["name"] for each in tables["tables"] if reader.may("audit", ledger, each["name"])]
+    protections = {name: await protection_of(call, api, name) for name in audited[:CONSOLE_PROTECTIONS_MAX]}
     return await show_of_ledger(
         call,
         api,
-        "table.html",
-        status=HTTPStatus.OK if denied is None else denied.status,
-        table=table,
-        rules={} if block else await api.get(call, "ledgers", ledger, "tables", table),
-        protection=protection,
-        erased=found.erased,
-        denied=denied,
-        rows=[(each, preview(each.data)) for each in found.documents],
-        query=query,
-        next=found.next,
+        "ledger.html",
+        tables=tables["tables"],
+        usage=usage,
+        held=held,
+        audited=set(audited),
+        protections=protections,
     )
 
 
@@ -117,13 +69,17 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
     ledger, table, key = call.names
     path = ("ledgers", ledger, "tables", table, "documents", key)
     version = None if query.version is UNSET else query.version
+    block = None if query.block is UNSET else query.block
     document, missing = None, None
     try:
-        document = await api.get(call, *path, kind=_Document, version=version)
+        document = await api.get(call, *path, kind=Document, version=version, as_of_seq=block)
     except Refused as refused:
         if refused.slug not in _PROVABLE:
             raise
         missing = refused
+    if block is not None:
+        version = missing.members.get("version") if missing else document and document.version
+        return redirect(path_of(*path, version=version))
     return await show_of_ledger(
         call,
         api,

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from consensus.wire.credentials import read_certificate
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
-from node.access.roles import NOBODY
+from node.access.roles import NOBODY, Grant, Principal
 from node.api.edge.gate import bearer_token
 from node.api.edge.route import Call
 from node.config import Config
@@ -28,6 +28,7 @@ from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.transport.route import is_downgrade
+from stele.wire.access import Whoami
 
 CONSOLE_CONNECTIONS_SHARE = 8
 """Bounds the console's pending requests to the API: the limit of connections, divided by this."""
@@ -89,6 +90,12 @@ class OwnApi:
             yield
         finally:
             self._loading -= Counter([principal])  # Also removes a count of zero.
+
+    async def principal(self, call: Call) -> Principal:
+        """The reader with their grants, to offer only links that they can follow. Raises Refused, Problem."""
+        found: Whoami = await self.get(call, "access", "whoami", kind=Whoami)
+        grants = tuple(Grant(each.role, each.ledger, each.table) for each in found.grants)
+        return Principal(found.principal, grants)
 
     async def get(self, call: Call, *path: str, kind: Any = Any, **query: object) -> Any:
         """GET a resource, and decode its JSON as `kind`. Raises Refused, Problem.

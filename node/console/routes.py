@@ -14,12 +14,14 @@ from node.console import (
     query_page,
     sign_in,
     static_files,
+    table_page,
     trust_page,
 )
 
 ROUTES: tuple[Route, ...] = (
     *cluster_page.ROUTES,
     *ledger_pages.ROUTES,
+    *table_page.ROUTES,
     *attachments.ROUTES,
     *csv_files.ROUTES,
     *block_pages.ROUTES,

@@ -1,5 +1,6 @@
 // The script of all pages: verifies what they show, refreshes figures, and handles keyboard shortcuts.
 
+import { compareCells } from "./cells.js";
 import { Checker } from "./checker.js";
 import { compareHistory, showsTime } from "./history.js";
 import { checkQuery } from "./query.js";
@@ -71,6 +72,8 @@ function compare(badge, found, data) {
     throw new Wrong(`version ${found.version} is proved, and this page shows version ${version}`);
   }
   checkFacts(badge, { table, key, ...found, data });
+  const row = badge.closest(".columns tr");
+  if (row && expected === "document") compareCells(row, data);
 }
 
 // Throws unless each element with `data-fact` shows this member of what was proved, as in "header.seq".

@@ -1,0 +1,103 @@
+"""The documents of a declared table as cells. assets/cells.js compares them with their proofs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from stele.rules.declaration import Declaration, Field
+
+CONSOLE_COLUMNS_MAX = 50
+"""Declared fields with a column of their own. The rest share one with undeclared fields."""
+
+CONSOLE_CELL_CHARACTERS_MAX = 300
+CONSOLE_CELL_LINES_MAX = 6
+
+_STORED_TIME = re.compile(r"([0-9-]{10})T([0-9:]{8})(\.[0-9]+)Z")
+_is_figure = re.compile(r"-?[0-9][0-9.:TZ-]*").fullmatch
+_is_word = re.compile(r"[A-Za-z0-9_$]+").fullmatch
+
+
+class _Number(NamedTuple):
+    """A JSON number with the digits that it was stored with."""
+
+    text: str
+
+
+_decode = msgspec.json.Decoder(dict[str, Any], float_hook=_Number).decode
+
+
+class Cell(NamedTuple):
+    """The text of a value. `whole` is False if it is only the beginning."""
+
+    text: str
+    whole: bool
+    value: Any
+
+
+def columns_of(declaration: Declaration | None) -> Sequence[Field]:
+    """The fields that have a column, in declared order."""
+    return () if declaration is None else declaration.fields[:CONSOLE_COLUMNS_MAX]
+
+
+def cells_of(data: msgspec.Raw, columns: Sequence[Field]) -> list[Cell]:
+    """A cell for each column, and a last one for all other members. A missing value has no text."""
+    members = _decode(data)
+    cells = [
+        _cell(members.pop(each.name), each.type) if each.name in members else Cell("", True, None)
+        for each in columns
+    ]
+    return [*cells, _cell(members, "OBJECT") if members else Cell("", True, None)]
+
+
+def _cell(value: Any, kind: str) -> Cell:
+    text = ""
+    for piece in _pieces(value, kind):
+        text += piece
+        if len(text) > CONSOLE_CELL_CHARACTERS_MAX:
+            break
+    shown = "\n".join(text[:CONSOLE_CELL_CHARACTERS_MAX].split("\n")[:CONSOLE_CELL_LINES_MAX])
+    return Cell(shown, shown == text, value)
+
+
+def _pieces(value: Any, kind: str) -> Iterator[str]:
+    """A value without its outer quotes or brackets: a line for each member, or each nested element."""
+    if isinstance(value, str):
+        time = _STORED_TIME.fullmatch(value) if kind == "TIMESTAMP" else None
+        yield f"{time[1]} {time[2]}{time[3].rstrip('0').rstrip('.')}" if time else value
+    elif value and type(value) is list and type(value[0]) is dict:
+        for number, each in enumerate(value):
+            yield "\n" if number else ""
+            yield from _inside(each, ", ") if each and type(each) is dict else _nested(each)
+    elif value and type(value) in (list, dict):
+        yield from _inside(value, "\n" if type(value) is dict else ", ")
+    else:
+        yield from _nested(value)
+
+
+def _inside(value: list[Any] | dict[str, Any], separator: str) -> Iterator[str]:
+    for number, each in enumerate(value):
+        yield separator if number else ""
+        if isinstance(value, dict):
+            yield f"{each if _is_word(each) else _json(each)}: "
+        yield from _nested(value[each] if isinstance(value, dict) else each)
+
+
+def _nested(value: Any) -> Iterator[str]:
+    """A value on one line. Text keeps its quotes, so that it cannot pass for further members."""
+    if type(value) in (list, dict):
+        begin, end = ("[", "]") if type(value) is list else ("{", "}")
+        yield begin
+        yield from _inside(value, ", ")
+        yield end
+    elif isinstance(value, _Number):
+        yield value.text
+    else:
+        yield value if isinstance(value, str) and _is_figure(value) else _json(value)
+
+
+def _json(value: Any) -> str:
+    return msgspec.json.encode(value).decode()
