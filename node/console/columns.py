@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from node.console.references import Linked, Links
 from stele.rules.declaration import Declaration, Field
 
 CONSOLE_COLUMNS_MAX = 50
@@ -31,11 +32,11 @@ _decode = msgspec.json.Decoder(dict[str, Any], float_hook=_Number).decode
 
 
 class Cell(NamedTuple):
-    """The text of a value. `whole` is False if it is only the beginning."""
+    """The text of a value in parts, each with its link if any. `whole` is False if it is only the beginning."""
 
-    text: str
-    whole: bool
-    value: Any
+    parts: Sequence[tuple[str, str | None]] = ()
+    whole: bool = True
+    is_null: bool = False
 
 
 def columns_of(declaration: Declaration | None) -> Sequence[Field]:
@@ -43,29 +44,32 @@ def columns_of(declaration: Declaration | None) -> Sequence[Field]:
     return () if declaration is None else declaration.fields[:CONSOLE_COLUMNS_MAX]
 
 
-def cells_of(data: msgspec.Raw, columns: Sequence[Field]) -> list[Cell]:
+def cells_of(data: msgspec.Raw, columns: Sequence[Field], links: Links) -> list[Cell]:
     """A cell for each column, and a last one for all other members. A missing value has no text."""
     members = _decode(data)
-    cells = [
-        _cell(members.pop(each.name), each.type) if each.name in members else Cell("", True, None)
-        for each in columns
-    ]
-    return [*cells, _cell(members, "OBJECT") if members else Cell("", True, None)]
+    links.add_to(members)
+    cells = [_cell(members.pop(each.name), each.type) if each.name in members else Cell() for each in columns]
+    return [*cells, _cell(members, "OBJECT") if members else Cell()]
 
 
 def _cell(value: Any, kind: str) -> Cell:
-    text = ""
+    parts: list[tuple[str, str | None]] = []
+    characters, lines = CONSOLE_CELL_CHARACTERS_MAX, CONSOLE_CELL_LINES_MAX
     for piece in _pieces(value, kind):
-        text += piece
-        if len(text) > CONSOLE_CELL_CHARACTERS_MAX:
-            break
-    shown = "\n".join(text[:CONSOLE_CELL_CHARACTERS_MAX].split("\n")[:CONSOLE_CELL_LINES_MAX])
-    return Cell(shown, shown == text, value)
+        text, address = piece if isinstance(piece, Linked) else (piece, None)
+        shown = "\n".join(text[:characters].split("\n")[:lines])
+        parts.append((shown, address))
+        if shown != text:
+            return Cell(parts, whole=False)
+        characters, lines = characters - len(shown), lines - shown.count("\n")
+    return Cell(parts, is_null=value is None)
 
 
-def _pieces(value: Any, kind: str) -> Iterator[str]:
+def _pieces(value: Any, kind: str) -> Iterator[str | Linked]:
     """A value without its outer quotes or brackets: a line for each member, or each nested element."""
-    if isinstance(value, str):
+    if isinstance(value, Linked):
+        yield from (Linked(each, value.address) for each in _pieces(value.value, kind))
+    elif isinstance(value, str):
         time = _STORED_TIME.fullmatch(value) if kind == "TIMESTAMP" else None
         yield f"{time[1]} {time[2]}{time[3].rstrip('0').rstrip('.')}" if time else value
     elif value and type(value) is list and type(value[0]) is dict:
@@ -78,7 +82,7 @@ def _pieces(value: Any, kind: str) -> Iterator[str]:
         yield from _nested(value)
 
 
-def _inside(value: list[Any] | dict[str, Any], separator: str) -> Iterator[str]:
+def _inside(value: list[Any] | dict[str, Any], separator: str) -> Iterator[str | Linked]:
     for number, each in enumerate(value):
         yield separator if number else ""
         if isinstance(value, dict):
@@ -86,13 +90,15 @@ def _inside(value: list[Any] | dict[str, Any], separator: str) -> Iterator[str]:
         yield from _nested(value[each] if isinstance(value, dict) else each)
 
 
-def _nested(value: Any) -> Iterator[str]:
+def _nested(value: Any) -> Iterator[str | Linked]:
     """A value on one line. Text keeps its quotes, so that it cannot pass for further members."""
     if type(value) in (list, dict):
         begin, end = ("[", "]") if type(value) is list else ("{", "}")
         yield begin
         yield from _inside(value, ", ")
         yield end
+    elif isinstance(value, Linked):
+        yield from (Linked(each, value.address) for each in _nested(value.value))
     elif isinstance(value, _Number):
         yield value.text
     else:

@@ -78,7 +78,7 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
             raise
         missing = refused
     if block is not None:
-        version = missing.members.get("version") if missing else document and document.version
+        version = missing.members.get("current_version") if missing else document and document.version
         return redirect(path_of(*path, version=version))
     return await show_of_ledger(
         call,

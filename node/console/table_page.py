@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from aiohttp import web
 
 from node import limits
-from node.access.roles import Principal
 from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Routes
 from node.background import on_thread
@@ -20,8 +19,9 @@ from node.console.columns import Cell, cells_of, columns_of
 from node.console.contents import Document, Shown, preview
 from node.console.erased import erased_between
 from node.console.own_api import OwnApi, Refused
-from node.console.pages import HTML, ROOT, page, path_of, show_of_ledger
+from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
+from node.console.references import Links
 from node.problems import Problem
 from stele.rules.declaration import Field
 from stele.wire.inventory import StoredRevision
@@ -91,8 +91,11 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         return await show(status=refused.status, mistake=mistake)
     rules = await api.get(call, *path, kind=TableInfo, as_of_seq=found.read_seq)
     columns, reader = columns_of(rules.declaration), await api.principal(call)
-    rows, following = await _rows(call, api, query, found, columns)
     block = found.read_seq if as_of.is_past else None
+    references = () if rules.declaration is None else rules.declaration.references
+    links = Links(ledger, [each for each in references if reader.may("read", ledger, each.table)], block)
+    rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
+    rows, following = await _with_erased(call, api, query, found, rows)
     return await show(
         rules=rules,
         protection=protection,
@@ -104,7 +107,6 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         erased=found.erased,
         next=following,
         sees_blocks=reader.may("audit", ledger),
-        link=partial(_link, reader, ledger, block),
     )
 
 
@@ -126,11 +128,10 @@ async def _mistake(call: Call, api: OwnApi, as_of: AsOf, refused: Refused) -> st
     return None
 
 
-async def _rows(
-    call: Call, api: OwnApi, query: TableQuery, found: _Documents, columns: Sequence[Field]
+async def _with_erased(
+    call: Call, api: OwnApi, query: TableQuery, found: _Documents, rows: list[_Row]
 ) -> tuple[list[_Row], str | None]:
     """The rows of a page, with erased documents in their places, and `after` of the next page."""
-    rows = await on_thread(lambda: [_row(each, columns) for each in found.documents])
     if not found.erased:
         return rows, found.next
     last, slash, tag = (found.next or "").partition("/")
@@ -151,12 +152,7 @@ async def _rows(
     return rows, rows[-1].document.key + slash + tag
 
 
-def _row(document: Document, columns: Sequence[Field]) -> _Row:
+def _row(document: Document, columns: Sequence[Field], links: Links) -> _Row:
     if columns:
-        return _Row(document, cells_of(document.data, columns))
+        return _Row(document, cells_of(document.data, columns, links))
     return _Row(document, preview=preview(document.data))
-
-
-def _link(reader: Principal, ledger: str, block: int | None, column: Field, value: Any) -> str | None:
-    """The page of the document that a value refers to, if the reader may read it."""
-    return None

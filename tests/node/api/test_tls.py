@@ -141,7 +141,7 @@ def test_the_console_knows_browsers_by_their_certificates(
     page = node.ask("GET", "/console")
     assert page.status == 200
     assert b"looking" in page.body
-    eventually(lambda: b"does not answer" not in node.ask("GET", "/console").body, "all nodes answer")
+    eventually(lambda: b"does not answer" not in node.ask("GET", "/console/cluster").body, "all nodes answer")
 
 
 def test_who_is_not_known_by_a_certificate(cluster: list[Guarded], folder: Path, tmp_path: Path) -> None:

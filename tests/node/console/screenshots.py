@@ -18,7 +18,8 @@ from tests.node.console.browser import Watched, started_browser
 _LEDGER = f"/console/ledgers/{sample.LEDGER}"
 _TABLE = f"{_LEDGER}/tables/{sample.TABLE}"
 PAGES = {
-    "cluster": "/console",
+    "cluster": "/console/cluster",
+    "ledgers": "/console/ledgers",
     "ledger": _LEDGER,
     "table": _TABLE,
     "document": f"{_TABLE}/documents/{sample.FIRST_VIN}",

@@ -281,7 +281,7 @@ def test_another_site_cannot_begin_a_sign_in(node):
 def test_alarms_are_unknown_to_a_role_that_may_not_see_them(node):
     def alarms(token):
         return re.search(
-            r'class="alarms">(.*?)</td>', node.send(token, "GET", "/console").body.decode(), re.S
+            r'class="alarms">(.*?)</td>', node.send(token, "GET", "/console/cluster").body.decode(), re.S
         )[1]
 
     assert "unknown" in alarms(node.token("clerk", "reader", ledger="shop"))
