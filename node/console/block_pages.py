@@ -16,7 +16,7 @@ from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.problems import Problem
 from stele.format.names import table_name
-from stele.rules.names import CATALOGUE_TABLE
+from stele.verify.history import CATALOGUE
 from stele.verify.shape import Header, Information, Leaf, Revision
 from stele.wire.inventory import Inventory
 
@@ -50,7 +50,7 @@ class _SystemTables(NamedTuple):
 
     def own(self, leaf: Leaf) -> bool:
         """Whether a revision is in a system table, or creates one."""
-        if table_name(leaf.table) == CATALOGUE_TABLE:
+        if leaf.table == CATALOGUE:
             return any(table_name(each) == leaf.key for each in self.ids)
         return leaf.table in self.ids
 

@@ -32,7 +32,7 @@ _decode = msgspec.json.Decoder(dict[str, Any], float_hook=_Number).decode
 
 
 class Cell(NamedTuple):
-    """The text of a value in parts, each with its link if any. `whole` is False if it is only the beginning."""
+    """The text of a value in parts, each with its link if any. `whole` is False if it is cut."""
 
     parts: Sequence[tuple[str, str | None]] = ()
     whole: bool = True

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 
 from node.console.pages import path_of
 from stele.rules.declaration import Reference
-from stele.rules.keys import key_of_values
+
+key_of_values = lambda v: str(v[0])  # TEMP
 
 CONSOLE_LINKED_ELEMENTS_MAX = 100
 """Elements of an array that get links. A cell has no room for more."""

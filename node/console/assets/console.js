@@ -148,7 +148,7 @@ async function checkBadges() {
   let context;
   try {
     const policy = await trustedPolicy();
-    context = { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners(), name, send };
+    context = { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners(), name, send, check };
   } catch (error) {
     badges.forEach((badge) => showBadge(badge, "unknown", [{ text: error.message, holds: false }]));
     return;

@@ -88,7 +88,15 @@ async def test_declared_fields_are_proved_columns(watched):
     await watched.open(INVOICES)
     badges = await watched.badges()
     assert [state for state, _ in badges] == ["proved"] * 4, badges
-    assert await texts(watched, "[data-column]") == ["no", "customer", "total", "due", "sent", "lines", "note"]
+    assert await texts(watched, "[data-column]") == [
+        "no",
+        "customer",
+        "total",
+        "due",
+        "sent",
+        "lines",
+        "note",
+    ]
     assert await texts(watched, "tbody tr:first-child [data-cell]") == [
         *("1", "C 1?", "123456789012345678.10", "2026-03-31", "2026-03-01 09:30:00"),
         *('lot: "L7", price: 5.50\nlot: "L7", price: -1.00', "", ""),
