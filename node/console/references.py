@@ -6,10 +6,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from node.access.roles import Principal
+from node.api.edge.route import Call
+from node.console.own_api import OwnApi
 from node.console.pages import path_of
 from stele.rules.declaration import Reference
-
-key_of_values = lambda v: str(v[0])  # TEMP
+from stele.rules.keys import derived_key, value_text
+from stele.wire.ledgers import TableInfo
 
 CONSOLE_LINKED_ELEMENTS_MAX = 100
 """Elements of an array that get links. A cell has no room for more."""
@@ -28,6 +31,8 @@ class Links(NamedTuple):
     ledger: str
     references: Sequence[Reference]
     block: int | None
+    keyed: frozenset[str]
+    """The referenced tables with a primary key. The others take a value as the key."""
 
     def add_to(self, members: dict[str, Any]) -> None:
         """Replace the referring values of a document by Linked. A field keeps its first link."""
@@ -40,10 +45,23 @@ class Links(NamedTuple):
                 _replaced(members, path, partial(self._linked, each.table, values))
 
     def _linked(self, table: str, values: list[Any] | None, value: Any) -> Linked:
-        key = key_of_values(values or [value])
+        key = derived_key(values or [value]) if table in self.keyed else value_text(value)
         return Linked(
             value, path_of("ledgers", self.ledger, "tables", table, "documents", key, block=self.block)
         )
+
+
+async def links_of(call: Call, api: OwnApi, reader: Principal, table: TableInfo, block: int | None) -> Links:
+    """The links for a table of the ledger in the path. Raises Refused."""
+    ledger = call.names[0]
+    references = () if table.declaration is None else table.declaration.references
+    readable = [each for each in references if reader.may("read", ledger, each.table)]
+    targets: list[TableInfo] = [
+        await api.get(call, "ledgers", ledger, "tables", name, kind=TableInfo, as_of_seq=table.read_seq)
+        for name in {each.table for each in readable}
+    ]
+    keyed = frozenset(each.name for each in targets if each.declaration and each.declaration.primary_key)
+    return Links(ledger, readable, block, keyed)
 
 
 def _value_at(value: Any, path: Sequence[str]) -> Any:

@@ -21,7 +21,7 @@ from node.console.erased import erased_between
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
-from node.console.references import Links
+from node.console.references import Links, links_of
 from node.problems import Problem
 from stele.rules.declaration import Field
 from stele.wire.inventory import StoredRevision
@@ -92,8 +92,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     rules = await api.get(call, *path, kind=TableInfo, as_of_seq=found.read_seq)
     columns, reader = columns_of(rules.declaration), await api.principal(call)
     block = found.read_seq if as_of.is_past else None
-    references = () if rules.declaration is None else rules.declaration.references
-    links = Links(ledger, [each for each in references if reader.may("read", ledger, each.table)], block)
+    links = await links_of(call, api, reader, rules, block)
     rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
     rows, following = await _with_erased(call, api, query, found, rows)
     return await show(

@@ -197,3 +197,23 @@ async def test_pages_list_each_erased_document_once(node, monkeypatch):
             keys += re.findall('data-key="(.*?)"', text)
             path = "".join(re.findall('rel="next" href="(.*?)"', text)).replace("&amp;", "&")
         assert keys == ["i1", "i2", "i3", "i4"]
+
+
+async def test_links_follow_the_escapes_of_primary_keys(watched, node):
+    api = "/v1/ledgers/plant"
+    references = ["FOREIGN KEY (site, no) REFERENCES bin", "part STRING REFERENCES part"]
+    for method, path, body in (
+        ("PUT", "", None),
+        ("PUT", "/tables/part", {"fields": ["id STRING PRIMARY KEY"]}),
+        ("PUT", "/tables/bin", {"fields": ["site STRING", "no INT", "PRIMARY KEY (site, no)"]}),
+        ("PUT", "/tables/stock", {"fields": ["site STRING", "no INT", *references]}),
+        ("POST", "/tables/part/documents", {"id": "5%/x"}),
+        ("POST", "/tables/bin/documents", {"site": "a,b", "no": 77}),
+        ("PUT", "/tables/stock/documents/s", {"site": "a,b", "no": 77, "part": "5%/x"}),
+    ):
+        answer = node.send(node.admin, method, api + path, body)
+        assert answer.status < 300, answer.body
+    for name in ("a,b", "77", "5%/x"):
+        await watched.open("/console/ledgers/plant/tables/stock")
+        await watched.page.get_by_role("link", name=name, exact=True).click()
+        assert name in await watched.page.inner_text("pre")
