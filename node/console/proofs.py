@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 
+import msgspec
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
@@ -17,7 +18,7 @@ from node.api.edge.parameters import Cosigners, Query, Seq, Version
 from node.api.edge.problems import CONTENT_TYPE, problem_response
 from node.api.edge.route import JSON, TEXT, Call, Content, Routes
 from node.console.history import HISTORY_LIMIT
-from node.console.own_api import OwnApi, Refused
+from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import HEADERS, ROOT, check_own_form
 from node.problems import Problem
 
@@ -43,6 +44,13 @@ class HistoryQuery(Query, kw_only=True, frozen=True):
 
 class CheckpointQuery(Query, kw_only=True, frozen=True):
     cosigners: Cosigners = ""
+
+
+class CosignedQuery(Query, kw_only=True, frozen=True):
+    cosigners: Cosigners = ""
+    signers: Cosigners = ""
+    as_of: str = ""
+    as_of_seq: str = ""
 
 
 class GrowthQuery(Query, kw_only=True, frozen=True, rename={"old": "from", "new": "to"}):
@@ -152,6 +160,29 @@ async def get_query_proof(call: Call, query: CheckpointQuery, api: OwnApi, bodie
         return bytes(proof)
 
     return await _response(call, api, read, TEXT)
+
+
+@ROUTES(
+    "POST",
+    "/ledgers/{ledger}/query/cosigned",
+    "The receipt.",
+    permission="public",
+    content=_ANSWER,
+    body=_ANSWER,
+    body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
+    of_system_ledger=True,
+)
+async def get_cosigned_answer(call: Call, query: CosignedQuery, api: OwnApi, bodies: Bodies) -> web.Response:
+    """Get the cosigned answer to a query, for the browser to verify."""
+    check_own_form(call)
+    (ledger,) = call.names
+    given = {name: value for name, value in msgspec.structs.asdict(query).items() if value}
+
+    async def read() -> bytes:
+        target = address("ledgers", ledger, "query", "cosigned", **given)
+        return await api.ask(call, "POST", target, await bodies.read(call))
+
+    return await _response(call, api, read, JSON)
 
 
 async def _passed_on(call: Call, api: OwnApi, *path: str, kind: str = JSON, **query: object) -> web.Response:
