@@ -44,6 +44,8 @@ def test_a_provable_index_proves_a_trace_complete(client):
     for statement, start, expected in ((DOWN, "n0", CHAIN), (UP, "n9", CHAIN[9::-1])):
         found = ledger.query(statement, start, complete=True)
         assert (found, found.complete) == (expected, True)
+    with pytest.raises(SteleError, match="chain of 40 keys"):
+        ledger.query(UP, "n40", complete=True)
 
 
 def test_without_one_a_trace_is_verified_but_not_complete(client):

@@ -184,6 +184,12 @@ class Answering:
                     raise trial.failure
                 await self._count_unproved(statement)
                 return self._marked(rows_with(rows, trial.context.warnings))
+        if trial.has_gaps and trial.keys:
+            raise NotProvable(
+                f"{CANNOT}: it follows a chain of {ROUNDS_MAX} keys or more; limit its depth, or join on the "
+                "fields of a provable index",
+                code="too-large",
+            )
         raise Unsettled("the proofs of the query's indexes keep having different checkpoints; try again")
 
     def _run(self, trial: Trial) -> list[Any]:
