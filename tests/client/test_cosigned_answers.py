@@ -1,5 +1,7 @@
 """Cosigned answers from three nodes in this process, so that a test can make one of them misbehave."""
 
+# ruff: noqa: S608
+
 import asyncio
 import base64
 import json
@@ -157,7 +159,7 @@ async def test_the_past_and_exact_parameters_through_a_follower(cluster):
         for moment in ({"as_of_seq": first.seq}, {"as_of": then}):
             assert await books.query(select, cosigned=True, **moment) == [1]
         assert await books.query(select, cosigned=True, as_of=datetime.now(UTC)) == [2]
-        assert await books.query(f"{select} AS OF TIMESTAMP ?", datetime.now(UTC), cosigned=True) == [2]
+        assert await books.query(f"{select} AS OF TIME ?", datetime.now(UTC), cosigned=True) == [2]
         assert await books.query(select, cosigned=True, consistency="snapshot", min_seq=first.seq)
         given = [Decimal("0.10"), 2**70, 0.5, {"é": None}]
         assert await books.query("[?, ?, ?, ?]", *given, cosigned=True, strict=True) == [given]
@@ -288,7 +290,7 @@ def test_the_client_refuses_a_genuine_answer_to_another_request(cluster):
     [
         "SELECT no FROM invoices WHERE no < 0 AND day < CURRENT_DATE",
         "SELECT (SELECT VALUE UNIX_TIMESTAMP() FROM wages) AS t FROM wages",
-        "SELECT * FROM wages AS OF TIMESTAMP DATE_ADD(second, -1, UTCNOW())",
+        "SELECT * FROM wages AS OF TIME DATE_ADD(second, -1, UTCNOW())",
         "EXPLAIN SELECT * FROM wages",
         "DELETE FROM wages",
         "DROP TABLE wages",
@@ -305,8 +307,8 @@ def test_each_replica_checks_rights_and_logs_the_read(cluster):
     cluster.client.add_grant("clerk", "reader", ledger="books", table="invoices")
     with BlockingClient(cluster.nodes[0].url, token=token, trust=cluster.trust) as client:
         seq = client.ledger("books").query(MINE, "ann", cosigned=True).read_seq
-        for hidden in ("wages", "history(wages)", "wages AS OF BLOCK 4", "invoices, wages"):
-            with pytest.raises(Invalid):
+        for hidden in ("wages", "history(wages)", "wages AS OF SEQ 4", "invoices, wages"):
+            with pytest.raises(Invalid, match="wages"):
                 client.ledger("books").query(f"SELECT COUNT(*) FROM {hidden}", cosigned=True)
     for node in cluster.nodes:
         eventually(lambda node=node: '"clerk"' in node.config.read_log_file.read_text(), "it is logged")
@@ -437,7 +439,7 @@ def test_after_a_rotation_with_a_node_down(cluster):
 
 
 def test_one_node_with_an_ml_dsa_key(tmp_path):
-    with ServedNode(tmp_path) as node:
+    with ServedNode(tmp_path, {"seal_interval_s": 0.05}) as node:
         name = node.ledger("books")
         rotate_replica(node.config, ml_dsa=True)
         stele("policy", "make", name, "--ml-dsa", "-o", tmp_path / "policy", STELE_ENDPOINTS=node.url)

@@ -310,7 +310,7 @@ class Forwarder:
         if url is None:
             return 0, b"its address is unknown"
         headers = {"Accept-Encoding": "identity", "Content-Type": "application/json"}
-        headers |= {"X-Request-Id": call.request_id, FORWARDED: self._node_id}
+        headers["X-Request-Id"] = call.request_id
         try:
             # The MAC of another node covers only the target that it has sent.
             if (sent := call.header("Authorization")) is not None and not sent.startswith(SCHEME):
