@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from time import perf_counter
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -27,6 +28,7 @@ CONSOLE_QUERY_COLUMNS_MAX = 30
 
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NOT_FACTS = ("rows", "types", "warnings", "erased")
+_NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
 ROUTES = Routes("console", ROOT)
 
@@ -35,9 +37,17 @@ class _Answer(msgspec.Struct):
     """The answer of `POST …/query`: rows and further members."""
 
     rows: list[msgspec.Raw]
+    types: dict[int, Any] = {}
+    """The types of the rows from each index on."""
     warnings: list[str] = []
     read_seq: int = -1
     erased: int = 0
+
+
+class _Cell(NamedTuple):
+    text: str
+    whole: bool
+    is_number: bool
 
 
 class StatementQuery(Query, kw_only=True, frozen=True):
@@ -125,19 +135,25 @@ def _table(answered: bytes) -> dict[str, Any]:
     answer = msgspec.json.decode(answered, type=_Answer)
     shown = answer.rows[:CONSOLE_QUERY_ROWS_MAX]
     columns: dict[str, None] = {}
-    rows: list[dict[str, msgspec.Raw]] = []
-    for raw in shown:
+    rows: list[tuple[dict[str, msgspec.Raw], dict[str, Any]]] = []
+    types = None
+    for place, raw in enumerate(shown):
+        types = answer.types.get(place, types)
         try:
-            row = msgspec.json.decode(raw, type=dict[str, msgspec.Raw])
+            row, of_row = msgspec.json.decode(raw, type=dict[str, msgspec.Raw]), types or {}
         except msgspec.ValidationError:
-            row = {"": raw}  # SELECT VALUE may return any value.
+            row, of_row = {"": raw}, {"": types}  # SELECT VALUE may return any value.
         columns.update(dict.fromkeys(row))
-        rows.append(row)
+        rows.append((row, of_row))
     others = msgspec.json.decode(answered, type=dict[str, msgspec.Raw])
     names = list(columns)[:CONSOLE_QUERY_COLUMNS_MAX]
+    cells = [
+        [_cell(row[name], of_row.get(name)) if name in row else None for name in names] for row, of_row in rows
+    ]
     return {
         "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
-        "rows": [[preview(row[name]) if name in row else None for name in names] for row in rows],
+        "rows": cells,
+        "numbers": {place for row in cells for place, cell in enumerate(row) if cell and cell.is_number},
         "count": len(answer.rows),
         "read_seq": answer.read_seq,
         "rows_max": CONSOLE_QUERY_ROWS_MAX,
@@ -147,3 +163,10 @@ def _table(answered: bytes) -> dict[str, Any]:
         "warnings": answer.warnings,
         "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
     }
+
+
+def _cell(value: msgspec.Raw, kind: object) -> _Cell:
+    """A value as JSON, but a decimal without the quotes that it has there."""
+    text, whole = preview(value)
+    digits = text.strip('"') if kind == "decimal" else text
+    return _Cell(digits, whole, True) if _NUMBER.fullmatch(digits) else _Cell(text, whole, False)

@@ -5,7 +5,8 @@
 import { Wrong } from "./shown.js";
 import { remember } from "./trust.js";
 import {
-  ProofVerifier, blockReceipt, documentReceipt, foundIn, historyReceipt, verifyBlock, verifyHistory, withContents,
+  ProofVerifier, blockReceipt, checkQuestion, documentReceipt, foundIn, historyReceipt, replicaPolicy, verifyAnswer, verifyBlock,
+  verifyHistory, withContents,
 } from "./verify.js";
 
 const STATES = { document: "document", erased: "erased", gone: "deleted" };
@@ -61,6 +62,19 @@ export class Checker {
     if (!revisions.length) throw new Wrong("the node proves no history of this document");
     if (before === undefined) told(`The state map in block ${checkpoint.size - 1} names version ${revisions[0].version} as the newest.`);
     return { facts: revisions.map(factOf), receipt: () => historyReceipt(verifier, answer, { table, key }) };
+  }
+
+  // The quorum that must sign an answer, as the API's parameter `signers`.
+  signers() {
+    return replicaPolicy(this.#policy, this.#policy.logs[0].name).cosigners();
+  }
+
+  // Verifies the receipt of a cosigned answer to this question.
+  async answer(receipt, question, told) {
+    const answer = await verifyAnswer(receipt, await this.accept(receipt?.proof?.checkpoint, told));
+    checkQuestion(answer, question);
+    told(`The statement, its parameters and its rows as of block ${answer.receipt.read_seq} are signed by ${answer.signers.join(", ")}.`);
+    return answer;
   }
 
   async block(answer, told) {

@@ -1,5 +1,7 @@
 // Elements for untrusted text, and for the values of a query's rows.
 
+import { isObject } from "./verify.js";
+
 // Characters that a screen hides, or that change the order of others. Emoji and some scripts need joiners.
 const DECEPTIVE = /((?![\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Default_Ignorable_Code_Point}\p{Zl}\p{Zp}])/u;
 
@@ -23,14 +25,23 @@ function withCode(character) {
 
 // The digits of a number, or undefined for another value. JSON has decimals as strings.
 export function digitsOf(value, type) {
-  const isNumber = ["number", "bigint"].includes(typeof value) || (typeof value === "string" && ["decimal", "int"].includes(type));
+  const isNumber = ["number", "bigint"].includes(typeof value) || (typeof value === "string" && ["decimal", "number"].includes(type));
   return isNumber ? String(value) : undefined;
 }
 
-// A table of cells, each `{ content, isNumber }` or undefined. Numbers and their headings are aligned right.
+// The names of the columns, and for each row a map from name to value and type. A row that is no object has the name "".
+export function inColumns(rows, columns, typesOf) {
+  const values = rows.map((row, at) => {
+    const [members, types] = isObject(row) ? [row, typesOf(at)] : [{ "": row }, { "": typesOf(at) }];
+    return new Map(Object.entries(members).map(([name, value]) => [name, [value, types?.[name]]]));
+  });
+  return { names: [...new Set([...columns, ...values.flatMap((row) => [...row.keys()])])], values };
+}
+
+// A table of cells, each `{ content, isNumber }` or false. Numbers and their headings are aligned right.
 export function tableOf(headings, rows) {
-  const heading = (content, at) => element("th", content, rows.some((row) => row[at]?.isNumber) ? "number" : "");
-  const cell = (each) => element("td", each?.content, each?.isNumber ? "number" : "");
+  const heading = (content, at) => element("th", content, rows.some((row) => row[at].isNumber) ? "number" : "");
+  const cell = (each) => element("td", each ? each.content : [], each.isNumber ? "number" : "");
   const body = element("tbody", rows.map((row) => element("tr", row.map(cell))));
   return element("table", [element("thead", element("tr", headings.map(heading))), body]);
 }

@@ -1,15 +1,15 @@
 // Says what a verified receipt proves. It shows no member that the verifier has not checked.
 
-import { counted, digitsOf, element, tableOf } from "./elements.js";
-import { filesIn, isObject, tableName, toHex } from "./verify.js";
+import { counted, digitsOf, element, inColumns, tableOf } from "./elements.js";
+import { filesIn, tableName, toHex, typesAt } from "./verify.js";
 
 const CELLS_SHOWN_MAX = 200_000;
 
 // Returns the claim in a sentence, and the elements with its details.
 export async function reportOf(report, policy) {
   const { receipt, checkpoint } = report;
-  const describe = report.proven ? ofDocument : report.block ? ofBlock : ofStatement;
-  const { claim, facts, parts } = await describe(report, policy);
+  const describe = report.proven ? ofDocument : report.block ? ofBlock : report.answer ? ofCosigned : ofStatement;
+  const { claim, facts, parts } = await describe(report);
   const signed = {
     "Ledger id": receipt.ledger_id,
     Checkpoint: `${counted(checkpoint.size, "block")}, signed with the log key ${checkpoint.log}`,
@@ -27,6 +27,7 @@ function factList(facts) {
 const timeOf = (at) => `${at.slice(0, 10)} ${at.slice(11, -1)} UTC`;
 const blockAt = (seq, at) => (at ? `block ${seq}, ${timeOf(at)}` : `block ${seq}`);
 const warningOf = (text) => element("p", `Warning: ${text}`, "problem");
+const endWarnings = (end) => (end ? [warningOf(`the receipt ends at ${timeOf(end)}. The ledger may have changed between then and the time asked for.`)] : []);
 const contentOf = (data) => element("pre", JSON.stringify(data, null, 2));
 
 // --- documents ----------------------------------------------------------------------------------
@@ -38,11 +39,10 @@ function ofDocument({ receipt, checkpoint, proven, provedUntil }) {
   const state = proven.revision?.op === "put" ? "This was the document" : proven.revision ? "The document was deleted" : none;
   const claims = { revision: "The ledger holds this version of the document. Later versions may exist.", history: revisions.length && "This was the whole history of the document at the time below." };
   const asOf = at ? timeOf(at) : seq !== undefined ? blockAt(Math.min(seq, checkpoint.size - 1)) : blockAt(checkpoint.size - 1, receipt.proof.seal?.header.at);
-  const warnings = provedUntil ? [warningOf(`the proof ends at ${timeOf(provedUntil)}. The document may have changed between then and the time above.`)] : [];
   return {
     claim: claims[kind] || `${state} at the time below.`,
     facts: { Table: table, Key: key, "As of": kind === "revision" ? undefined : asOf },
-    parts: [...warnings, ...revisions.flatMap((each) => revisionParts(`Version ${each.version}`, each, { Written: blockAt(each.seq, each.at) }))],
+    parts: [...endWarnings(provedUntil), ...revisions.flatMap((each) => revisionParts(`Version ${each.version}`, each, { Written: blockAt(each.seq, each.at) }))],
   };
 }
 
@@ -87,32 +87,48 @@ function fileComparison({ sha256: expected, size_bytes: sizeBytes }) {
 
 // --- answers ------------------------------------------------------------------------------------
 
+const CHECK_STATEMENT = "Check that the statement asks what you want to know.";
+
 function ofStatement({ receipt, checkpoint }) {
-  const { statement, parameters, rows, erased } = receipt;
+  const asOf = blockAt(checkpoint.size - 1, receipt.proof.parts[0].head.root.seal.header.at);
+  return { claim: `The answer is proved complete. ${CHECK_STATEMENT}`, facts: answerFacts(receipt, { "As of": asOf }), parts: rowParts(receipt) };
+}
+
+function ofCosigned({ answer: { receipt, signers, replicas }, provedUntil }) {
+  const facts = {
+    Dialect: receipt.dialect === "partiql" ? undefined : receipt.dialect,
+    Mode: receipt.strict ? "strict" : undefined,
+    "Time asked for": receipt.as_of && timeOf(receipt.as_of),
+    "As of": blockAt(receipt.read_seq, receipt.at),
+    "Cosigned by": signers.join(", "),
+  };
   return {
-    claim: "This is the statement's answer, proved complete. Check that the statement asks what you want to know.",
-    facts: {
-      Statement: element("code", statement),
-      Parameters: parameters.length ? element("code", parameters.map((each) => JSON.stringify(each)).join(", ")) : "none",
-      "Types of parameters": receipt.types && JSON.stringify(receipt.types),
-      "As of": blockAt(checkpoint.size - 1, receipt.proof.parts[0].head.root.seal.header.at),
-      Erased: `${counted(erased, "erased document")} in the tables read${erased ? ", not included" : ""}`,
-    },
-    parts: rowParts(rows, []),
+    claim: `The answer is cosigned by ${signers.length} of ${counted(replicas, "replica")}. ${CHECK_STATEMENT}`,
+    facts: answerFacts(receipt, facts),
+    parts: [...endWarnings(provedUntil), ...receipt.warnings.map(warningOf), ...rowParts(receipt)],
   };
 }
 
-// `types` has the types of each row.
-function rowParts(rows, types) {
-  const members = (value, at) => (isObject(rows[at]) ? value : { "": value });
-  const objects = rows.map(members);
-  const names = [...new Set(objects.flatMap(Object.keys))];
-  const shown = objects.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
-  const cell = (value, type) => {
-    const digits = digitsOf(value, type);
-    return { content: digits ?? (typeof value === "string" ? value : element("code", JSON.stringify(value))), isNumber: digits !== undefined };
+function answerFacts({ statement, parameters, types, erased }, others) {
+  return {
+    Statement: element("code", statement),
+    Parameters: parameters.length ? element("code", parameters.map((each) => JSON.stringify(each)).join(", ")) : "none",
+    "Types of parameters": types && JSON.stringify(types),
+    ...others,
+    Erased: `${counted(erased, "erased document")} in the tables read${erased ? ", not included" : ""}`,
   };
-  const cells = shown.map((row, at) => names.map((name) => (Object.hasOwn(row, name) ? cell(row[name], members(types[at], at)?.[name]) : undefined)));
+}
+
+function rowParts({ rows, columns = [], row_types: rowTypes }) {
+  const { names, values } = inColumns(rows, columns, (at) => typesAt(rowTypes, at));
+  const shown = values.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
+  const cell = ([value, type]) => {
+    const digits = digitsOf(value, type);
+    const content = digits ?? (typeof value === "string" ? value : element("code", JSON.stringify(value)));
+    // A receipt with a range proof has no types for its amounts.
+    return { content, isNumber: digits !== undefined || (typeof value === "string" && /^-?\d+\.\d+$/.test(value)) };
+  };
+  const cells = shown.map((row) => names.map((name) => row.has(name) && cell(row.get(name))));
   return [
     element("h2", counted(rows.length, "row")),
     ...(shown.length < rows.length ? [warningOf(`this page shows only the first ${shown.length} rows. The receipt's file has all of them.`)] : []),

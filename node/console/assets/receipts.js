@@ -22,11 +22,13 @@ export function offer(badge, make) {
   });
 }
 
-function save(receipt) {
-  const { table, key, kind, version, block } = receipt;
+export function save(receipt) {
+  const { table, key, kind, version, block, read_seq: readSeq } = receipt;
+  // Indentation would make the rows of an answer much larger.
+  const text = JSON.stringify(receipt, null, kind === "cosigned" ? 0 : 1);
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([`${JSON.stringify(receipt, null, 1)}\n`], { type: "application/json" }));
-  link.download = `${[table, key?.slice(0, 50), kind, version, block?.header.seq].filter((each) => each !== undefined).join("-")}.receipt.json`;
+  link.href = URL.createObjectURL(new Blob([`${text}\n`], { type: "application/json" }));
+  link.download = `${[table, key?.slice(0, 50), kind, version, block?.header.seq, readSeq].filter((each) => each !== undefined).join("-")}.receipt.json`;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), KEEP_FILE_MS);
 }

@@ -522,7 +522,7 @@ async def test_a_query_is_complete_only_with_the_proved_rows(watched: Watched, n
     balance = "SELECT SUM(amount) FROM t WHERE n < 10"
 
     await watched.open(path)
-    assert await run(balance) == ("proved", ['"12.50"'])
+    assert await run(balance) == ("proved", ["12.50"])
     assert "1 erased" in await page.inner_text("#result .facts")
     state, cells = await run("SELECT * FROM t")
     assert (state, cells.count('"<i>"')) == ("proved", 40)
@@ -536,7 +536,7 @@ async def test_a_query_is_complete_only_with_the_proved_rows(watched: Watched, n
         await route.continue_()
 
     await page.route("**/description", write_first, times=1)
-    assert await run(balance) == ("proved", ['"13.50"'])
+    assert await run(balance) == ("proved", ["13.50"])
 
     async def alter_the_page(route: Route) -> None:
         await page.eval_on_selector("#result code", "(cell) => cell.textContent = '99'")

@@ -1,5 +1,6 @@
 /** Values in responses. No number is rounded, and declared decimals become Decimal. */
 
+import type { Json, JsonObject } from "../format/json.js";
 import { type Field, folded } from "../verify/declaration.js";
 import { Decimal, isDecimal } from "./decimal.js";
 import { isPlainObject, randomId } from "./encoding.js";
@@ -48,10 +49,11 @@ export function withTypes(value: unknown, types: Types): unknown {
   if (!types) return value;
   if (typeof types === "string") {
     const isScalar = typeof value === "string" || typeof value === "number";
+    if (types === "number" && typeof value === "string" && isDecimal(value))
+      return fitsFloat(value) ? Number(value) : new Decimal(value);
     return types === "decimal" && isScalar && isDecimal(String(value)) ? new Decimal(String(value)) : value;
   }
-  if (Array.isArray(value))
-    return value.map((each, index) => withTypes(each, types[index in types ? index : "*"]));
+  if (Array.isArray(value)) return value.map((each, index) => withTypes(each, typesAt(types, index)));
   if (!isPlainObject(value)) return value;
   return Object.fromEntries(
     Object.entries(value).map(([name, each]) => [
@@ -59,6 +61,31 @@ export function withTypes(value: unknown, types: Types): unknown {
       Object.hasOwn(types, name) ? withTypes(each, types[name]) : each,
     ]),
   );
+}
+
+/** The types of an array's element. */
+export function typesAt(types: Types, index: number): Types {
+  return types && typeof types === "object" ? types[index in types ? index : "*"] : undefined;
+}
+
+/** Parameters in JSON as a receipt has them: a number that a float would round is a text of the type decimal. */
+export function exactParameters(text: string, given?: Types): { parameters: Json[]; types?: JsonObject } {
+  const [parameters, types] = withoutDecimals(decode<{ all: unknown }>(`{"all":${text}}`).all, given);
+  return { parameters: parameters as Json[], ...(types && { types: types as JsonObject }) };
+}
+
+function withoutDecimals(value: unknown, given: Types): [unknown, Types] {
+  if (value instanceof Decimal) return [String(value), "decimal"];
+  if (typeof value !== "object" || value === null) return [value, given];
+  const inner = new Map(Object.entries(given ?? {}));
+  const members = Object.entries(value).map(
+    ([name, each]) => [name, ...withoutDecimals(each, inner.get(name))] as const,
+  );
+  const typed = members.filter(([, , types]) => types).map(([name, , types]) => [name, types]);
+  return [
+    Array.isArray(value) ? members.map(([, each]) => each) : Object.fromEntries(members),
+    typed.length ? Object.fromEntries(typed) : undefined,
+  ];
 }
 
 /** The types of a proved declaration, or of one of its fields. Parts that it lacks have those of `today`. */

@@ -27,7 +27,7 @@ export class Keys {
     if (this.#succession === undefined) {
       type Stored = { policy: string; size: number; root: string };
       const stored = await recall<Stored>(this.#memory, await this.#name(), ["policy", "root"]);
-      const found = stored ? { ...stored, policy: await TrustPolicy.parse(stored.policy) } : null;
+      const found = stored ? { ...stored, policy: await this.#parse(stored.policy) } : null;
       this.#succession ??= found;
     }
     return this.#succession?.policy ?? this.given;
@@ -55,6 +55,12 @@ export class Keys {
   async forget(): Promise<void> {
     await this.#memory?.removeItem(await this.#name());
     this.#succession = null;
+  }
+
+  /** The text of a stored policy lacks the URLs that mark outside witnesses. */
+  async #parse(text: string): Promise<TrustPolicy> {
+    const { logs, witnesses, groups, quorum } = await TrustPolicy.parse(text);
+    return new TrustPolicy(logs, witnesses, groups, quorum, this.given.outsiders);
   }
 
   async #name(): Promise<string> {

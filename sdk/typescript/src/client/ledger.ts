@@ -1,6 +1,7 @@
 import { changes } from "./changes.js";
 import { Channel } from "./channel.js";
 import { completeQuery, completeRows } from "./complete.js";
+import { cosignedQuery, cosignedRows } from "./cosigned.js";
 import { listOf, resultOf } from "./decoding.js";
 import {
   checkCount,
@@ -229,7 +230,8 @@ export class Ledger {
     parameters: readonly unknown[] = [],
     options: QueryOptions = {},
   ): Promise<QueryResult<T>> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete");
+    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "cosigned");
+    if (options.cosigned) return cosignedQuery(this.#channel, this.#prover(), statement, parameters, options);
     if (options.complete) return completeQuery(this.#channel, this.#prover(), statement, parameters, options);
     return query(this.#channel, statement, parameters, options);
   }
@@ -240,7 +242,8 @@ export class Ledger {
     parameters: readonly unknown[] = [],
     options: RowsOptions = {},
   ): AsyncGenerator<T> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "onErased");
+    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "cosigned", "onErased");
+    if (options.cosigned) return cosignedRows(this.#channel, this.#prover(), statement, parameters, options);
     if (!options.complete) return rows(this.#channel, statement, parameters, options);
     return completeRows(this.#channel, this.#prover(), statement, parameters, options, ({ erased }) => {
       if (options.onErased) options.onErased(erased);

@@ -92,6 +92,8 @@ export interface QueryOptions extends ReadOptions, WriteOptions {
   strict?: boolean | undefined;
   /** Prove with a provable index that no row is missing, or throw NotProvable. Needs a trust policy. */
   complete?: boolean | undefined;
+  /** Have the policy's quorum of replicas run the statement and sign the answer. Needs no index. */
+  cosigned?: boolean | undefined;
 }
 
 export interface RowsOptions extends QueryOptions {

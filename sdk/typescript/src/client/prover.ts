@@ -42,7 +42,23 @@ export class Prover {
     const proved = { ...request, query: { ...request.query, proof: "true" } };
     try {
       return await this.#withCurrentKeys(options, (policy) =>
-        this.#read(policy, proved, options, send, verify),
+        this.#read(policy, () => proved, options, send, verify),
+      );
+    } catch (cause) {
+      throw clientError(cause);
+    }
+  }
+
+  /** As `read`, for a request that depends on the policy. An unknown table is reported without a proof. */
+  async ask<T extends { checkpoint: Checkpoint }>(
+    requestOf: (verifier: ProofVerifier) => Request,
+    options: ReadOptions,
+    verify: Verify<T>,
+  ): Promise<T> {
+    const send = (full: Request) => this.#channel.call(full, options, parseJson);
+    try {
+      return await this.#withCurrentKeys(options, (policy) =>
+        this.#read(policy, requestOf, options, send, verify, isOfJournal),
       );
     } catch (cause) {
       throw clientError(cause);
@@ -65,7 +81,7 @@ export class Prover {
         .open({ ...full, mayEnd: true }, options, silenceMs)
         .catch((cause: unknown) => {
           // The index or table may have been dropped just now, which this route does not prove.
-          const isDropped = cause instanceof NotFound && !hasCode(cause, "ledger-unknown", "block-unknown");
+          const isDropped = cause instanceof NotFound && !isOfJournal(cause);
           throw isDropped ? new NotProvable("not-provable", cause.message, { cause }) : cause;
         });
       rest = parsedLines(stream.lines);
@@ -73,7 +89,7 @@ export class Prover {
     };
     try {
       const head = await this.#withCurrentKeys(options, (policy) =>
-        this.#read(policy, request, options, send, verify),
+        this.#read(policy, () => request, options, send, verify),
       );
       return { head, rest, close };
     } catch (cause) {
@@ -121,10 +137,11 @@ export class Prover {
 
   async #read<T extends { checkpoint: Checkpoint }>(
     policy: TrustPolicy,
-    request: Request,
+    requestOf: (verifier: ProofVerifier) => Request,
     options: ReadOptions,
     send: (request: Request) => Promise<Json>,
     verify: Verify<T>,
+    needsProof: (error: NotFound) => boolean = () => true,
   ): Promise<T> {
     const channel = this.#channel;
     const known = await this.#guard.newest();
@@ -132,9 +149,12 @@ export class Prover {
     const minSeq = Math.max(options.minSeq ?? -1, isStrong ? channel.writtenSeq : -1);
     const knownSeq = Math.max((known?.size ?? 0) - 1, channel.writtenSeq);
     const refuse = (error: unknown): never => {
-      throw error instanceof NotFound ? unprovedAbsence(error, options, knownSeq, known) : error;
+      throw error instanceof NotFound && needsProof(error)
+        ? unprovedAbsence(error, options, knownSeq, known)
+        : error;
     };
     const verifier = await this.#guard.verifier(policy, known, channel, options).catch(refuse);
+    const request = requestOf(verifier);
     const query = {
       ...request.query,
       cosigners: policy.cosigners() || undefined,
@@ -177,6 +197,10 @@ async function* parsedLines(
   }
 }
 
+function isOfJournal(error: NotFound): boolean {
+  return hasCode(error, "ledger-unknown", "block-unknown");
+}
+
 /** A server may deny a ledger, or a block that the caller named, unless the client knows of it. */
 function unprovedAbsence(
   error: NotFound,
@@ -184,7 +208,7 @@ function unprovedAbsence(
   knownSeq: number,
   known: Remembered | undefined,
 ): SteleError {
-  if (!hasCode(error, "ledger-unknown", "block-unknown")) {
+  if (!isOfJournal(error)) {
     return new VerificationFailed(
       "incomplete",
       `the server responds with ${error.code}, and does not prove it`,

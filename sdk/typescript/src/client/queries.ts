@@ -70,7 +70,7 @@ export function statementRequest(
 }
 
 /** A Decimal is a number alone or in an array. In an object, it is a string, as in `put`. */
-function decimalsIn(value: unknown): Types {
+export function decimalsIn(value: unknown): Types {
   if (value instanceof Decimal) return "decimal";
   if (!Array.isArray(value)) return undefined;
   const found = Object.entries(value.map(decimalsIn)).filter(([, types]) => types);

@@ -1,8 +1,9 @@
 /** What the console imports. `npm run console` bundles it as node/console/assets/verify.js. */
 
-export { declaredTypes } from "../client/decoding.js";
+export { declaredTypes, exactParameters, typesAt } from "../client/decoding.js";
 export { concat, fromBase64, fromHex, sha256, startsWith, toBase64, toHex, utf8 } from "../format/bytes.js";
 export { canonical, isObject, parseJson } from "../format/json.js";
+export { checkQuestion, replicaPolicy, verifyAnswer } from "./answer.js";
 export { filesIn } from "./attachment.js";
 export { verifyGrowth } from "./checkpoint.js";
 export { holdWarning } from "./disclosure.js";

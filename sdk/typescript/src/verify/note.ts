@@ -108,7 +108,7 @@ export async function noteSigners(
   return signers;
 }
 
-function parseSignature(line: string): { label: string; signature: Bytes } {
+export function parseSignature(line: string): { label: string; signature: Bytes } {
   const [, name = "", encoded = ""] = /^\u2014 ([^ ]+) ([^ ]+)$/.exec(line) ?? [];
   const bytes = decoded(`the signature of ${brief(name)}`, () => fromBase64(encoded));
   ensure(

@@ -35,6 +35,8 @@ export class TrustPolicy {
     readonly witnesses: ReadonlyMap<string, VerifierKey>,
     readonly groups: ReadonlyMap<string, Group>,
     readonly quorum: string,
+    /** The witnesses that have a URL, which no replica has. */
+    readonly outsiders: ReadonlySet<string> = new Set(),
   ) {
     demand(logs.length, "the policy names no log");
     if ([...witnesses.values()].some((key) => key.type === ML_DSA_44)) {
@@ -65,7 +67,7 @@ export class TrustPolicy {
     for (const [index, line] of lines.entries())
       await asPolicy(`policy, line ${index + 1}`, reader.read(line));
     demand(reader.quorum, "the policy has no quorum line");
-    return new TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum);
+    return new TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum, reader.outsiders);
   }
 
   /** Trusts these keys of logs, without cosigners. Every node of a cluster can sign with its log key. */
@@ -111,8 +113,24 @@ export class TrustPolicy {
     return Promise.all(keys.map((key) => makeKey(origin, key.type, key.publicKey)));
   }
 
+  /** The policy without outside witnesses. A group keeps its threshold, or needs all that remain. */
+  ofReplicas(origin: string): TrustPolicy {
+    const replicas = new Map(
+      [...this.witnesses].filter(
+        ([name, key]) => !this.outsiders.has(name) && clusterOf(key.name) === clusterOf(origin),
+      ),
+    );
+    const groups = new Map<string, Group>();
+    const remains = (name: string) => replicas.has(name) || groups.has(name);
+    for (const [name, group] of this.groups) {
+      const members = group.members.filter(remains);
+      if (members.length) groups.set(name, { required: Math.min(group.required, members.length), members });
+    }
+    return new TrustPolicy(this.logs, replicas, groups, remains(this.quorum) ? this.quorum : NO_QUORUM);
+  }
+
   /** The names of the witnesses among these verified signers. Throws unless they meet the quorum. */
-  checkQuorum(signers: readonly VerifierKey[]): string[] {
+  checkQuorum(signers: readonly VerifierKey[], what = "checkpoint"): string[] {
     const names = [...this.witnesses].filter(([, key]) => includesKey(signers, key)).map(([name]) => name);
     const met = new Set([NO_QUORUM, ...names]);
     // Groups name only earlier lines, so one pass evaluates all of them.
@@ -122,7 +140,7 @@ export class TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`,
+      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`,
     );
     return names;
   }
@@ -162,6 +180,7 @@ class Reader {
   readonly logs: VerifierKey[] = [];
   readonly witnesses = new Map<string, VerifierKey>();
   readonly groups = new Map<string, Group>();
+  readonly outsiders = new Set<string>();
   quorum: string | undefined;
   #entries = 0;
 
@@ -174,6 +193,7 @@ class Reader {
       this.logs.push(await parseNoteKey(name));
     } else if (kind === "witness" && name && value && rest.length <= 1) {
       this.witnesses.set(this.#unused(name), await parseNoteKey(value));
+      if (rest.length) this.outsiders.add(name);
     } else if (kind === "group" && name && value) {
       demand(/^(all|any|[1-9]\d{0,3})$/.test(value), "a threshold is all, any or a number");
       const required = { all: rest.length, any: 1 }[value] ?? Number(value);

@@ -2,6 +2,7 @@
 
 import { type Json, type JsonObject, parseJson } from "../format/json.js";
 import { isDocumentKey, isName } from "../format/names.js";
+import { type CosignedAnswer, verifyAnswer } from "./answer.js";
 import type { RequiredSigners } from "./approvals.js";
 import type { Block } from "./block.js";
 import type { Checkpoint } from "./checkpoint.js";
@@ -32,7 +33,11 @@ export const RECEIPT_SIZE_BYTES_MAX = 64 << 20;
 const values = list((value) => value as Json);
 
 /** A claim and its proof. `ledger` is the log's origin, "<cluster>/<ledger>". */
-export type Receipt = ReturnType<typeof Receipt>;
+export interface Receipt extends Omit<ReturnType<typeof Receipt>, "receipt" | "kind"> {
+  receipt: 1 | 3;
+  kind: ProvedKind | "cosigned";
+}
+type ProvedKind = ReturnType<typeof Receipt>["kind"];
 const Receipt = struct({
   receipt: oneOf(1),
   kind: oneOf("revision", "current", "absence", "as-of", "history", "block", "statement"),
@@ -53,7 +58,7 @@ const Receipt = struct({
   timestamp: optional(object),
 });
 
-const CLAIMS: Record<Receipt["kind"], string[]> = {
+const CLAIMS: Record<ProvedKind, string[]> = {
   revision: ["table, key, version"],
   current: ["table, key"],
   absence: ["table, key"],
@@ -71,6 +76,8 @@ export interface ReceiptReport {
   /** Null for a block or a statement. */
   proven: Proven | null;
   block: Block | null;
+  /** Only for a cosigned answer. */
+  answer?: CosignedAnswer;
   /** The time of the last block, if the receipt claims a later one. The document may have changed since. */
   provedUntil: string | null;
 }
@@ -84,7 +91,12 @@ export async function verifyReceipt(
   const unknown = Object.keys(options).find((name) => name !== "signers");
   if (unknown !== undefined)
     throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
-  const receipt = parseReceipt(file);
+  const members = membersOf(file);
+  if (members.receipt === 3 && members.kind === "cosigned") {
+    if (options.signers?.length) throw new Unsupported("a cosigned answer shows no signers of revisions");
+    return cosignedReport(members, policy);
+  }
+  const receipt = parseReceipt(members);
   const verifier = await ProofVerifier.create({
     ...options,
     policy,
@@ -99,16 +111,36 @@ export async function verifyReceipt(
   return { receipt, ...found, provedUntil: provedUntil(receipt) };
 }
 
-function parseReceipt(file: string | Uint8Array): Receipt {
+async function cosignedReport(members: JsonObject, policy: TrustPolicy): Promise<ReceiptReport> {
+  const { ledger: origin, ledger_id: ledgerId } = openStruct({ ledger: text, ledger_id: id })(
+    members,
+    "receipt",
+  );
+  const answer = await verifyAnswer(members, await ProofVerifier.create({ policy, origin, ledgerId }));
+  const { as_of, sealed_at } = answer.receipt;
+  return {
+    receipt: answer.receipt as Partial<Receipt> as Receipt,
+    checkpoint: answer.checkpoint,
+    proven: null,
+    block: null,
+    answer,
+    provedUntil: as_of !== undefined && sealed_at < as_of ? sealed_at : null,
+  };
+}
+
+function membersOf(file: string | Uint8Array): JsonObject {
   ensure(
     file?.length <= RECEIPT_SIZE_BYTES_MAX,
     "malformed",
     `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`,
   );
-  const members = object(
+  return object(
     decoded("receipt", () => parseJson(file)),
     "receipt",
   );
+}
+
+function parseReceipt(members: JsonObject): Receipt {
   if ("erasure_list" in members && !("receipt" in members)) {
     throw new Unsupported("this is an erasure list, not a receipt: check it with `stele verify`");
   }

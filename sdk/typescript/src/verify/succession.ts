@@ -129,7 +129,7 @@ async function successor(
     const present = standing.replicas.get(key.name.slice(key.name.lastIndexOf("/") + 1))?.[0];
     if (present && !includesKey([...witnesses.values()], present)) witnesses.set(label, present);
   }
-  const updated = new TrustPolicy(logs, witnesses, policy.groups, policy.quorum);
+  const updated = new TrustPolicy(logs, witnesses, policy.groups, policy.quorum, policy.outsiders);
   const [group, ...others] = [...policy.groups].filter(([, { members }]) =>
     members.every((each) => replicas.has(each)),
   );
@@ -160,5 +160,11 @@ function withReplicas(
   const required = Math.max(group.required, Math.floor(replicas.size / 2) + 1);
   if (required > replicas.size) return null;
   const groups = new Map(policy.groups).set(name, { required, members: [...replicas.keys()] });
-  return new TrustPolicy(policy.logs, new Map([...others, ...replicas]), groups, policy.quorum);
+  return new TrustPolicy(
+    policy.logs,
+    new Map([...others, ...replicas]),
+    groups,
+    policy.quorum,
+    policy.outsiders,
+  );
 }

@@ -1,0 +1,128 @@
+/** Cosigned answers: replicas have each run a statement, and signed its rows. The verifier evaluates nothing. */
+
+import { sha256, toHex, utf8 } from "../format/bytes.js";
+import { canonical, type Json, type JsonObject } from "../format/json.js";
+import type { Checkpoint } from "./checkpoint.js";
+import { decoded, ensure, expect } from "./errors.js";
+import type { Moment } from "./journal.js";
+import { labelOf, parseSignature, splitNote, type VerifierKey } from "./note.js";
+import { NO_QUORUM, type TrustPolicy } from "./policy.js";
+import type { ProofVerifier } from "./proof.js";
+import { count, flag, list, object, oneOf, optional, readProved, struct, text } from "./shape.js";
+import { verifiesEd25519 } from "./webcrypto.js";
+
+const RESULT = ["columns", "rows", "row_types"];
+
+const values = list((value) => value as Json);
+const Proof = struct({ checkpoint: text, signatures: text });
+
+/** The answer as of block `read_seq`, whose time is `at`. `types` belong to the parameters. */
+export type AnswerReceipt = ReturnType<typeof AnswerReceipt>;
+const AnswerReceipt = struct({
+  receipt: oneOf(3),
+  kind: oneOf("cosigned"),
+  ledger: text,
+  ledger_id: text,
+  dialect: text,
+  statement: text,
+  parameters: values,
+  types: optional(object),
+  strict: optional(flag),
+  as_of: optional(text),
+  read_seq: count,
+  at: text,
+  sealed_at: text,
+  warnings: list(text),
+  erased: count,
+  columns: list(text),
+  rows: values,
+  row_types: optional(object),
+  proof: object,
+});
+
+export interface CosignedAnswer {
+  receipt: AnswerReceipt;
+  checkpoint: Checkpoint;
+  /** The names of the replicas that signed the answer, such as "cluster/n1". */
+  signers: readonly string[];
+  /** The number of replicas in the policy. */
+  replicas: number;
+}
+
+/** A statement as its request has it. Without `moment`, it asks about the checkpoint's last block. */
+export interface AnswerQuestion {
+  statement: string;
+  parameters: readonly Json[];
+  types?: JsonObject | undefined;
+  strict?: boolean | undefined;
+  moment?: Moment | undefined;
+}
+
+/** The part of a policy that must sign an answer about the log `origin`. */
+export function replicaPolicy(policy: TrustPolicy, origin: string): TrustPolicy {
+  const replicas = policy.ofReplicas(origin);
+  ensure(
+    replicas.quorum !== NO_QUORUM,
+    "invalid-policy",
+    "a cosigned answer needs a policy that demands signatures of replicas, because the log's key and witnesses do not count: write one with `stele policy make`",
+  );
+  return replicas;
+}
+
+/** Verifies the receipt of a cosigned answer, whatever it asks. */
+export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Promise<CosignedAnswer> {
+  const { proof, ...members } = object(shown, "receipt");
+  const { checkpoint: note, signatures } = Proof(proof, "receipt.proof");
+  const checkpoint = await verifier.checkpoint(note);
+  const replicas = replicaPolicy(verifier.policy, verifier.origin);
+  let signed = `stele.answer/v1\n${splitNote(note).text}`;
+  for (const isResult of [false, true]) {
+    const part = Object.entries(members).filter(([name]) => RESULT.includes(name) === isResult);
+    signed += `${toHex(await sha256(decoded("receipt", () => utf8(canonical(Object.fromEntries(part))))))}\n`;
+  }
+  const signers = await signersOf(signed, signatures, replicas);
+  const receipt = readProved(AnswerReceipt, shown, "receipt");
+  expect("ledger", verifier.origin, receipt.ledger);
+  expect("ledger id", verifier.ledgerId, receipt.ledger_id);
+  ensure(receipt.read_seq < checkpoint.size, "mismatch", "the block of the answer is after the checkpoint");
+  return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
+}
+
+/** Refuses a genuine answer to another question. */
+export function checkQuestion({ receipt, checkpoint }: CosignedAnswer, question: AnswerQuestion): void {
+  const { seq = checkpoint.size - 1, at }: { seq?: number; at?: string } = question.moment ?? {};
+  expect("dialect", "partiql", receipt.dialect);
+  expect("statement", question.statement, receipt.statement);
+  expect("parameters", canonical(question.parameters), canonical(receipt.parameters));
+  expect("types of the parameters", canonical(question.types ?? {}), canonical(receipt.types ?? {}));
+  expect("strict", String(question.strict ?? false), String(receipt.strict ?? false));
+  expect("time asked for", at ?? null, receipt.as_of ?? null);
+  if (at === undefined) expect("block of the answer", seq, receipt.read_seq);
+}
+
+async function signersOf(signed: string, signatures: string, replicas: TrustPolicy): Promise<string[]> {
+  const { text: whole, lines } = splitNote(`${signed}\n${signatures}`);
+  const byLabel = new Map(lines.map(parseSignature).map(({ label, signature }) => [label, signature]));
+  ensure(
+    whole === signed && byLabel.size === lines.length,
+    "malformed",
+    "the signatures of the answer have an empty line, or name a signer twice",
+  );
+  const signers: VerifierKey[] = [];
+  for (const key of replicas.witnesses.values()) {
+    const signature = byLabel.get(labelOf(key));
+    if (!signature) continue;
+    ensure(
+      await verifiesEd25519(key.publicKey, signature, utf8(signed)),
+      "invalid-signature",
+      `the signature of ${key.name} does not match the answer`,
+    );
+    signers.push(key);
+  }
+  replicas.checkQuorum(signers, "answer");
+  return namesOf(signers);
+}
+
+function namesOf(keys: VerifierKey[]): string[] {
+  return [...new Set(keys.map((key) => key.name))].sort();
+}
