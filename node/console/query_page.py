@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime
 from functools import partial
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -15,11 +16,13 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Routes
 from node.background import on_thread
+from node.console.as_of import AsOf, parse_as_of
 from node.console.contents import preview
 from node.console.csv_files import query_csv
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, show_of_ledger
 from node.console.sign_in import read_form
+from node.problems import Problem
 from stele.query.syntax.tokens import first_word, may_change
 
 CONSOLE_QUERY_ROWS_MAX = 200
@@ -80,27 +83,34 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     form = await read_form(call, bodies)
     statement, parameters = form.get("statement", ""), form.get("parameters", "").strip()
     (ledger,) = call.names
+    typed = form.get("as_of", "").strip()
+    show = partial(_show, call, api, statement, parameters, typed)
     if "csv" in form and may_change(statement):
-        return await _show(call, api, statement, parameters, refused=_NO_QUERY)
+        return await show(refused=_NO_QUERY)
+    try:
+        as_of = parse_as_of(typed, datetime.now(UTC))
+    except Problem as problem:
+        return await show(refused={"title": "As of is not valid", "detail": problem.detail})
     started_s = perf_counter()
     try:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
         body = msgspec.json.encode({"statement": asked, "parameters": given})
-        answered = await api.ask(call, "POST", address("ledgers", ledger, "query"), body)
+        target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq)
+        answered = await api.ask(call, "POST", target, body)
     except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
-        return await _show(call, api, statement, parameters, refused=failed)
+        return await show(refused=failed)
     except Refused as refused:
         if refused.slug == "unauthenticated":
             raise
-        return await _show(call, api, statement, parameters, refused=refused)
+        return await show(refused=refused)
     if "csv" in form:
         return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
     answer = await on_thread(partial(_table, answered))
     is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
-    return await _show(call, api, statement, parameters, answer=answer, took_ms=took_ms, is_read=is_read)
+    return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read)
 
 
 async def _show(
@@ -108,8 +118,10 @@ async def _show(
     api: OwnApi,
     statement: str,
     parameters: str = "",
+    typed: str = "",
     *,
     answer: Any = None,
+    as_of: AsOf | None = None,
     refused: Any = None,
     took_ms: float = 0.0,
     is_read: bool = False,
@@ -123,6 +135,8 @@ async def _show(
         tables=[each["name"] for each in tables["tables"] if each["state"] == "active"],
         statement=statement,
         parameters=parameters,
+        typed=typed,
+        as_of=as_of,
         answer=answer,
         refused=refused,
         took_ms=took_ms,
@@ -148,7 +162,8 @@ def _table(answered: bytes) -> dict[str, Any]:
     others = msgspec.json.decode(answered, type=dict[str, msgspec.Raw])
     names = list(columns)[:CONSOLE_QUERY_COLUMNS_MAX]
     cells = [
-        [_cell(row[name], of_row.get(name)) if name in row else None for name in names] for row, of_row in rows
+        [_cell(row[name], of_row.get(name)) if name in row else None for name in names]
+        for row, of_row in rows
     ]
     return {
         "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],

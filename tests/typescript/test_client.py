@@ -20,6 +20,7 @@ from tests.typescript.package import SOURCE, TOOLS, run
 from tests.waiting import eventually
 
 SCRIPTS = Path(__file__).parent / "client"
+SUITES = ("values", "operations", "failures", "batching", "proofs", "complete", "cosigned")
 
 pytestmark = pytest.mark.system
 
@@ -59,7 +60,7 @@ def test_suites_pass_in_nodejs(application):
 
         eventually(has_keys)
         prepare(application, url, token)
-        suites = ["values.js", "operations.js", "failures.js", "batching.js", "proofs.js", "complete.js"]
+        suites = [f"{each}.js" for each in SUITES]
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
 
 

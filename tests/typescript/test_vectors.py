@@ -10,7 +10,7 @@ import pytest
 from stele.verify.note import ML_DSA_44, VerifierKey
 from tests.node.console.browser import started_browser
 from tests.typescript.package import run, served
-from tests.typescript.vectors import documents, mutations, ranges, signatures, texts, trust
+from tests.typescript.vectors import answers, documents, mutations, ranges, signatures, texts, trust
 from tests.typescript.vectors.builders import receipt
 from tests.typescript.vectors.judge import VALID, Vector, judge
 
@@ -18,6 +18,7 @@ pytestmark = pytest.mark.system
 
 MUTATED = (
     "absent",
+    "answer with two of three",
     "past",
     "block",
     "response",
@@ -29,7 +30,8 @@ MUTATED = (
 
 @pytest.fixture(scope="module")
 def named():
-    return {each.name: each for group in (documents, signatures, texts, trust) for each in group.vectors()}
+    groups = (answers, documents, signatures, texts, trust)
+    return {each.name: each for group in groups for each in group.vectors()}
 
 
 @pytest.fixture

@@ -1,6 +1,6 @@
 // Elements for untrusted text, and for the values of a query's rows.
 
-import { isObject } from "./verify.js";
+import { isObject, typesAt } from "./verify.js";
 
 // Characters that a screen hides, or that change the order of others. Emoji and some scripts need joiners.
 const DECEPTIVE = /((?![\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Default_Ignorable_Code_Point}\p{Zl}\p{Zp}])/u;
@@ -27,6 +27,13 @@ function withCode(character) {
 export function digitsOf(value, type) {
   const isNumber = ["number", "bigint"].includes(typeof value) || (typeof value === "string" && ["decimal", "number"].includes(type));
   return isNumber ? String(value) : undefined;
+}
+
+// JSON on one line. A receipt has fractions as strings of the type `number`.
+export function jsonText(value, types) {
+  if (Array.isArray(value)) return `[${value.map((each, at) => jsonText(each, typesAt(types, at))).join()}]`;
+  if (isObject(value)) return `{${Object.keys(value).sort().map((name) => `${JSON.stringify(name)}:${jsonText(value[name], types?.[name])}`).join()}}`;
+  return types === "number" && typeof value === "string" ? value : JSON.stringify(value);
 }
 
 // The names of the columns, and for each row a map from name to value and type. A row that is no object has the name "".

@@ -4,7 +4,7 @@ import { element } from "./elements.js";
 import { reportOf } from "./receipt-report.js";
 import { RECEIPT_SIZE_BYTES_MAX, TrustPolicy, UnknownForm, VerificationError, verifyReceipt } from "./verify.js";
 
-const OTHER_KEYS = "The receipt lacks signatures that this policy needs. The keys may have changed, or the policy is of another ledger: ask for the policy of the receipt's time.";
+const OTHER_KEYS = "The receipt lacks signatures that this policy needs, so do not rely on it yet. The keys may have changed, or the policy is of another ledger: ask for the policy of the receipt's time.";
 const NO_FORGERY = "This is no sign of forgery.";
 
 // State, heading and advice for the code of an error.

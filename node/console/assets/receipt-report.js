@@ -1,6 +1,6 @@
 // Says what a verified receipt proves. It shows no member that the verifier has not checked.
 
-import { counted, digitsOf, element, inColumns, tableOf } from "./elements.js";
+import { counted, digitsOf, element, inColumns, jsonText, tableOf } from "./elements.js";
 import { filesIn, tableName, toHex, typesAt } from "./verify.js";
 
 const CELLS_SHOWN_MAX = 200_000;
@@ -124,7 +124,7 @@ function rowParts({ rows, columns = [], row_types: rowTypes }) {
   const shown = values.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
   const cell = ([value, type]) => {
     const digits = digitsOf(value, type);
-    const content = digits ?? (typeof value === "string" ? value : element("code", JSON.stringify(value)));
+    const content = digits ?? (typeof value === "string" ? value : element("code", jsonText(value, type)));
     // A receipt with a range proof has no types for its amounts.
     return { content, isNumber: digits !== undefined || (typeof value === "string" && /^-?\d+\.\d+$/.test(value)) };
   };

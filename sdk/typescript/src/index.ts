@@ -24,7 +24,7 @@ export type { Ledger } from "./client/ledger.js";
 export type { Memory } from "./client/memory.js";
 export type * from "./client/options.js";
 export type * from "./client/results.js";
-export type { Transaction } from "./client/transaction.js";
+export { CommittedEarlier, type Transaction } from "./client/transaction.js";
 export {
   NewerFormat,
   type RequiredSigners,

@@ -7,9 +7,8 @@ import sys
 import pytest
 import pytest_asyncio
 
-from stele.verify.receipt import parse_receipt
 from tests.node.console.browser import Watched, started_browser
-from tests.typescript.vectors import documents, signatures
+from tests.typescript.vectors import answers, documents, signatures
 from tests.typescript.vectors.builders import claim, sealed
 from tests.typescript.vectors.judge import NEWER, VALID
 from tests.verify.claims import ALL
@@ -32,14 +31,23 @@ PASTE_ALL = """async (pairs) => {
 
 @pytest.fixture(scope="module")
 def vectors():
-    found = [each for group in (documents, signatures) for each in group.vectors()]
-    return {each.name: each for each in found if each.check == "receipt" and not each.inputs["signers"]}
+    found = [each for group in (answers, documents, signatures) for each in group.vectors()]
+    return {
+        each.name: each
+        for each in found
+        if each.check in ("receipt", "answer") and not each.inputs.get("signers")
+    }
+
+
+@pytest.fixture(scope="module")
+def path(tmp_path_factory):
+    path = tmp_path_factory.mktemp("checker") / "check.html"
+    path.write_bytes(subprocess.check_output([sys.executable, "-m", "node.cli.main", "receipt-checker"]))
+    return path
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def checker(tmp_path_factory):
-    path = tmp_path_factory.mktemp("checker") / "check.html"
-    path.write_bytes(subprocess.check_output([sys.executable, "-m", "node.cli.main", "receipt-checker"]))
+async def checker(path):
     async with started_browser() as browser:
         context = await browser.new_context(viewport={"width": 390, "height": 800}, offline=True)
         watched, asked = Watched(await context.new_page(), path.as_uri()), []
@@ -62,8 +70,8 @@ async def test_exactly_the_valid_receipts_of_every_kind_are_verified(checker, ve
         allowed = {VALID: ["proved"], NEWER: ["unknown"]}.get(vector.expected, ["wrong", "unknown"])
         assert state in allowed, (vector.name, said)
         if state == "proved":
-            kinds.add(parse_receipt(vector.inputs["text"].encode()).kind)
-    assert kinds >= {"revision", "current", "absence", "as-of", "history", "block"}
+            kinds.add(json.loads(vector.inputs["text"])["kind"])
+    assert kinds >= {"revision", "current", "absence", "as-of", "history", "block", "cosigned"}
 
 
 async def test_files_are_checked_and_their_text_stays_text(checker):
@@ -82,6 +90,23 @@ async def test_files_are_checked_and_their_text_stays_text(checker):
     assert "13000" not in await checker.inner_text("#result")
     await checker.set_input_files("#policy-file", [])
     assert await checker.inner_text("#result") == ""
+
+
+async def test_an_answer_shows_what_was_signed(checker, vectors):
+    inputs = vectors["answer with two of three"].inputs
+    _, said = await verdict(checker, inputs["text"], inputs["policy"])
+    signed = ("2 of 3 replicas", answers.CLAIM["statement"], "<b>c7</b>", "<i>a warning</i>", "1 erased")
+    assert [each for each in (*signed, "block 2, 2026-03-31 16:00") if each not in said] == []
+    assert await checker.locator("th").all_text_contents() == answers.RESULT["columns"]
+    assert await checker.locator("td").all_text_contents() == [
+        "<img src=x>",
+        "1200.00",
+        "0.5",
+        "é",
+        "7.25",
+        "1",
+    ]
+    assert await checker.locator("td.number").count() == 4
 
 
 async def test_other_keys_and_newer_kinds_are_not_called_forged(checker, vectors):

@@ -110,3 +110,21 @@ test("a stream resumes after a position, and ends with its signal or table", asy
   await ledger.dropTable("t");
   await assert.rejects(all(second), Gone);
 });
+
+test("a transaction with an idempotency key commits once", async () => {
+  const ledger = await newLedger();
+  await ledger.put("t", "k", { n: 0 });
+  const next = async (tx) => (await tx.update("t", "k", { add: { n: 1 } })).data.n;
+  const fail = () => Promise.reject(new RangeError());
+  await assert.rejects(ledger.transact(fail, { idempotencyKey: "a" }), RangeError);
+  const told = await Promise.all(
+    [..."abab"].map((idempotencyKey) => ledger.transact(next, { idempotencyKey })),
+  );
+  assert.deepEqual(told.slice(2), told.slice(0, 2));
+  assert.equal((await ledger.get("t", "k")).data.n, 2);
+  for (const work of [fail, (tx) => tx.put("t", "k", { n: 7 })]) {
+    const error = await ledger.transact(work, { idempotencyKey: "a" }).catch((caught) => caught);
+    assert.equal(error.name, "CommittedEarlier");
+    assert.deepEqual(error.committed.revisions, [{ table: "t", key: "k", version: told[0] }]);
+  }
+});

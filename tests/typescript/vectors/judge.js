@@ -30,6 +30,11 @@ const CHECKS = {
     return [report.checkpoint.size, report.checkpoint.root, report.provedUntil, proved];
   },
 
+  async answer({ text, policy }) {
+    const { checkpoint, answer } = await verify.verifyReceipt(text, await policyOf(policy));
+    return [checkpoint.size, answer.signers, answer.replicas, answer.receipt.rows];
+  },
+
   async response({ text, policy, origin, ledger_id: ledgerId, question, is_absence }) {
     const verifier = await verify.ProofVerifier.create({ policy: await policyOf(policy), origin, ledgerId });
     const check = is_absence ? verify.verifyAbsence : verify.verifyDocument;

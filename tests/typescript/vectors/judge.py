@@ -6,6 +6,7 @@ from typing import NamedTuple
 from stele import verify
 from stele.format.canonical import parse
 from stele.format.errors import CanonicalError
+from stele.verify.answer import verify_answer
 from stele.verify.approvals import RequiredSigners
 from stele.verify.attachment import files_in
 from stele.verify.entry import Moment
@@ -51,6 +52,11 @@ def _receipt(text, policy, signers):
     return [report.checkpoint.size, report.checkpoint.root.hex(), report.proved_until, proved]
 
 
+def _answer(text, policy):
+    answer = verify_answer(text.encode(), verify.TrustPolicy.parse(policy))
+    return [answer.checkpoint.size, list(answer.signers), answer.replicas, answer.receipt.rows]
+
+
 def _response(text, policy, origin, ledger_id, question, is_absence):
     verifier = verify.ProofVerifier(verify.TrustPolicy.parse(policy), ledger_id, origin=origin)
     moment = Moment(**question["moment"]) if "moment" in question else None
@@ -77,6 +83,7 @@ CHECKS = {
     "json": lambda text: parse(text.encode())[1].decode(),
     "policy": lambda text: verify.TrustPolicy.parse(text).cosigners(),
     "receipt": _receipt,
+    "answer": _answer,
     "response": _response,
     "range": lambda proof, **_: range_cases.verdict(Case(**proof)),
     "growth": _growth,

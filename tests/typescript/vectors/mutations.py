@@ -14,7 +14,9 @@ def of_every_member(vector):
     """Each member altered, and removed. A removal, or another question, may leave a true statement."""
     members = json.loads(vector.inputs["text"])
     for path in places(members):
-        expected = REFUSED if path[0] in ("proof", "block") or vector.check == "response" else None
+        if vector.check == "answer" and path in (("receipt",), ("kind",)):
+            continue  # They select the verifier, and everything else is signed.
+        expected = REFUSED if path[0] in ("proof", "block") or vector.check != "receipt" else None
         altered = changed(members, path, _other(reduce(getitem, path, members)))
         yield _with(vector, f"{path} altered", expected, altered)
         yield _with(vector, f"{path} removed", None, changed(members, path, REMOVED))

@@ -1,6 +1,7 @@
 /** Queries whose answer a quorum of replicas has computed and signed. */
 
 import { checkQuestion, replicaPolicy, verifyAnswer } from "../verify/answer.js";
+import { type TrustPolicy, VerificationError } from "../verify/index.js";
 import type { Channel } from "./channel.js";
 import { exactParameters, type Types, withTypes } from "./decoding.js";
 import { encode, isPlainObject } from "./encoding.js";
@@ -25,11 +26,11 @@ export async function cosignedQuery<T>(
   const exact = exactParameters(encode(parameters, "parameters"), decimalsIn(parameters));
   const asked = { statement, ...exact, strict: options.strict };
   const [moment, query, body] = [momentOf(options), viewQuery(options), JSON.stringify(asked)];
-  const { receipt, signers } = await prover.ask(
+  const { receipt, signers, replicas } = await prover.ask(
     ({ policy, origin }) => ({
       method: "POST",
       path: "/query/cosigned",
-      query: { ...query, signers: replicaPolicy(policy, origin).cosigners() },
+      query: { ...query, signers: quorumOf(policy, origin) },
       body,
       attemptTimeoutMs: QUERY_TIMEOUT_MS,
     }),
@@ -48,7 +49,8 @@ export async function cosignedQuery<T>(
     readSeq: receipt.read_seq,
     complete: false,
     erased: receipt.erased,
-    cosigners: signers,
+    cosignedBy: signers,
+    replicas,
     receipt: `${JSON.stringify(receipt)}\n`,
   };
 }
@@ -64,6 +66,15 @@ export async function* cosignedRows<T>(
   const { rows, erased = 0 } = await cosignedQuery<T>(channel, prover, statement, parameters, options);
   options.onErased?.(erased);
   yield* rows;
+}
+
+/** A policy without replicas is the caller's mistake, and no failed verification. */
+function quorumOf(policy: TrustPolicy, origin: string): string {
+  try {
+    return replicaPolicy(policy, origin).cosigners();
+  } catch (error) {
+    throw error instanceof VerificationError ? invalid(error.message) : error;
+  }
 }
 
 /** A receipt has the members of a row sorted by name. */

@@ -209,12 +209,14 @@ export class Ledger {
    * Run `work` in a serializable transaction, commit, and return its result. If it throws, nothing is written.
    *
    * It runs again after a conflict or a change of leader, so it should have no other side effects.
+   * An `idempotencyKey` commits at most once. A later call runs `work` on the state before the first commit,
+   * and returns its result if it repeats the committed writes. Otherwise it throws CommittedEarlier.
    */
   async transact<T>(
     work: (transaction: Transaction) => T | Promise<T>,
-    options: CallOptions = {},
+    options: WriteOptions = {},
   ): Promise<T> {
-    checkOptions(options);
+    checkOptions(options, "idempotencyKey");
     return transact(this.#channel, work, options);
   }
 

@@ -49,7 +49,7 @@ export class Prover {
     }
   }
 
-  /** As `read`, for a request that depends on the policy. An unknown table is reported without a proof. */
+  /** As `read`, for a request that depends on the policy. An unknown table or block is reported without a proof. */
   async ask<T extends { checkpoint: Checkpoint }>(
     requestOf: (verifier: ProofVerifier) => Request,
     options: ReadOptions,
@@ -58,7 +58,7 @@ export class Prover {
     const send = (full: Request) => this.#channel.call(full, options, parseJson);
     try {
       return await this.#withCurrentKeys(options, (policy) =>
-        this.#read(policy, requestOf, options, send, verify, isOfJournal),
+        this.#read(policy, requestOf, options, send, verify, (error) => hasCode(error, "ledger-unknown")),
       );
     } catch (cause) {
       throw clientError(cause);
@@ -81,7 +81,7 @@ export class Prover {
         .open({ ...full, mayEnd: true }, options, silenceMs)
         .catch((cause: unknown) => {
           // The index or table may have been dropped just now, which this route does not prove.
-          const isDropped = cause instanceof NotFound && !isOfJournal(cause);
+          const isDropped = cause instanceof NotFound && !hasCode(cause, "ledger-unknown", "block-unknown");
           throw isDropped ? new NotProvable("not-provable", cause.message, { cause }) : cause;
         });
       rest = parsedLines(stream.lines);
@@ -197,10 +197,6 @@ async function* parsedLines(
   }
 }
 
-function isOfJournal(error: NotFound): boolean {
-  return hasCode(error, "ledger-unknown", "block-unknown");
-}
-
 /** A server may deny a ledger, or a block that the caller named, unless the client knows of it. */
 function unprovedAbsence(
   error: NotFound,
@@ -208,7 +204,7 @@ function unprovedAbsence(
   knownSeq: number,
   known: Remembered | undefined,
 ): SteleError {
-  if (!isOfJournal(error)) {
+  if (!hasCode(error, "ledger-unknown", "block-unknown")) {
     return new VerificationFailed(
       "incomplete",
       `the server responds with ${error.code}, and does not prove it`,

@@ -97,8 +97,9 @@ export interface QueryResult<T = Data> {
   complete: boolean;
   /** The erased documents of a query's tables, which no result has. It is proved if `complete` is. */
   erased?: number;
-  /** With the option `cosigned`: the replicas that signed the answer. */
-  cosigners?: readonly string[];
+  /** With the option `cosigned`: the replicas that signed the answer, of the policy's `replicas`. */
+  cosignedBy?: readonly string[];
+  replicas?: number;
   /** With the option `cosigned`: JSON text for `verifyReceipt` and `stele verify`. */
   receipt?: string;
 }

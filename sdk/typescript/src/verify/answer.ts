@@ -3,7 +3,7 @@
 import { sha256, toHex, utf8 } from "../format/bytes.js";
 import { canonical, type Json, type JsonObject } from "../format/json.js";
 import type { Checkpoint } from "./checkpoint.js";
-import { decoded, ensure, expect } from "./errors.js";
+import { decoded, ensure, expect, Unsupported } from "./errors.js";
 import type { Moment } from "./journal.js";
 import { labelOf, parseSignature, splitNote, type VerifierKey } from "./note.js";
 import { NO_QUORUM, type TrustPolicy } from "./policy.js";
@@ -71,6 +71,8 @@ export function replicaPolicy(policy: TrustPolicy, origin: string): TrustPolicy 
 
 /** Verifies the receipt of a cosigned answer, whatever it asks. */
 export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Promise<CosignedAnswer> {
+  if (verifier.demands.length)
+    throw new Unsupported("a cosigned answer does not show the signatures that the option signers requires");
   const { proof, ...members } = object(shown, "receipt");
   const { checkpoint: note, signatures } = Proof(proof, "receipt.proof");
   const checkpoint = await verifier.checkpoint(note);

@@ -70,7 +70,7 @@ export class ProofVerifier {
     readonly policy: TrustPolicy,
     readonly origin: string,
     readonly ledgerId: string,
-    private readonly demands: readonly RequiredSigners[],
+    readonly demands: readonly RequiredSigners[],
   ) {}
 
   static async create({ policy, origin, ledgerId, signers = [] }: VerifierOptions): Promise<ProofVerifier> {

@@ -9,7 +9,7 @@ import type { Checkpoint } from "./checkpoint.js";
 import { decoded, ensure, NewerFormat, Unsupported } from "./errors.js";
 import { readHistory } from "./history.js";
 import type { TrustPolicy } from "./policy.js";
-import { ProofVerifier, type Proven, type Question } from "./proof.js";
+import { ProofVerifier, type Proven, type Question, type VerifierOptions } from "./proof.js";
 import { Header } from "./records.js";
 import { withContents } from "./responses.js";
 import {
@@ -92,10 +92,8 @@ export async function verifyReceipt(
   if (unknown !== undefined)
     throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
   const members = membersOf(file);
-  if (members.receipt === 3 && members.kind === "cosigned") {
-    if (options.signers?.length) throw new Unsupported("a cosigned answer shows no signers of revisions");
-    return cosignedReport(members, policy);
-  }
+  if (members.receipt === 3 && members.kind === "cosigned")
+    return cosignedReport(members, { ...options, policy });
   const receipt = parseReceipt(members);
   const verifier = await ProofVerifier.create({
     ...options,
@@ -111,12 +109,15 @@ export async function verifyReceipt(
   return { receipt, ...found, provedUntil: provedUntil(receipt) };
 }
 
-async function cosignedReport(members: JsonObject, policy: TrustPolicy): Promise<ReceiptReport> {
+async function cosignedReport(
+  members: JsonObject,
+  trust: Pick<VerifierOptions, "policy" | "signers">,
+): Promise<ReceiptReport> {
   const { ledger: origin, ledger_id: ledgerId } = openStruct({ ledger: text, ledger_id: id })(
     members,
     "receipt",
   );
-  const answer = await verifyAnswer(members, await ProofVerifier.create({ policy, origin, ledgerId }));
+  const answer = await verifyAnswer(members, await ProofVerifier.create({ ...trust, origin, ledgerId }));
   const { as_of, sealed_at } = answer.receipt;
   return {
     receipt: answer.receipt as Partial<Receipt> as Receipt,
