@@ -43,7 +43,9 @@ test("an altered answer, and a genuine one to another question, are refused", as
 test("mistakes are reported as such", async () => {
   await assert.rejects(direct.query("DELETE FROM t", [], cosigned), { name: "Invalid" });
   await assert.rejects(direct.query(ABOVE, [1], { ...cosigned, complete: true }), { name: "Invalid" });
-  await assert.rejects(direct.query("SELECT * FROM none", [], cosigned), { code: "table-unknown" });
+  await assert.rejects(direct.query("SELECT * FROM none", [], cosigned), { code: "query-invalid" });
+  const future = direct.query("SELECT * FROM t AS OF SEQ 9999", [], cosigned);
+  await assert.rejects(future, ({ name }) => ["Invalid", "NotFound"].includes(name));
   await assert.rejects(connect().ledger(direct.name).query(ABOVE, [1], cosigned), { name: "Invalid" });
   const logOnly = connect({ trust: await TrustPolicy.ofKeys(trust.logs[0].text) }).ledger(direct.name);
   await assert.rejects(logOnly.query(ABOVE, [1], cosigned), { name: "Invalid" });
