@@ -223,9 +223,9 @@ function expect(what, expected, found, code = "mismatch") {
 function brief(value) {
   return JSON.stringify(String(value).slice(0, 200)).slice(1, -1);
 }
-function decoded(what, decode, code = "malformed") {
+function decoded(what, decode2, code = "malformed") {
   try {
-    return decode();
+    return decode2();
   } catch (cause) {
     throw cause instanceof FormatError ? new VerificationError(code, `${what}: ${cause.message}`, { cause }) : cause;
   }
@@ -354,7 +354,9 @@ var Field = struct({
 var Declaration = struct({
   fields: optional(list(Field)),
   checks: optional(list(object)),
-  closed: optional(flag)
+  closed: optional(flag),
+  primary_key: optional(list(text)),
+  references: optional(list(object))
 });
 function folded(name) {
   return name.replace(/[A-Z]+/g, (capitals) => capitals.toLowerCase());
@@ -408,6 +410,101 @@ function inDeclaredForm(field, value) {
   return units2 === void 0 ? value : decimalText(units2, field.scale ?? 0);
 }
 
+// src/client/errors.ts
+var SteleError = class extends Error {
+  name = "SteleError";
+  /** The last part of the problem's type, such as "version-mismatch", or a code of the client. */
+  code;
+  /** Undefined for an error that the client has found. */
+  problem;
+  /** Repeating the write with this key never writes twice. */
+  idempotencyKey;
+  /** Whether the response to an attempt of the same call was lost, or its key was committed earlier. */
+  mayHaveHappened = false;
+  constructor(code, message, details = {}) {
+    super(message, details);
+    this.code = code;
+    this.problem = details.problem;
+  }
+  /** Whether the same request may succeed later. */
+  get retryable() {
+    return this.problem?.retryable === true;
+  }
+};
+var Invalid = class extends SteleError {
+  name = "Invalid";
+};
+var ServerFailed = class extends SteleError {
+  name = "ServerFailed";
+};
+function invalid(message) {
+  return new Invalid("invalid-argument", message);
+}
+function malformed(message, cause) {
+  return new ServerFailed("malformed-response", message, { cause });
+}
+
+// src/client/decimal.ts
+var DIGITS_MAX = 2e4;
+var FORM = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?$/;
+var Decimal = class _Decimal {
+  // Not #private, so that logs show it and deep comparisons in tests see it.
+  text;
+  constructor(value) {
+    if (typeof value === "number" && !Number.isSafeInteger(value)) {
+      throw invalid(`the number ${value} may be rounded already: give a decimal as a string`);
+    }
+    const text2 = String(value);
+    if (!isDecimal(text2)) {
+      throw invalid(`${JSON.stringify(text2.slice(0, 80))} is not a decimal of at most ${DIGITS_MAX} digits`);
+    }
+    const [, sign, whole, fraction = "", exponent = 0] = FORM.exec(text2) ?? [];
+    this.text = decimalText(BigInt(`${sign}${whole}${fraction}`), fraction.length - Number(exponent));
+  }
+  plus(other) {
+    const that = new _Decimal(other);
+    const scale = Math.max(this.scale, that.scale);
+    return new _Decimal(decimalText(this.units(scale) + that.units(scale), scale));
+  }
+  minus(other) {
+    return this.plus(new _Decimal(other).negated());
+  }
+  times(other) {
+    const that = new _Decimal(other);
+    return new _Decimal(decimalText(this.units() * that.units(), this.scale + that.scale));
+  }
+  negated() {
+    return this.times(-1);
+  }
+  /** -1, 0 or 1 if this is less than, equal to or greater than `other`. */
+  compare(other) {
+    return Math.sign(Number(this.minus(other).units()));
+  }
+  equals(other) {
+    return this.compare(other) === 0;
+  }
+  toString() {
+    return this.text;
+  }
+  toJSON() {
+    return this.text;
+  }
+  /** Throws, because `a + b` and `a < b` would work on strings or on rounded numbers. */
+  valueOf() {
+    throw new TypeError("a Decimal has no operators: use plus, minus, times, compare or toString");
+  }
+  get scale() {
+    return this.text.split(".")[1]?.length ?? 0;
+  }
+  units(scale = this.scale) {
+    return BigInt(this.text.replace(".", "") + "0".repeat(scale - this.scale));
+  }
+};
+function isDecimal(text2) {
+  const parts = FORM.exec(text2);
+  return parts !== null && text2.length + Math.abs(Number(parts[4] ?? 0)) <= DIGITS_MAX;
+}
+
 // src/format/names.ts
 var DOCUMENT_KEY_SIZE_BYTES_MAX = 512;
 function isName(text2) {
@@ -420,7 +517,66 @@ function isDocumentKey(text2) {
   return !/^\.{0,2}$|[\p{Control}\p{Surrogate}/]/u.test(text2) && utf8(text2).length <= DOCUMENT_KEY_SIZE_BYTES_MAX;
 }
 
+// src/client/encoding.ts
+var IDEMPOTENCY_KEY_LIFE_MS = 30 * 864e5;
+function isPlainObject(value) {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+function randomId() {
+  return toHex(crypto.getRandomValues(new Uint8Array(16)));
+}
+
 // src/client/decoding.ts
+var LONG_NUMBER = /[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
+var STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+function decode(text2) {
+  let value;
+  try {
+    value = JSON.parse(text2);
+    if (LONG_NUMBER.test(text2)) value = parseExactly(text2);
+  } catch (cause) {
+    throw malformed("the response is not readable as JSON", cause);
+  }
+  if (!isPlainObject(value)) throw malformed("the response is not a JSON object");
+  return value;
+}
+function parseExactly(text2) {
+  const mark = randomId();
+  const marked = text2.replace(
+    STRING_OR_NUMBER,
+    (token) => token.startsWith('"') || fitsFloat(token) ? token : `"${mark}${token}"`
+  );
+  return JSON.parse(
+    marked,
+    (_, value) => typeof value === "string" && value.startsWith(mark) ? new Decimal(value.slice(mark.length)) : value
+  );
+}
+function fitsFloat(digits) {
+  const number = Number(digits);
+  return Math.abs(number) <= Number.MAX_SAFE_INTEGER && (String(number) === digits || new Decimal(digits).equals(String(number)));
+}
+function typesAt(types, index) {
+  return types && typeof types === "object" ? types[index in types ? index : "*"] : void 0;
+}
+function exactParameters(text2, given) {
+  const [parameters, types] = withoutDecimals(decode(`{"all":${text2}}`).all, given);
+  return { parameters, ...types && { types } };
+}
+function withoutDecimals(value, given) {
+  if (value instanceof Decimal) return [String(value), "decimal"];
+  if (typeof value !== "object" || value === null) return [value, given];
+  const inner2 = new Map(Object.entries(given ?? {}));
+  const members = Object.entries(value).map(
+    ([name, each]) => [name, ...withoutDecimals(each, inner2.get(name))]
+  );
+  const typed = members.filter(([, , types]) => types).map(([name, , types]) => [name, types]);
+  return [
+    Array.isArray(value) ? members.map(([, each]) => each) : Object.fromEntries(members),
+    typed.length ? Object.fromEntries(typed) : void 0
+  ];
+}
 function declaredTypes(declared, today) {
   if (!declared) return today && declaredTypes(today);
   const later = today?.type === declared.type ? today : void 0;
@@ -434,168 +590,6 @@ function declaredTypes(declared, today) {
 function fieldsByName(declared) {
   return new Map(declared?.fields?.map((each) => [folded(each.name ?? ""), each]));
 }
-
-// src/verify/records.ts
-var Header = struct({
-  format: oneOf(1),
-  kind: oneOf("tx", "genesis", "seal", "erasure", "correction"),
-  at: time,
-  info: hash,
-  ledger: id,
-  prev: text,
-  revision_count: count,
-  revision_root: hash,
-  seq: count,
-  tx: id,
-  codec: optional(text),
-  hash_profile: optional(text),
-  name: optional(text),
-  corrections: optional(list(pair(count, time))),
-  state_root: optional(hash)
-});
-var Signature = struct({
-  key: text,
-  signature: text,
-  authenticator_data: optional(text),
-  client_data: optional(text)
-});
-var Signed = struct({ signatures: list(Signature), expires: optional(time), nonce: optional(text) });
-var Information = struct({
-  by: text,
-  correction: optional(struct({ previous_at: text, reason: text })),
-  erasure: optional(struct({ key: text, reason: text, table: text, versions: list(pair(count, count)) })),
-  idempotency_key: optional(text),
-  qldb: optional(text),
-  signed: optional(Signed),
-  statements: optional(list(struct({ digest: text, text })))
-});
-var Leaf = struct({
-  op: oneOf("put", "delete"),
-  commitment: hash,
-  key: text,
-  prev_seq: nullable(count),
-  table: text,
-  version: count,
-  signed: optional(Signed)
-});
-function tableName(tableId) {
-  return tableId.replace(/@.*/s, "");
-}
-function canonicalBytes(value) {
-  return decoded("hashed JSON", () => utf8(canonical(value)));
-}
-function leafHash(record) {
-  return sha256([0], canonicalBytes(record));
-}
-async function commitmentOf(salt, data) {
-  return toHex(await sha256(fromHex(salt), data === void 0 ? [] : canonicalBytes(data)));
-}
-async function checkContent(leaf, salt, data) {
-  if (salt === void 0) {
-    ensure(data === void 0, "malformed", "data lacks the salt of its commitment");
-    return;
-  }
-  ensure(
-    leaf.op === "put" === (data !== void 0),
-    "malformed",
-    "data belongs to a put, and to nothing else"
-  );
-  ensure(
-    await commitmentOf(salt, data) === leaf.commitment,
-    "mismatch",
-    "the content was changed: it does not hash to the commitment in the revision's leaf"
-  );
-}
-async function provedInformation(header, info) {
-  expect(`information of block ${header.seq}`, header.info, toHex(await sha256(canonicalBytes(info))));
-  return readProved(Information, info, "info");
-}
-
-// src/verify/attachment.ts
-var ATTACHMENTS_TABLE = "_stele_attachments";
-var MANIFEST_KEY = /^m\.(\d+)\.([0-9a-f]{64})\.([0-9a-f]{32})$/;
-var Manifest = openStruct({
-  name: text,
-  media_type: text,
-  size_bytes: count,
-  sha256: hash,
-  table: text,
-  key: text
-});
-async function filesIn({ revisions }) {
-  const owner = revisions[0]?.leaf;
-  const files = [];
-  for (const { leaf, data } of revisions) {
-    const [, tableNumber, keyHash2, id2] = MANIFEST_KEY.exec(leaf.key) ?? [];
-    if (tableName(leaf.table) !== ATTACHMENTS_TABLE || !id2 || !data) continue;
-    const manifest = Manifest(data, "manifest");
-    const isNamed2 = manifest.table.endsWith(`@${tableNumber}`) && toHex(await sha256(utf8(manifest.key))) === keyHash2;
-    ensure(
-      isNamed2 && owner?.op === "put" && owner.table === manifest.table && owner.key === manifest.key,
-      "mismatch",
-      `file ${id2} was not committed with the document that it names`
-    );
-    files.push({ id: id2, manifest, version: owner.version });
-  }
-  return files;
-}
-
-// src/verify/merkle.ts
-var inner = (left, right) => sha256([1], left, right);
-var half = (number) => Math.floor(number / 2);
-function* siblings(what, node, last, path2) {
-  for (const sibling of path2) {
-    ensure(last > 0, "invalid-proof", `${what}: the Merkle path is too long`);
-    while (node === last && node % 2 === 0) [node, last] = [half(node), half(last)];
-    yield [sibling, node % 2 === 1];
-    [node, last] = [half(node), half(last)];
-  }
-  ensure(last === 0, "invalid-proof", `${what}: the Merkle path is too short`);
-}
-async function checkInclusion(what, leaf, index, path2, tree) {
-  ensure(index < tree.size, "invalid-proof", `${what}: a tree of ${tree.size} has no leaf ${index}`);
-  let hash2 = leaf;
-  for (const [sibling, isLeft] of siblings(what, index, tree.size - 1, path2)) {
-    hash2 = await (isLeft ? inner(sibling, hash2) : inner(hash2, sibling));
-  }
-  ensure(toHex(hash2) === tree.root, "invalid-proof", `${what}: the Merkle path does not lead to the root`);
-}
-async function checkConsistency(older, newer, path2) {
-  const failure = `the journal of ${newer.size} blocks does not continue the one of ${older.size}`;
-  ensure(0 < older.size && older.size <= newer.size, "invalid-proof", failure);
-  if (older.size === newer.size) {
-    ensure(path2.length === 0 && older.root === newer.root, "invalid-proof", failure);
-    return;
-  }
-  let [node, last] = [older.size - 1, newer.size - 1];
-  while (node % 2) [node, last] = [half(node), half(last)];
-  const [first, ...rest] = node === 0 ? [fromHex(older.root), ...path2] : path2;
-  ensure(first, "invalid-proof", failure);
-  let [oldRoot, newRoot] = [first, first];
-  for (const [sibling, isLeft] of siblings("consistency", node, last, rest)) {
-    if (isLeft) oldRoot = await inner(sibling, oldRoot);
-    newRoot = await (isLeft ? inner(sibling, newRoot) : inner(newRoot, sibling));
-  }
-  ensure(toHex(oldRoot) === older.root && toHex(newRoot) === newer.root, "invalid-proof", failure);
-}
-var TreeBuilder = class {
-  size = 0;
-  #levels = [];
-  async append(leaf) {
-    let [hash2, level] = [leaf, 0];
-    for (let left = this.#levels[0]; left; left = this.#levels[level]) {
-      hash2 = await inner(left, hash2);
-      this.#levels[level++] = void 0;
-    }
-    this.#levels[level] = hash2;
-    this.size += 1;
-  }
-  async root() {
-    let hash2;
-    for (const left of this.#levels) if (left) hash2 = hash2 ? await inner(left, hash2) : left;
-    return toHex(hash2 ?? await sha256());
-  }
-};
 
 // src/format/der.ts
 var INTEGER = 2;
@@ -777,11 +771,12 @@ var NO_QUORUM = "none";
 var POLICY_LENGTH_MAX = 1 << 18;
 var POLICY_ENTRIES_MAX = 256;
 var TrustPolicy = class _TrustPolicy {
-  constructor(logs, witnesses, groups, quorum) {
+  constructor(logs, witnesses, groups, quorum, outsiders = /* @__PURE__ */ new Set()) {
     this.logs = logs;
     this.witnesses = witnesses;
     this.groups = groups;
     this.quorum = quorum;
+    this.outsiders = outsiders;
     demand(logs.length, "the policy names no log");
     if ([...witnesses.values()].some((key) => key.type === ML_DSA_44)) {
       throw new Unsupported("this verifier cannot check ML-DSA keys; make a policy without --ml-dsa");
@@ -802,6 +797,7 @@ var TrustPolicy = class _TrustPolicy {
   witnesses;
   groups;
   quorum;
+  outsiders;
   /** Reads a policy file, as `stele policy make` writes it, also one saved on Windows. */
   static async parse(text2) {
     demand(
@@ -814,7 +810,7 @@ var TrustPolicy = class _TrustPolicy {
     for (const [index, line] of lines.entries())
       await asPolicy(`policy, line ${index + 1}`, reader.read(line));
     demand(reader.quorum, "the policy has no quorum line");
-    return new _TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum);
+    return new _TrustPolicy(reader.logs, reader.witnesses, reader.groups, reader.quorum, reader.outsiders);
   }
   /** Trusts these keys of logs, without cosigners. Every node of a cluster can sign with its log key. */
   static async ofKeys(...verifierKeys) {
@@ -853,8 +849,23 @@ var TrustPolicy = class _TrustPolicy {
     );
     return Promise.all(keys.map((key) => makeKey(origin, key.type, key.publicKey)));
   }
+  /** The policy without outside witnesses. A group keeps its threshold, or needs all that remain. */
+  ofReplicas(origin) {
+    const replicas = new Map(
+      [...this.witnesses].filter(
+        ([name, key]) => !this.outsiders.has(name) && clusterOf(key.name) === clusterOf(origin)
+      )
+    );
+    const groups = /* @__PURE__ */ new Map();
+    const remains = (name) => replicas.has(name) || groups.has(name);
+    for (const [name, group] of this.groups) {
+      const members = group.members.filter(remains);
+      if (members.length) groups.set(name, { required: Math.min(group.required, members.length), members });
+    }
+    return new _TrustPolicy(this.logs, replicas, groups, remains(this.quorum) ? this.quorum : NO_QUORUM);
+  }
   /** The names of the witnesses among these verified signers. Throws unless they meet the quorum. */
-  checkQuorum(signers) {
+  checkQuorum(signers, what = "checkpoint") {
     const names = [...this.witnesses].filter(([, key]) => includesKey(signers, key)).map(([name]) => name);
     const met = /* @__PURE__ */ new Set([NO_QUORUM, ...names]);
     for (const [name, { required, members }] of this.groups) {
@@ -863,7 +874,7 @@ var TrustPolicy = class _TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the checkpoint is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`
+      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`
     );
     return names;
   }
@@ -897,6 +908,7 @@ var Reader = class {
   logs = [];
   witnesses = /* @__PURE__ */ new Map();
   groups = /* @__PURE__ */ new Map();
+  outsiders = /* @__PURE__ */ new Set();
   quorum;
   #entries = 0;
   async read(line) {
@@ -908,6 +920,7 @@ var Reader = class {
       this.logs.push(await parseNoteKey(name));
     } else if (kind === "witness" && name && value && rest.length <= 1) {
       this.witnesses.set(this.#unused(name), await parseNoteKey(value));
+      if (rest.length) this.outsiders.add(name);
     } else if (kind === "group" && name && value) {
       demand(/^(all|any|[1-9]\d{0,3})$/.test(value), "a threshold is all, any or a number");
       const required = { all: rest.length, any: 1 }[value] ?? Number(value);
@@ -953,6 +966,260 @@ async function asPolicy(where, parsing) {
 function checkPolicy(policy) {
   demand(policy instanceof TrustPolicy, "expected a TrustPolicy: pass `await TrustPolicy.parse(text)`");
 }
+
+// src/verify/answer.ts
+var RESULT = ["columns", "rows", "row_types"];
+var values = list((value) => value);
+var Proof = struct({ checkpoint: text, signatures: text });
+var AnswerReceipt = struct({
+  receipt: oneOf(3),
+  kind: oneOf("cosigned"),
+  ledger: text,
+  ledger_id: text,
+  dialect: text,
+  statement: text,
+  parameters: values,
+  types: optional(object),
+  strict: optional(flag),
+  as_of: optional(text),
+  read_seq: count,
+  at: text,
+  sealed_at: text,
+  warnings: list(text),
+  erased: count,
+  columns: list(text),
+  rows: values,
+  row_types: optional(object),
+  proof: object
+});
+function replicaPolicy(policy, origin) {
+  const replicas = policy.ofReplicas(origin);
+  ensure(
+    replicas.quorum !== NO_QUORUM,
+    "invalid-policy",
+    "a cosigned answer needs a policy that demands signatures of replicas, because the log's key and witnesses do not count: write one with `stele policy make`"
+  );
+  return replicas;
+}
+async function verifyAnswer(shown, verifier) {
+  if (verifier.demands.length)
+    throw new Unsupported("a cosigned answer does not show the signatures that the option signers requires");
+  const { proof, ...members } = object(shown, "receipt");
+  const { checkpoint: note, signatures } = Proof(proof, "receipt.proof");
+  const checkpoint = await verifier.checkpoint(note);
+  const replicas = replicaPolicy(verifier.policy, verifier.origin);
+  let signed = `stele.answer/v1
+${splitNote(note).text}`;
+  for (const isResult of [false, true]) {
+    const part = Object.entries(members).filter(([name]) => RESULT.includes(name) === isResult);
+    signed += `${toHex(await sha256(decoded("receipt", () => utf8(canonical(Object.fromEntries(part))))))}
+`;
+  }
+  const signers = await signersOf(signed, signatures, replicas);
+  const receipt = readProved(AnswerReceipt, shown, "receipt");
+  expect("ledger", verifier.origin, receipt.ledger);
+  expect("ledger id", verifier.ledgerId, receipt.ledger_id);
+  ensure(receipt.read_seq < checkpoint.size, "mismatch", "the block of the answer is after the checkpoint");
+  return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
+}
+function checkQuestion({ receipt, checkpoint }, question) {
+  const { seq = checkpoint.size - 1, at } = question.moment ?? {};
+  expect("dialect", "partiql", receipt.dialect);
+  expect("statement", question.statement, receipt.statement);
+  expect("parameters", canonical(question.parameters), canonical(receipt.parameters));
+  expect("types of the parameters", canonical(question.types ?? {}), canonical(receipt.types ?? {}));
+  expect("strict", String(question.strict ?? false), String(receipt.strict ?? false));
+  expect("time asked for", at ?? null, receipt.as_of ?? null);
+  if (at === void 0) expect("block of the answer", seq, receipt.read_seq);
+}
+async function signersOf(signed, signatures, replicas) {
+  const { text: whole, lines } = splitNote(`${signed}
+${signatures}`);
+  const byLabel = new Map(lines.map(parseSignature).map(({ label, signature }) => [label, signature]));
+  ensure(
+    whole === signed && byLabel.size === lines.length,
+    "malformed",
+    "the signatures of the answer have an empty line, or name a signer twice"
+  );
+  const signers = [];
+  for (const key of replicas.witnesses.values()) {
+    const signature = byLabel.get(labelOf(key));
+    if (!signature) continue;
+    ensure(
+      await verifiesEd25519(key.publicKey, signature, utf8(signed)),
+      "invalid-signature",
+      `the signature of ${key.name} does not match the answer`
+    );
+    signers.push(key);
+  }
+  replicas.checkQuorum(signers, "answer");
+  return namesOf(signers);
+}
+function namesOf(keys) {
+  return [...new Set(keys.map((key) => key.name))].sort();
+}
+
+// src/verify/records.ts
+var Header = struct({
+  format: oneOf(1),
+  kind: oneOf("tx", "genesis", "seal", "erasure", "correction"),
+  at: time,
+  info: hash,
+  ledger: id,
+  prev: text,
+  revision_count: count,
+  revision_root: hash,
+  seq: count,
+  tx: id,
+  codec: optional(text),
+  hash_profile: optional(text),
+  name: optional(text),
+  corrections: optional(list(pair(count, time))),
+  state_root: optional(hash)
+});
+var Signature = struct({
+  key: text,
+  signature: text,
+  authenticator_data: optional(text),
+  client_data: optional(text)
+});
+var Signed = struct({ signatures: list(Signature), expires: optional(time), nonce: optional(text) });
+var Information = struct({
+  by: text,
+  correction: optional(struct({ previous_at: text, reason: text })),
+  erasure: optional(struct({ key: text, reason: text, table: text, versions: list(pair(count, count)) })),
+  idempotency_key: optional(text),
+  qldb: optional(text),
+  signed: optional(Signed),
+  statements: optional(list(struct({ digest: text, text })))
+});
+var Leaf = struct({
+  op: oneOf("put", "delete"),
+  commitment: hash,
+  key: text,
+  prev_seq: nullable(count),
+  table: text,
+  version: count,
+  signed: optional(Signed)
+});
+function tableName(tableId) {
+  return tableId.replace(/@.*/s, "");
+}
+function canonicalBytes(value) {
+  return decoded("hashed JSON", () => utf8(canonical(value)));
+}
+function leafHash(record) {
+  return sha256([0], canonicalBytes(record));
+}
+async function commitmentOf(salt, data) {
+  return toHex(await sha256(fromHex(salt), data === void 0 ? [] : canonicalBytes(data)));
+}
+async function checkContent(leaf, salt, data) {
+  if (salt === void 0) {
+    ensure(data === void 0, "malformed", "data lacks the salt of its commitment");
+    return;
+  }
+  ensure(
+    leaf.op === "put" === (data !== void 0),
+    "malformed",
+    "data belongs to a put, and to nothing else"
+  );
+  ensure(
+    await commitmentOf(salt, data) === leaf.commitment,
+    "mismatch",
+    "the content was changed: it does not hash to the commitment in the revision's leaf"
+  );
+}
+async function provedInformation(header, info) {
+  expect(`information of block ${header.seq}`, header.info, toHex(await sha256(canonicalBytes(info))));
+  return readProved(Information, info, "info");
+}
+
+// src/verify/attachment.ts
+var ATTACHMENTS_TABLE = "_stele_attachments";
+var MANIFEST_KEY = /^m\.(\d+)\.([0-9a-f]{64})\.([0-9a-f]{32})$/;
+var Manifest = openStruct({
+  name: text,
+  media_type: text,
+  size_bytes: count,
+  sha256: hash,
+  table: text,
+  key: text
+});
+async function filesIn({ revisions }) {
+  const owner = revisions[0]?.leaf;
+  const files = [];
+  for (const { leaf, data } of revisions) {
+    const [, tableNumber, keyHash2, id2] = MANIFEST_KEY.exec(leaf.key) ?? [];
+    if (tableName(leaf.table) !== ATTACHMENTS_TABLE || !id2 || !data) continue;
+    const manifest = Manifest(data, "manifest");
+    const isNamed2 = manifest.table.endsWith(`@${tableNumber}`) && toHex(await sha256(utf8(manifest.key))) === keyHash2;
+    ensure(
+      isNamed2 && owner?.op === "put" && owner.table === manifest.table && owner.key === manifest.key,
+      "mismatch",
+      `file ${id2} was not committed with the document that it names`
+    );
+    files.push({ id: id2, manifest, version: owner.version });
+  }
+  return files;
+}
+
+// src/verify/merkle.ts
+var inner = (left, right) => sha256([1], left, right);
+var half = (number) => Math.floor(number / 2);
+function* siblings(what, node, last, path2) {
+  for (const sibling of path2) {
+    ensure(last > 0, "invalid-proof", `${what}: the Merkle path is too long`);
+    while (node === last && node % 2 === 0) [node, last] = [half(node), half(last)];
+    yield [sibling, node % 2 === 1];
+    [node, last] = [half(node), half(last)];
+  }
+  ensure(last === 0, "invalid-proof", `${what}: the Merkle path is too short`);
+}
+async function checkInclusion(what, leaf, index, path2, tree) {
+  ensure(index < tree.size, "invalid-proof", `${what}: a tree of ${tree.size} has no leaf ${index}`);
+  let hash2 = leaf;
+  for (const [sibling, isLeft] of siblings(what, index, tree.size - 1, path2)) {
+    hash2 = await (isLeft ? inner(sibling, hash2) : inner(hash2, sibling));
+  }
+  ensure(toHex(hash2) === tree.root, "invalid-proof", `${what}: the Merkle path does not lead to the root`);
+}
+async function checkConsistency(older, newer, path2) {
+  const failure = `the journal of ${newer.size} blocks does not continue the one of ${older.size}`;
+  ensure(0 < older.size && older.size <= newer.size, "invalid-proof", failure);
+  if (older.size === newer.size) {
+    ensure(path2.length === 0 && older.root === newer.root, "invalid-proof", failure);
+    return;
+  }
+  let [node, last] = [older.size - 1, newer.size - 1];
+  while (node % 2) [node, last] = [half(node), half(last)];
+  const [first, ...rest] = node === 0 ? [fromHex(older.root), ...path2] : path2;
+  ensure(first, "invalid-proof", failure);
+  let [oldRoot, newRoot] = [first, first];
+  for (const [sibling, isLeft] of siblings("consistency", node, last, rest)) {
+    if (isLeft) oldRoot = await inner(sibling, oldRoot);
+    newRoot = await (isLeft ? inner(sibling, newRoot) : inner(newRoot, sibling));
+  }
+  ensure(toHex(oldRoot) === older.root && toHex(newRoot) === newer.root, "invalid-proof", failure);
+}
+var TreeBuilder = class {
+  size = 0;
+  #levels = [];
+  async append(leaf) {
+    let [hash2, level] = [leaf, 0];
+    for (let left = this.#levels[0]; left; left = this.#levels[level]) {
+      hash2 = await inner(left, hash2);
+      this.#levels[level++] = void 0;
+    }
+    this.#levels[level] = hash2;
+    this.size += 1;
+  }
+  async root() {
+    let hash2;
+    for (const left of this.#levels) if (left) hash2 = hash2 ? await inner(left, hash2) : left;
+    return toHex(hash2 ?? await sha256());
+  }
+};
 
 // src/verify/proof-shape.ts
 var PATH_LENGTH_MAX = 64;
@@ -1196,14 +1463,14 @@ async function identitiesOf(verifierKeys) {
 }
 async function signersOfLeaf(ledger, leaf, at) {
   const { commitment, key, op, table, version, signed } = leaf;
-  return signed ? signersOf({ commitment, key, ledger, op, table, version }, signed, at) : [];
+  return signed ? signersOf2({ commitment, key, ledger, op, table, version }, signed, at) : [];
 }
 async function checkErasureSignatures(ledger, { erasure, signed }, at) {
   if (!signed) return;
   ensure(erasure, "malformed", "signatures belong to the information of an erasure alone");
-  await signersOf({ ...erasure, ledger, op: "erase" }, signed, at);
+  await signersOf2({ ...erasure, ledger, op: "erase" }, signed, at);
 }
-async function signersOf(members, { signatures, ...limits }, at) {
+async function signersOf2(members, { signatures, ...limits }, at) {
   ensure(
     !at || !limits.expires || at <= limits.expires,
     "invalid-signature",
@@ -1788,13 +2055,13 @@ function layoutOf({ name, fields, sum }, document) {
   return { name, document, fields: fields.map(indexed), sum: sum === void 0 ? void 0 : indexed(sum) };
 }
 function valuesKey(fields, data) {
-  const values2 = fields.map(({ path: path2, field }) => {
+  const values3 = fields.map(({ path: path2, field }) => {
     const stored = valueAt(data, path2) ?? null;
     const value = stored === null ? null : keyValue(field, stored);
     ensure(value !== void 0, "mismatch", `field ${field.name} of a row is not a valid ${field.type}`);
     return encodeKey(value);
   });
-  return values2.join("");
+  return values3.join("");
 }
 function entryOf({ fields, sum }, key, data) {
   const amount = sum ? amountOf(sum.field, valueAt(data, sum.path)) : 0n;
@@ -2579,7 +2846,7 @@ function messageImprint(response) {
 
 // src/verify/receipt.ts
 var RECEIPT_SIZE_BYTES_MAX = 64 << 20;
-var values = list((value) => value);
+var values2 = list((value) => value);
 var Receipt = struct({
   receipt: oneOf(1),
   kind: oneOf("revision", "current", "absence", "as-of", "history", "block", "statement"),
@@ -2592,9 +2859,9 @@ var Receipt = struct({
   as_of: optional(time),
   block: optional(object),
   statement: optional(text),
-  parameters: optional(values),
+  parameters: optional(values2),
   types: optional(object),
-  rows: optional(values),
+  rows: optional(values2),
   erased: optional(count),
   proof: object,
   timestamp: optional(object)
@@ -2613,7 +2880,10 @@ async function verifyReceipt(file, policy, options = {}) {
   const unknown = Object.keys(options).find((name) => name !== "signers");
   if (unknown !== void 0)
     throw new Unsupported(`cannot enforce the option ${unknown}: the only one is signers`);
-  const receipt = parseReceipt(file);
+  const members = membersOf(file);
+  if (members.receipt === 3 && members.kind === "cosigned")
+    return cosignedReport(members, { ...options, policy });
+  const receipt = parseReceipt(members);
   const verifier = await ProofVerifier.create({
     ...options,
     policy,
@@ -2624,16 +2894,34 @@ async function verifyReceipt(file, policy, options = {}) {
   if (receipt.timestamp) await checkStamped(receipt.timestamp, found.checkpoint);
   return { receipt, ...found, provedUntil: provedUntil(receipt) };
 }
-function parseReceipt(file) {
+async function cosignedReport(members, trust) {
+  const { ledger: origin, ledger_id: ledgerId } = openStruct({ ledger: text, ledger_id: id })(
+    members,
+    "receipt"
+  );
+  const answer = await verifyAnswer(members, await ProofVerifier.create({ ...trust, origin, ledgerId }));
+  const { as_of, sealed_at } = answer.receipt;
+  return {
+    receipt: answer.receipt,
+    checkpoint: answer.checkpoint,
+    proven: null,
+    block: null,
+    answer,
+    provedUntil: as_of !== void 0 && sealed_at < as_of ? sealed_at : null
+  };
+}
+function membersOf(file) {
   ensure(
     file?.length <= RECEIPT_SIZE_BYTES_MAX,
     "malformed",
     `a receipt is JSON text of at most ${RECEIPT_SIZE_BYTES_MAX} bytes`
   );
-  const members = object(
+  return object(
     decoded("receipt", () => parseJson(file)),
     "receipt"
   );
+}
+function parseReceipt(members) {
   if ("erasure_list" in members && !("receipt" in members)) {
     throw new Unsupported("this is an erasure list, not a receipt: check it with `stele verify`");
   }
@@ -2721,10 +3009,12 @@ export {
   VerificationError,
   blockReceipt,
   canonical,
+  checkQuestion,
   commitmentOf,
   concat,
   declaredTypes,
   documentReceipt,
+  exactParameters,
   filesIn,
   foundIn,
   fromBase64,
@@ -2737,14 +3027,17 @@ export {
   parseJson,
   parseStatement,
   planQuery,
+  replicaPolicy,
   rowField,
   sha256,
   startsWith,
   tableName,
   toBase64,
   toHex,
+  typesAt,
   utf8,
   verifiesEs256,
+  verifyAnswer,
   verifyBlock,
   verifyGrowth,
   verifyHistory,
