@@ -9,9 +9,10 @@ from typing import Any
 from chaos.lifecycle import steps
 from chaos.lifecycle.field_types import TYPES, value_of
 from chaos.lifecycle.state import Answers, has_content
-from chaos.lifecycle.world import KEYS, Copy, World
+from chaos.lifecycle.world import KEYS, OPEN_TABLE, Copy, World
 from chaos.model.ledgers import Table
-from stele.client import Invalid, QueryWarning
+from stele.client import ConstraintViolation, Invalid, QueryWarning
+from stele.rules.declaration import Declaration
 
 _KIND = "the past keeps its types"
 _QUESTIONS = (
@@ -53,6 +54,21 @@ def undeclare(world: World) -> None:
     additions = [f"ADD {each}" for each in steps.definitions(world.live.state.types[table.id])]
     _alter(world, table, ", ".join(additions))
     steps.create_indexes(world, table.name, is_provable=True)
+
+
+def refer(world: World) -> None:
+    """Adds a reference to a table with a past. The table then refuses deletes."""
+    table, ledger = world.live.state.ledger.table(OPEN_TABLE), world.live.ledger
+    if table is None or not hasattr(Declaration(), "references"):  # A release may be under test.
+        return
+    _alter(world, table, f"ADD parent STRING REFERENCES {table.name}")
+    rule = None
+    try:
+        ledger.delete(table.name, KEYS[0])
+    except ConstraintViolation as error:
+        rule = error.rule
+    world.expect("a referenced table refuses deletes", f"a delete in {table.id}", rule, "references")
+    _alter(world, table, "DROP CONSTRAINT parent_fkey, DROP parent")
 
 
 def _alter(world: World, table: Table, changes: str) -> None:

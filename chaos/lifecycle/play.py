@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from chaos.lifecycle import checks
-from chaos.lifecycle.alterations import ALTERATIONS
+from chaos.lifecycle.alterations import ALTERATIONS, refer
 from chaos.lifecycle.operations import CHORES, OPERATIONS
 from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.steps import STEPS, create_table
@@ -41,6 +41,8 @@ def _play(world: World) -> None:
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
         world.live.remember()
+    refer(world)
+    world.live.remember()
     checks.run(world, world.live, checks.FINAL_CHECKS)
 
 

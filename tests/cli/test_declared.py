@@ -49,3 +49,22 @@ def test_a_document_is_updated(stele, books):
     done = stele("document", "update", books, "t", "a", *flags, "-o", "json")
     assert done.json["data"] == {"n": 1.25, "to": {"city": "Bern"}, "open": True}
     assert stele("document", "update", books, "t", "a", "--add", "n=1", "--add", "n=2").code == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("lots.csv", "ID,parent\na/1,\n007,a/1\n"),
+        ("lots.json", '{"id": "a/1"}\n{"id": "007", "parent": "a/1"}\n'),
+        ("lines.json", '{"data": {"id": "a/1"}}\n{"key": "007", "data": {"id": "007", "parent": "a/1"}}\n'),
+    ],
+)
+def test_a_table_with_a_primary_key_is_loaded_without_a_key(stele, ledger, tmp_path, name, text):
+    assert (
+        stele("query", ledger, "CREATE TABLE lot (id STRING PRIMARY KEY, parent STRING REFERENCES lot)").code
+        == 0
+    )
+    (tmp_path / name).write_text(text)
+    done = stele("bulk", ledger, "lot", tmp_path / name)
+    assert done.code == 0, done.err
+    assert stele("query", ledger, "SELECT VALUE k FROM lot BY k", "-o", "json").json == ["007", "a%2F1"]

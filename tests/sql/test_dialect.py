@@ -150,3 +150,18 @@ def test_a_url_has_nodes_and_a_token():
     for url in ("stele://127.0.0.1", "stele://127.0.0.1/books?ssl=true", "stele://secret@127.0.0.1/books"):
         with pytest.raises(sa.exc.ArgumentError):
             sa.create_engine(url)
+
+
+def test_keys_are_created_and_reflected(engine):
+    tables = sa.MetaData()
+    part = sa.Table("part", tables, sa.Column("id", sa.Integer, primary_key=True))
+    sa.Table("kit", tables, sa.Column("part", sa.ForeignKey("part.id")))
+    tables.create_all(engine)
+    with engine.begin() as connection:
+        connection.execute(part.insert(), [{"id": 1}, {"id": 2}])
+    kit = sa.Table("kit", sa.MetaData(), autoload_with=engine)
+    (reference,) = kit.foreign_keys
+    assert (reference.target_fullname, reference.column.primary_key) == ("part.id", True)
+    with pytest.raises(sa.exc.IntegrityError), engine.begin() as connection:
+        connection.execute(kit.insert().values(part=3))
+    tables.drop_all(engine)

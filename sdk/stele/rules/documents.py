@@ -241,7 +241,9 @@ def _check_keys(declaration: Declaration) -> None:
     if len(references) > bounds.REFERENCES_MAX:
         raise DeclarationInvalid(f"a table has at most {bounds.REFERENCES_MAX} references")
     if references:
-        _check_names("constraint", [each.name for each in (*declaration.checks, *references)], ())
+        _check_names(
+            "constraint", [each.name for each in declaration.checks] + [each.name for each in references], ()
+        )
     if declaration.primary_key:
         for field in _key_fields(declaration, [(each,) for each in declaration.primary_key], "primary key"):
             if not field.not_null or not field.name:

@@ -65,7 +65,9 @@ def _fits(key: str) -> bool:
 def check_key(declaration: Declaration, key: str, document: Mapping[str, Any]) -> None:
     """Check the key of a valid document in its stored form. Raises ConstraintViolated."""
     names = declaration.primary_key
-    if not names or (derived := derived_key([document[each] for each in names])) == key:
+    if not names or (len(names) == 1 and document[names[0]] == key and "%" not in key):
+        return  # A valid key has no other character that needs an escape.
+    if (derived := derived_key([document[each] for each in names])) == key:
         return
     fact = "gives another key than the document has: a key never changes, and add or INSERT derives it"
     if not _fits(derived):

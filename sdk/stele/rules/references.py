@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from stele.format.errors import InvalidName
@@ -84,7 +83,10 @@ class References:
                 continue
             key_of = derived_key if target.declaration and target.declaration.primary_key else _plain_key
             if len(each.fields) == 1:
-                targets += [(each.table, key_of((one,)), each) for one in _values(document, each.fields[0])]
+                path = each.fields[0]
+                value = document.get(path[0])
+                for one in (value,) if type(value) is str else _values(value, path[1:]):
+                    targets.append((each.table, key_of((one,)), each))
                 continue
             values = [one for path in each.fields for one in _values(document, path)]
             if len(values) == len(each.fields):
@@ -147,9 +149,10 @@ def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:
 
 def _plain_key(values: Sequence[str | int]) -> str:
     """The key in a table without a primary key; empty if no document can have it."""
-    with suppress(InvalidName):
+    try:
         return check_document_key(value_text(values[0]))
-    return ""
+    except InvalidName:
+        return ""
 
 
 def _values(value: Any, path: Sequence[str]) -> list[Any]:

@@ -154,3 +154,20 @@ def test_refusals_and_attachments_show_no_stored_document(ledger, blind, send):
     assert send("PATCH", "tables/acct/documents/ada", {"add": {"used": 1}}).status == 403
     assert "credit" not in repr(blind.attach("acct", "ada", b"scan", name="scan"))
     assert [each.data for each in ledger.history("acct", "ada")] == [STORED, STORED]
+
+
+def test_keys_and_references_need_no_more_than_their_rights(node, ledger, token):
+    ledger.create_table("lot", ["id STRING PRIMARY KEY"])
+    with BlockingClient(node.url, token=token) as client:
+        assert client.ledger(ledger.name).query("INSERT INTO lot (id) VALUES ('a')") == [{"documentId": "a"}]
+    with BlockingClient(
+        node.url, token=node.token("owner", "admin", ledger=ledger.name, table="own")
+    ) as client:
+        own = client.ledger(ledger.name)
+        with pytest.raises(Forbidden):
+            own.create_table("own", ["lot STRING REFERENCES lot"])
+        own.create_table("own", ["lot STRING"])
+        with pytest.raises(Forbidden):
+            own.query("ALTER TABLE own ADD FOREIGN KEY (lot) REFERENCES lot")
+        node.token("owner", "reader", ledger=ledger.name, table="lot")
+        own.query("ALTER TABLE own ADD FOREIGN KEY (lot) REFERENCES lot")

@@ -5,7 +5,9 @@
 import json
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from stele.client import BlockingClient, BulkLine, ConstraintViolation, SigningKey
 from tests.node.api.test_bulk import load
 from tests.node.api.test_declared_tables import sql
 
@@ -102,3 +104,15 @@ def test_a_check_multiplies_exactly(run):
     run("CREATE TABLE line (q INT, price DECIMAL(38, 2), total DECIMAL(38, 2), CHECK (total = q * price))")
     run("INSERT INTO line VALUE {'q': 3, 'price': 0.1, 'total': 0.3}")
     assert violation(run("UPDATE line SET q = 4", 422)) == ("total", "check")
+
+
+def test_a_signing_client_derives_keys(node, ledger, run):
+    with BlockingClient(node.url) as client:
+        signed = client.ledger(ledger, signer=SigningKey("ada", Ed25519PrivateKey.generate()))
+        assert signed.add("lot", {"id": "a/1"}).key == "a%2F1"
+        signed.query("INSERT INTO lot VALUE {'id': 'b', 'parent': 'a/1'}")
+        signed.bulk([BulkLine(data={"id": "c", "parent": "b"})], table="lot")
+        with pytest.raises(ConstraintViolation):
+            signed.add("lot", {"id": "d", "parent": "none"})
+        assert signed.table("lot").declaration.primary_key == ("id",)
+    assert run("SELECT VALUE k FROM lot BY k") == ["a%2F1", "b", "c"]

@@ -60,3 +60,12 @@ def test_a_join_keeps_the_types_of_both_sides(node):
             assert list(rows) == [{"a": 5, "b": "2020T", "c": ["red"], "d": 1, "$ion": types}]
     (row,) = ledger.run("SELECT * FROM A, B, C")
     assert ion_hash(row) == ion_hash(read_text("{a: 5.00, b: 2020T, c: [red]}"))
+
+
+def test_drivers_obey_keys_and_references(node):
+    ledger = Ledger(node)
+    ledger.run("CREATE TABLE Lot (id DECIMAL(3, 1) PRIMARY KEY, parent DECIMAL(3, 1) REFERENCES Lot)")
+    assert ledger.run("INSERT INTO Lot VALUE {'id': 1.5}")[0]["documentId"] == "1.5"
+    with pytest.raises(ClientError, match="references"):
+        ledger.run("INSERT INTO Lot VALUE {'id': 2, 'parent': 3}")
+    assert len(ledger.run("SELECT * FROM Lot WHERE id = 1.5")) == 1

@@ -32,7 +32,7 @@ from stele.client.session import LedgerCopy, LedgerSession
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.format.limits import SALT_SIZE_BYTES
-from stele.rules.conversion import stored_payload
+from stele.rules.conversion import payload_key, stored_payload
 from stele.rules.declaration import Declaration
 
 _Place: TypeAlias = tuple[str, str]
@@ -98,7 +98,7 @@ class SignedLoad(Load):
         for number, text in texts.items():
             if text:
                 try:
-                    lines[number] = self._read(number, text)
+                    lines[number] = await self._read(number, text)
                 except (CanonicalError, msgspec.ValidationError) as error:
                     reasons[number], texts[number] = str(error), _REFUSED
         final: dict[int, Acknowledgement] = {}
@@ -132,17 +132,21 @@ class SignedLoad(Load):
             versions |= await self._next_versions(places - versions.keys())
         self._settle(final, reasons)
 
-    def _read(self, number: int, text: bytes) -> _Line:
+    async def _read(self, number: int, text: bytes) -> _Line:
         """Parse a line as the node does. Raises CanonicalError and ValidationError."""
         line = _decode_line(parse_object(text, BULK_LINE_SIZE_BYTES_MAX)[1])
         if (line.op == "put") != (line.data is not msgspec.UNSET):
             raise msgspec.ValidationError("a put has data, and a delete has none")
-        if line.key is None:
-            if line.op == "delete":
-                raise msgspec.ValidationError("a delete needs a key")
-            # The same for a repeated line, as if the node had made it.
-            line.key = f"{self._key_stem}{number:014x}"
         line.table = line.table or self._table
+        if line.key is None:
+            if isinstance(line.data, msgspec.UnsetType):
+                raise msgspec.ValidationError("a delete needs a key")
+            if line.table not in self._declarations:
+                _, self._declarations[line.table] = await self._signing.next_revision(line.table, "-")
+            data = bytes(line.data)
+            derived = payload_key(self._declarations[line.table], data) if data[:1] == b"{" else None
+            # The same for a repeated line, as if the node had made it.
+            line.key = derived or f"{self._key_stem}{number:014x}"
         return line
 
     async def _sign(
