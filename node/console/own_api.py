@@ -73,6 +73,8 @@ class OwnApi:
             connector=aiohttp.TCPConnector(limit=0),
             timeout=aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
+            # The API takes aiohttp's own name for a released client, and omits keys and references.
+            headers={"User-Agent": "stele-console"},
         )
 
     async def close(self) -> None:
