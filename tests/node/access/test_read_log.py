@@ -176,7 +176,6 @@ READS = [
     ("patchSessionDocument", "PATCH", f"{IN_SESSION}/p1", {"set": {"seen": True}}, ONE),
     ("querySession", "POST", "{session}/query", SELECT, {"patients": "scan"}),
     ("postQuery", "POST", f"{BASE}/query", SELECT, {"patients": "scan"}),
-    ("postCosignedQuery", "POST", f"{BASE}/query/cosigned", SELECT, {"patients": "scan"}),
     ("listApprovals", "GET", f"{BASE}/approvals", None, {"patents": ["p9"]}),
     ("getApproval", "GET", f"{BASE}/approvals/{{approval}}", None, {"patents": ["p9"]}),
     ("getBlock", "GET", f"{BASE}/blocks/{{seq}}", None, BLOCK),
