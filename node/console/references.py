@@ -6,13 +6,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from stele.rules.keys import derived_key, value_text
-
 from node.access.roles import Principal
 from node.api.edge.route import Call
 from node.console.own_api import OwnApi
 from node.console.pages import path_of
 from stele.rules.declaration import Reference
+from stele.rules.keys import derived_key, value_text
 from stele.wire.ledgers import TableInfo
 
 CONSOLE_LINKED_ELEMENTS_MAX = 100
