@@ -10,11 +10,13 @@ import pytest
 
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from stele.format.signed_write import Signed
+from stele.query.syntax.declarations import parse_declaration
 from storage.command_versions import COMMAND_VERSIONS, LATEST_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
     Command,
     Condition,
+    CreateDeclaredTable,
     CreateTable,
     DropIndex,
     Erase,
@@ -69,6 +71,9 @@ ADDED = {
     **dict.fromkeys(
         ("CatalogueEntry.concealed_holds", "PlaceHold.terms_salt", "PlaceHoldById.terms_salt"), 13
     ),
+    **dict.fromkeys(
+        ("Declaration.primary_key", "Declaration.references", "UndropWithIndexes.checked_seq"), 13
+    ),
 }
 """The version of each field that a released command, or a part of one, has got later."""
 
@@ -108,6 +113,12 @@ ERASURE = Erase("books", "cars", "k", None, "asked for", b"", 0, "ann")
 PREFIX = Condition("cars", None, "ZH-", None, "unchanged")
 
 
+def declared(definition: str) -> CreateDeclaredTable:
+    return CreateDeclaredTable(
+        "books", "cars", b"", 0, "ann", b"", b"", parse_declaration([definition]), False
+    )
+
+
 def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import:
     leaf = msgspec.json.encode({"key": "cars", "table": table})
     return Import("books", (ImportedBlock(b"", b"", (ImportedRevision(leaf, b"", payload, erased_by),)),))
@@ -127,6 +138,9 @@ def imported(table: str, payload: bytes, erased_by: int | None = None) -> Import
         (msgspec.structs.replace(LINES, signed=(SignedOperation(0, SIGNED),)), 4),
         (msgspec.structs.replace(WRITE, system=(Operation("put", "_stele_contexts", "k", b"{}", b""),)), 12),
         (imported("$tables@0", b'{"system":true}'), 12),
+        (imported("$tables@0", b'{"declaration":{"primary_key":["id"]}}'), 13),
+        (declared("n INT CHECK (n + n > 0)"), 12),
+        *[(declared(f"n INT {each}"), 13) for each in ("PRIMARY KEY", "REFERENCES t", "CHECK (n * n > 0)")],
         (ERASURE, 3),
         (msgspec.structs.replace(ERASURE, signed=SIGNED), 4),
         (msgspec.structs.replace(LINES, signed=(None, SignedOperation(0, IN_COPY))), 6),
