@@ -10,7 +10,7 @@ from stele.query.values.functions import FUNCTIONS
 def changing_function(statement: str) -> str | None:
     """A function in the statement that reads the clock or the transaction. Raises QueryInvalid."""
     tree, _, past_tables = parse(statement)
-    calls = [*outermost((tree, *past_tables.values()), Call)]
+    calls: list[Call] = [*outermost((tree, *past_tables.values()), Call)]
     while calls:
         call = calls.pop()
         function = FUNCTIONS.get(call.function)
