@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from stele.verify import TrustPolicy, verify_answer
 from tests.cluster.members import Members
 from tests.commands import stele
 from tests.node.console.browser import started_browser
@@ -62,6 +63,8 @@ def test_transfers_go_through_a_leader_kill(runtime, site, tmp_path):
     assert sorted(result["streamed"]) == list(range(TRANSFERS))
     receipt.write_text(result["receipt"])
     assert stele("verify", receipt, "--policy", policy).code == 0
+    answer = verify_answer(result["answer"].encode(), TrustPolicy.parse(policy.read_text()))
+    assert (answer.receipt.rows, len(answer.signers), answer.replicas) == ([{"n": TRANSFERS}], 2, 3)
 
 
 async def test_an_update_that_the_browser_resends_adds_once(site, tmp_path):

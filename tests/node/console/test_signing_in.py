@@ -117,6 +117,11 @@ def test_every_answer_forbids_what_the_console_does_not_need(node: Guarded) -> N
         assert "frame-ancestors 'none'" in policy
 
 
+def test_the_receipt_checker_needs_no_sign_in(node: Guarded) -> None:
+    answer = node.ask("GET", "/console/assets/check-receipt.html")
+    assert (answer.status, answer.headers["Content-Disposition"][:10]) == (200, "attachment")
+
+
 async def test_a_browser_signs_in_once_and_comes_back_from_other_sites(node: Guarded) -> None:
     async with started_browser() as browser:
         watched = Watched(await browser.new_page(), node.url)

@@ -45,5 +45,6 @@ export async function transfers({ endpoints, policy, count }, kill, memory) {
     streamed,
     accounts: accounts.map((each) => [String(each.data.balance), each.version, each.verified]),
     receipt: await bank.receipt("accounts", "b"),
+    answer: (await bank.query("SELECT COUNT(*) AS n FROM postings", [], { cosigned: true })).receipt,
   };
 }
