@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import quote
 
@@ -20,8 +21,62 @@ _PORT = 5432
 
 def programs() -> Path | None:
     """The folder with the server's programs, if it is installed. Debian keeps them off the PATH."""
+    if chosen := os.environ.get("STELE_TEST_POSTGRES_BIN"):
+        return Path(chosen)
     found = shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
     return None if found is None else Path(found).resolve().parent
+
+
+@dataclass(frozen=True)
+class Folder:
+    """The data folder of a server. Its methods raise CalledProcessError."""
+
+    programs: Path
+    root: Path
+    name: str = "primary"
+
+    @classmethod
+    def created(cls, root: Path) -> Folder:
+        """A new database cluster within `root`. Raises FileNotFoundError without PostgreSQL."""
+        found = programs()
+        if found is None:
+            raise FileNotFoundError("PostgreSQL is not installed")
+        if os.geteuid() == 0:
+            shutil.chown(root, _USER)
+        folder = cls(found, root)
+        folder.run("initdb", "--username=postgres", "--auth=trust", "--no-sync", "--locale=C", "-EUTF8")
+        return folder
+
+    @property
+    def path(self) -> Path:
+        return self.root / self.name
+
+    @property
+    def log(self) -> Path:
+        return self.root / f"{self.name}.log"
+
+    def run(self, program: str, *arguments: str) -> None:
+        subprocess.run(
+            [self.programs / program, "-D", self.path, *arguments],
+            user=_USER if os.geteuid() == 0 else None,
+            cwd=self.root,
+            stdout=subprocess.DEVNULL,
+            check=True,
+            timeout=COMMAND_TIMEOUT_S,
+        )
+
+    def copy_from(self, url: str, *options: str) -> None:
+        """Become the folder of a standby."""
+        self.run("pg_basebackup", "--dbname", url, "--write-recovery-conf", "--checkpoint=fast", *options)
+
+    def start(self, *settings: str) -> None:
+        with (self.path / "postgresql.conf").open("a") as file:
+            print(*settings, sep="\n", file=file)
+        self.run("pg_ctl", "--wait", "--log", str(self.log), "start")
+
+    def stop(self, mode: str) -> None:
+        if (self.path / "postmaster.pid").exists():
+            self.run("pg_ctl", "--wait", f"--mode={mode}", "stop")
 
 
 @contextmanager
@@ -31,37 +86,16 @@ def running(*settings: str, standbys: int = 0) -> Iterator[str]:
     With `standbys`, a commit waits until a majority of all servers has flushed it.
     Raises FileNotFoundError without PostgreSQL, and CalledProcessError.
     """
-    folder = programs()
-    if folder is None:
-        raise FileNotFoundError("PostgreSQL is not installed")
-    user = _USER if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory(prefix="postgres-") as root, ExitStack() as servers:
-        if user is not None:
-            shutil.chown(root, user)
-
-        def run(program: str, server: str, *arguments: str) -> None:
-            subprocess.run(
-                [folder / program, "-D", f"{root}/{server}", *arguments],
-                user=user,
-                cwd=root,
-                stdout=subprocess.DEVNULL,
-                check=True,
-                timeout=COMMAND_TIMEOUT_S,
-            )
-
-        def start(server: str, *lines: str) -> None:
-            with Path(root, server, "postgresql.conf").open("a") as file:
-                print(*lines, sep="\n", file=file)
-            run("pg_ctl", server, "--wait", "--log", f"{root}/{server}.log", "start")
-            servers.callback(run, "pg_ctl", server, "--wait", "--mode=immediate", "stop")
-
-        run("initdb", "primary", "--username=postgres", "--auth=trust", "--no-sync", "--locale=C", "-EUTF8")
+        primary = Folder.created(Path(root))
         quorum = [f"synchronous_standby_names='ANY {(standbys + 1) // 2} (*)'"] if standbys else []
         sockets = ("listen_addresses=''", f"unix_socket_directories='{root}'", f"port={_PORT}")
-        start("primary", *sockets, *quorum, *settings)
+        primary.start(*sockets, *quorum, *settings)
+        servers.callback(primary.stop, "immediate")
         url = f"postgresql://postgres@/postgres?host={quote(root)}&port={_PORT}"
         for number in range(1, standbys + 1):
-            standby = f"standby{number}"
-            run("pg_basebackup", standby, "--dbname", url, "--write-recovery-conf", "--checkpoint=fast")
-            start(standby, f"port={_PORT + number}")
+            standby = replace(primary, name=f"standby{number}")
+            standby.copy_from(url)
+            standby.start(f"port={_PORT + number}")
+            servers.callback(standby.stop, "immediate")
         yield url
