@@ -1,0 +1,135 @@
+"""Convert rows of PostgreSQL's texts to keys and stored documents. Journals depend on these forms."""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import sha256
+from typing import Any, NamedTuple
+
+from stele.errors import InputError
+from stele.format.canonical import canonicalize
+from stele.format.errors import CanonicalError
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX, DOCUMENT_SIZE_BYTES_MAX
+from stele.rules.keys import derived_key
+from stele.rules.values import Unfit
+from stele.source.pgoutput import UNCHANGED, Column, Texts
+from stele.source.tables import UNFIT, Table, UnfitTable
+from stele.source.values import ARRAY_ELEMENTS_MAX
+
+
+class ValueMissing(InputError):
+    """The stream left out a value of a row, because the table's replica identity is not FULL."""
+
+    code = "value-missing"
+
+
+class Row(NamedTuple):
+    """A document in its stored form. `data` is its canonical JSON."""
+
+    key: str
+    document: dict[str, Any]
+    data: bytes
+
+
+class Converter:
+    """Converts the rows of one table. Raises UnfitTable.
+
+    `columns` are those of the texts, by default as in the table's `copy_statement`. With a `key_secret`,
+    keys are keyed hashes.
+    """
+
+    def __init__(
+        self, table: Table, columns: Sequence[Column] | None = None, key_secret: bytes | None = None
+    ) -> None:
+        table.check_key()
+        self.table = table
+        self._key_secret = key_secret
+        places = {each.name: place for place, each in enumerate(columns or table.columns)}
+        if missing := table.fields.keys() - places.keys():
+            raise UnfitTable(f"the rows of table {table.schema}.{table.name} lack the column {min(missing)}")
+        self._places = {name: places[column] for column, (name, _) in table.fields.items()}
+        self._conversions = [(name, kind.convert) for name, kind in table.fields.values() if kind.convert]
+        self._arrays = [name for name, kind in table.fields.values() if kind.field.type == "ARRAY"]
+        kinds = [(places[column], table.fields[column][1]) for column in table.key]
+        self._key = [
+            (place, kind.convert if kind.field.type in ("BOOL", "DECIMAL", "TIMESTAMP") else None)
+            for place, kind in kinds
+        ]
+
+    def key(self, texts: Texts) -> str:
+        """The key of a row, of which only the key's columns are needed. Raises ValueMissing."""
+        values = []
+        for place, convert in self._key:
+            value = texts[place]
+            if value is None or value is UNCHANGED:
+                raise self._missing()
+            if convert is not None:
+                with suppress(Unfit):
+                    value = convert(value)
+            values.append(value)
+        key = derived_key(values)
+        if self._key_secret is not None:
+            return hmac.digest(self._key_secret, key.encode(), "sha256").hex()
+        if len(encoded := key.encode()) > DOCUMENT_KEY_SIZE_BYTES_MAX:
+            return f"%sha256:{sha256(encoded).hexdigest()}"  # No derived key has "%s".
+        return key
+
+    def row(self, texts: Texts) -> Row:
+        """Convert a whole row. Raises ValueMissing."""
+        document: dict[str, Any] = {name: texts[place] for name, place in self._places.items()}
+        if UNCHANGED in texts and UNCHANGED in document.values():
+            raise self._missing()
+        for name, convert in self._conversions:
+            if (text := document[name]) is not None:
+                try:
+                    document[name] = convert(text)
+                except Unfit:
+                    _set_aside(document, name, text)
+        elements = 0
+        for name in self._arrays:
+            elements += len(document[name] or ())
+            if elements > ARRAY_ELEMENTS_MAX and document[name]:
+                _set_aside(document, name, texts[self._places[name]])
+        try:
+            data = canonicalize(document)
+        except CanonicalError:
+            data = self._without_undecodable(document, texts)
+        if len(data) > DOCUMENT_SIZE_BYTES_MAX:
+            data = self._without_largest(document, texts, len(data))
+        return Row(self.key(texts), document, data)
+
+    def _without_undecodable(self, document: dict[str, Any], texts: Texts) -> bytes:
+        for name, place in self._places.items():
+            try:
+                (texts[place] or "").encode()
+            except UnicodeEncodeError:
+                original = (texts[place] or "").encode(self.table.encoding, "surrogateescape")
+                _set_aside(document, name, {"hex": original.hex()})
+        return canonicalize(document)
+
+    def _without_largest(self, document: dict[str, Any], texts: Texts, size_bytes: int) -> bytes:
+        """Replace values with their hashes, the largest first, until the document fits."""
+        aside = document.get(UNFIT, {})
+        sizes = {name: len(canonicalize({"": aside.get(name, document[name])})) for name in self._places}
+        for name in sorted(sizes, key=lambda each: (-sizes[each], each)):
+            text = (texts[self._places[name]] or "").encode(errors="surrogateescape")
+            _set_aside(document, name, {"sha256": sha256(text).hexdigest(), "size_bytes": len(text)})
+            size_bytes -= sizes[name]
+            if size_bytes <= DOCUMENT_SIZE_BYTES_MAX:
+                size_bytes = len(data := canonicalize(document))
+                if size_bytes <= DOCUMENT_SIZE_BYTES_MAX:
+                    return data
+        raise AssertionError("the hashes of PostgreSQL's 1,600 columns fit in a document")
+
+    def _missing(self) -> ValueMissing:
+        return ValueMissing(
+            f"a change lacks a value: run ALTER TABLE {self.table.sql_name} REPLICA IDENTITY FULL, "
+            "then `stele source reconcile`"
+        )
+
+
+def _set_aside(document: dict[str, Any], name: str, value: object) -> None:
+    document[name] = None
+    document.setdefault(UNFIT, {})[name] = value

@@ -1,0 +1,220 @@
+"""A table of PostgreSQL as its catalogue describes it, with its names and declaration in a ledger."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from hashlib import sha256
+
+import msgspec
+import psycopg2
+from psycopg2.extensions import connection as Connection
+
+from stele.errors import InputError
+from stele.format.errors import InvalidName
+from stele.format.names import check_table_name
+from stele.rules.declaration import FIELDS_MAX, ION, Declaration, Field, field_text, folded
+from stele.source.pgoutput import Column
+from stele.source.values import Derived, ValueType, codec_of, value_type
+
+UNFIT = "_postgres"
+"""The member of a document for the values that their fields cannot hold."""
+
+_RESERVED_PREFIXES = ("_stele", "_index_roots", "_postgres", "_source")
+_is_word = re.compile("[A-Za-z0-9]+(?:_[A-Za-z0-9]+)*").fullmatch
+
+_TABLE = """
+SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplident, i.indimmediate IS FALSE,
+    ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY k (number, place)
+        JOIN pg_attribute a ON (a.attrelid, a.attnum) = (c.oid, k.number)
+        WHERE place <= i.indnkeyatts ORDER BY place)
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+LEFT JOIN LATERAL (SELECT * FROM pg_index WHERE indrelid = c.oid AND (indisprimary OR indisreplident)
+    ORDER BY indisreplident DESC LIMIT 1) i ON true
+WHERE c.oid = coalesce(pg_partition_root(%(oid)s::oid)::oid, %(oid)s::oid) AND c.relkind IN ('r', 'p')
+"""
+_COLUMNS = """
+SELECT attname, atttypid, atttypmod, attgenerated <> '' FROM pg_attribute
+WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped ORDER BY attnum
+"""
+_DERIVED_TYPES = """
+WITH RECURSIVE step (oid, base, modifier, is_array) AS NOT MATERIALIZED (
+    SELECT t.oid, coalesce(e.oid, t.typbasetype), t.typtypmod, e.oid IS NOT NULL FROM pg_type t
+    LEFT JOIN pg_type e ON e.oid = t.typelem AND e.typarray = t.oid AND e.typdelim = ','
+    WHERE t.typtype = 'd' OR e.oid IS NOT NULL
+), found AS (
+    SELECT * FROM step WHERE oid = ANY (%s::oid[])
+    UNION SELECT step.* FROM step JOIN found ON step.oid = found.base
+) SELECT * FROM found
+"""
+
+
+class UnfitTable(InputError):
+    """A table does not exist, or cannot be followed as it is."""
+
+    code = "unfit-table"
+
+
+@dataclass(frozen=True)
+class Table:
+    """An ordinary table, or the root of partitions.
+
+    `columns` omits the `generated` and `excluded` ones. `key` has the columns of the replica identity index,
+    or else of the primary key. `identity` is `relreplident`.
+    """
+
+    oid: int
+    schema: str
+    name: str
+    is_partitioned: bool
+    identity: str
+    key: tuple[str, ...]
+    is_key_deferrable: bool
+    columns: tuple[Column, ...]
+    generated: frozenset[str]
+    excluded: frozenset[str]
+    derived_types: Mapping[int, Derived]
+    encoding: str
+
+    @property
+    def sql_name(self) -> str:
+        """The quoted name with its schema."""
+        return f"{identifier(self.schema)}.{identifier(self.name)}"
+
+    @cached_property
+    def stele_name(self) -> str:
+        """The name of the table in a ledger."""
+        return stele_name(self.schema, self.name)
+
+    @cached_property
+    def fields(self) -> dict[str, tuple[str, ValueType]]:
+        """The name and the type of each column's field."""
+        taken, found = {ION, UNFIT}, {}
+        for column in self.columns:
+            name = column.name
+            while folded(name) in taken:
+                name += f"_{_short_hash(name)}"
+            taken.add(folded(name))
+            found[column.name] = name, value_type(column.type_oid, column.modifier, self.derived_types)
+        return found
+
+    @cached_property
+    def declaration(self) -> Declaration:
+        """As many fields as a table can declare. All may be null, and none is a primary key."""
+        fields: list[Field] = []
+        count = 0
+        for name, kind in self.fields.values():
+            count += 1 if kind.field.items is None else 2
+            if count <= FIELDS_MAX:
+                fields.append(msgspec.structs.replace(kind.field, name=name))
+        return Declaration(tuple(fields))
+
+    @property
+    def field_texts(self) -> list[str]:
+        """The declaration as `create_table` and `declare_table` take it."""
+        return [field_text(each, identifier) for each in self.declaration.fields]
+
+    @property
+    def copy_statement(self) -> str:
+        """The statement that sends all rows, with `columns` in their order."""
+        names = ", ".join(identifier(each.name) for each in self.columns)
+        rows = self.sql_name if self.is_partitioned else f"ONLY {self.sql_name}"
+        return f"COPY (SELECT {names} FROM {rows}) TO STDOUT"  # noqa: S608 - the names are quoted
+
+    def check_key(self) -> None:
+        """Raise UnfitTable unless every row has a key that the stream shows."""
+        shown = f"table {self.schema}.{self.name}"
+        if not self.key:
+            raise UnfitTable(f"{shown} has no primary key or replica identity index: add one")
+        if self.is_key_deferrable:
+            raise UnfitTable(f"the key of {shown} is deferrable, so two rows can share it: make it immediate")
+        for name in self.key:
+            if name in self.excluded:
+                raise UnfitTable(f"column {name} is in the key of {shown}, and cannot be excluded")
+            if name not in self.fields:
+                raise UnfitTable(f"column {name} in the key of {shown} is generated or new: use another key")
+
+    def with_columns(self, connection: Connection, columns: Sequence[Column]) -> Table:
+        """The table as a Relation describes it, which may be a partition or older than the catalogue."""
+        places = {each.name: place for place, each in enumerate(self.columns)}
+        kept = [
+            each for each in columns if each.name not in self.generated and each.name not in self.excluded
+        ]
+        if all(each.name in places for each in kept):
+            kept.sort(key=lambda each: places[each.name])
+        return replace(self, columns=tuple(kept), derived_types=_derived_types(connection, kept))
+
+
+def find_table(connection: Connection, name: str) -> int:
+    """The OID of a table that is named as in SQL, by default in the schema public. Raises UnfitTable."""
+    with connection.cursor() as cursor:
+        try:
+            cursor.execute("SELECT parse_ident(%s)", (name,))
+        except (psycopg2.DataError, ValueError):
+            raise UnfitTable(f'{name!r} is not a table name such as billing.invoices or "Order"') from None
+        ((parts,),) = cursor.fetchall()
+        cursor.execute(
+            "SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace "
+            "WHERE ARRAY[n.nspname::text, c.relname::text] = %s AND c.relkind IN ('r', 'p')",
+            (["public", *parts] if len(parts) == 1 else parts,),
+        )
+        for (oid,) in cursor.fetchall():
+            return int(oid)
+    raise UnfitTable(f"the database has no table {name}: name its schema, and quote capitals as in SQL")
+
+
+def describe(connection: Connection, oid: int, excluded: Collection[str] = ()) -> Table | None:
+    """Describe a table, or the root of a partition, on a configured connection. None if it was dropped."""
+    with connection.cursor() as cursor:
+        cursor.execute(_TABLE, {"oid": oid})
+        if (row := cursor.fetchone()) is None:
+            return None
+        root, schema, name, kind, identity, is_deferrable, key = row
+        cursor.execute(_COLUMNS, (root,))
+        rows = cursor.fetchall()
+    generated = frozenset(each[0] for each in rows if each[3])
+    columns = tuple(Column(*each[:3]) for each in rows if not each[3] and each[0] not in excluded)
+    return Table(
+        root, schema, name, kind == "p", identity, tuple(key), is_deferrable, columns, generated,
+        frozenset(excluded), _derived_types(connection, columns), codec_of(connection),
+    )  # fmt: skip
+
+
+def _derived_types(connection: Connection, columns: Sequence[Column]) -> dict[int, Derived]:
+    with connection.cursor() as cursor:
+        cursor.execute(_DERIVED_TYPES, ([each.type_oid for each in columns],))
+        return {oid: Derived(*rest) for oid, *rest in cursor.fetchall()}
+
+
+def stele_name(schema: str, name: str) -> str:
+    """The name of a table in a ledger: its own, `schema__name`, or a readable part with a hash."""
+    if schema == "public" and not folded(name).startswith(_RESERVED_PREFIXES):
+        try:
+            return check_table_name(name)
+        except InvalidName:
+            pass
+    if _is_word(schema) and _is_word(name):
+        return f"{schema}__{name}"
+    readable = re.sub("[^A-Za-z0-9]+", "_", name if schema == "public" else f"{schema}_{name}").strip("_")
+    return f"{readable[:100] or 'table'}_{_short_hash(f'{identifier(schema)}.{identifier(name)}')}"
+
+
+def check_names(tables: Iterable[Table]) -> None:
+    """Raise UnfitTable if two tables would have the same name in a ledger."""
+    seen: dict[str, Table] = {}
+    for table in tables:
+        if (other := seen.setdefault(table.stele_name, table)).oid != table.oid:
+            raise UnfitTable(
+                f"{other.sql_name} and {table.sql_name} would both be {table.stele_name}: use two ledgers"
+            )
+
+
+def identifier(name: str) -> str:
+    """A quoted name, for PostgreSQL and for Stele."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def _short_hash(name: str) -> str:
+    return sha256(name.encode(errors="surrogateescape")).hexdigest()[:8]
