@@ -18,7 +18,7 @@ def node(tmp_path_factory):
 def client(node, monkeypatch, tmp_path):
     monkeypatch.setenv("STELE_ENDPOINTS", node.url)
     monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
-    monkeypatch.setattr("stele.sink.consumer.RETRY_WAIT_INITIAL_S", 0.01)
+    monkeypatch.setattr("stele.runner.retries.RETRY_WAIT_INITIAL_S", 0.01)
     with BlockingClient(node.url) as opened:
         yield opened
 

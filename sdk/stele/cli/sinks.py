@@ -4,27 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from cyclopts import App, Parameter
 from cyclopts.validators import Number
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, Flag, Session, read_policy
 from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.running import needing_extra, run_until_stopped
 from stele.client import TrustPolicy
-from stele.extras import install_advice
 from stele.files import NotPrivate, read_private
 from stele.sink.destination import Destination
 from stele.sink.position_file import PositionFile
 from stele.text import NotText, restored
-
-if TYPE_CHECKING:
-    from stele.sink.metrics import Metrics
 
 sink_app = App(name="sink", help="Copy changes to Delta Lake, Kafka or a webhook as they are committed.")
 
@@ -86,7 +80,7 @@ def delta(
     trust = _trust(how.connection)
     if target_policy is not None:
         trust = TrustPolicy.any_of(trust, read_policy(target_policy))
-    with _extra("delta"):
+    with needing_extra("delta"):
         from stele.sink.delta.destination import DeltaDestination
 
         asyncio.run(_follow(ledger, DeltaDestination(location), how, interval_s, trust))
@@ -114,7 +108,7 @@ def kafka(
     properties_file
         A private file with librdkafka's properties as name=value, such as those for TLS and SASL.
     """
-    with _extra("kafka"):
+    with needing_extra("kafka"):
         from stele.sink.kafka import KafkaDestination, parse_properties
 
         properties = parse_properties(_private_text(properties_file)) if properties_file else {}
@@ -145,7 +139,7 @@ def webhook(
     secrets = _private_text(secret_file) if secret_file else os.environ.get("STELE_WEBHOOK_SECRET")
     if secrets is None:
         raise UsageError("give --secret-file, or set STELE_WEBHOOK_SECRET")
-    with _extra("webhooks"):
+    with needing_extra("webhooks"):
         from stele.sink.webhook import WebhookDestination
 
         destination = WebhookDestination(url, secrets.split(), PositionFile(position_file, from_seq))
@@ -161,7 +155,7 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
     location
         The directory or s3://bucket/folder of `stele sink delta`.
     """
-    with _extra("delta"):
+    with needing_extra("delta"):
         from stele.sink.delta.compare import Comparison, compare
 
     async def compared() -> Comparison:
@@ -195,36 +189,9 @@ async def _follow(
         complain("events are not proved: the policy or key has no effect on this sink")
     async with how.connection.open_async(trust, how.connection.memory()) as client:
         sink = Sink(client.ledger(ledger), destination, how.table, interval_s=interval_s)
-        with ExitStack() as stack:
-            if how.metrics_listen:
-                _serve(sink.metrics, how.metrics_listen, stack)
-            running = asyncio.create_task(
-                sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
-            )
-            if not how.once:
-                asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
-            try:
-                await asyncio.wait([running])
-            finally:
-                running.cancel()
-                await asyncio.wait([running])
-        if not running.cancelled():
-            running.result()
+        work = sink.run(once=True, timeout_s=how.connection.timeout_s) if how.once else sink.run()
+        if await run_until_stopped(work, sink.metrics, how.metrics_listen, once=how.once):
             complain(f"caught up with block {sink.metrics.position_seq}")
-
-
-def _serve(metrics: Metrics, address: str, stack: ExitStack) -> None:
-    from prometheus_client import start_http_server
-
-    host, _, port = address.rpartition(":")
-    if not (host and port.isdecimal() and int(port) < 1 << 16):
-        raise UsageError("--metrics-listen needs HOST:PORT, such as 127.0.0.1:9464")
-    try:
-        server, _thread = start_http_server(int(port), host.strip("[]"), metrics.registry)
-    except OSError as error:
-        raise InputError(f"cannot listen on {address}: {error.strerror or error}") from error
-    stack.callback(server.server_close)
-    stack.callback(server.shutdown)
 
 
 def _private_text(path: Path) -> str:
@@ -234,11 +201,3 @@ def _private_text(path: Path) -> str:
         raise InputError(str(error)) from error
     except NotText as error:
         raise InputError(f"{path} is not a text file") from error
-
-
-@contextmanager
-def _extra(name: str) -> Iterator[None]:
-    try:
-        yield
-    except ImportError as error:
-        raise InputError(f"the package {error.name} is missing: {install_advice(name)}") from error

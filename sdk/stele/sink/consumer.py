@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 from collections.abc import Iterable
 from contextlib import aclosing
-from time import monotonic
 
 from stele.client import (
     Invalid,
@@ -16,20 +14,18 @@ from stele.client import (
     LedgerReplaced,
     NotFound,
     PositionLost,
-    ServerFailed,
     SteleError,
-    Unavailable,
     VerificationFailed,
 )
 from stele.rules.system import SYSTEM_TABLES
+from stele.runner.retries import RETRY_WAIT_INITIAL_S as RETRY_WAIT_INITIAL_S
+from stele.runner.retries import RETRY_WAIT_MAX_S as RETRY_WAIT_MAX_S
+from stele.runner.retries import retrying
 from stele.sink.batches import Batches
 from stele.sink.changes import RawChange, seq_of
 from stele.sink.destination import Destination
-from stele.sink.errors import DestinationDown
 from stele.sink.metrics import Metrics
 
-RETRY_WAIT_INITIAL_S = 0.25
-RETRY_WAIT_MAX_S = 15.0
 STOP_TIMEOUT_S = 10.0
 """How long a cancelled sink waits for the batch that is being written."""
 
@@ -56,7 +52,13 @@ class Sink:
         """
         watcher = asyncio.create_task(self.metrics.watch(self._ledger))
         try:
-            await self._retry(once, timeout_s)
+            await retrying(
+                lambda: self._follow(once),
+                self.metrics,
+                lambda: self.metrics.position_seq,
+                _logger,
+                timeout_s,
+            )
         except (PositionLost, LedgerReplaced) as error:
             error.args = (f"{error}. The sink needs a new folder or position file for this",)
             raise
@@ -66,27 +68,6 @@ class Sink:
         finally:
             watcher.cancel()
             await asyncio.wait([watcher])
-
-    async def _retry(self, once: bool, timeout_s: float) -> None:
-        failed_seq, deadline_s, wait_s = None, 0.0, 0.0
-        while True:
-            try:
-                return await self._follow(once)
-            except SteleError as error:
-                if not (error.retryable or isinstance(error, Unavailable | ServerFailed)):
-                    raise
-                if failed_seq != self.metrics.position_seq:
-                    failed_seq = self.metrics.position_seq
-                    deadline_s, wait_s = monotonic() + timeout_s, RETRY_WAIT_INITIAL_S
-                side, pause_s = "cluster", random.uniform(wait_s / 2, wait_s)
-                if isinstance(error, DestinationDown):
-                    side, pause_s = "destination", max(pause_s, error.after_s)
-                self.metrics.failures[side].inc()
-                if monotonic() + pause_s > deadline_s:
-                    raise
-                _logger.warning("the %s failed, retrying in %.1f s: %s", side, pause_s, error)
-            await asyncio.sleep(pause_s)
-            wait_s = min(2 * wait_s, RETRY_WAIT_MAX_S)
 
     async def _follow(self, once: bool) -> None:
         ledger, destination = self._ledger, self._destination

@@ -1,14 +1,13 @@
 """Errors of destinations."""
 
-from stele.client import Conflict, Unavailable
+from stele.client import Conflict
+from stele.runner.retries import SideDown
 
 
-class DestinationDown(Unavailable):
+class DestinationDown(SideDown):
     """The destination has failed, and a later attempt may succeed, at the earliest `after_s` from now."""
 
-    def __init__(self, message: str, after_s: float = 0.0) -> None:
-        super().__init__(message)
-        self.after_s = after_s
+    side = "destination"
 
 
 class DestinationRefused(Conflict):

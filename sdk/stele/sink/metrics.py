@@ -6,21 +6,20 @@ import asyncio
 import logging
 import time
 
-from prometheus_client import CollectorRegistry, Counter, Gauge
-
 from stele.client import Ledger, SteleError
 from stele.format.times import parse_time
+from stele.runner.metrics import RunMetrics
 
 POLL_S = 2.0
 
 _logger = logging.getLogger("stele.sink")
 
 
-class Metrics:
+class Metrics(RunMetrics):
     """Lag is measured apart from the stream, which stands still while the destination is down."""
 
     def __init__(self, ledger: str) -> None:
-        self.registry = CollectorRegistry()
+        super().__init__("sink", ledger, ("cluster", "destination"))
         self.position_seq = -1
         self._newest_seq = -1
         self._complete_at_s = time.time()
@@ -34,16 +33,7 @@ class Metrics:
                 lambda: max(0, time.time() - self._complete_at_s),
             ),
         ):
-            gauge = Gauge(f"stele_sink_{name}", text, ["ledger"], registry=self.registry)
-            gauge.labels(ledger).set_function(read)
-        revisions = Counter(
-            "stele_sink_revisions", "Revisions delivered.", ["ledger"], registry=self.registry
-        )
-        failures = Counter(
-            "stele_sink_failures", "Failed attempts.", ["ledger", "side"], registry=self.registry
-        )
-        self.revisions = revisions.labels(ledger)
-        self.failures = {side: failures.labels(ledger, side) for side in ("cluster", "destination")}
+            self._gauge(name, text, read)
 
     async def watch(self, ledger: Ledger) -> None:
         """Keep the lag current until cancelled."""

@@ -1,0 +1,60 @@
+"""Runs a sink or source as a process: its extra, its metrics' port and its signals."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Coroutine, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any
+
+from stele.cli.exits import InputError, UsageError
+from stele.extras import install_advice
+
+if TYPE_CHECKING:
+    from stele.runner.metrics import RunMetrics
+
+
+async def run_until_stopped(
+    work: Coroutine[Any, Any, object], metrics: RunMetrics, metrics_listen: str | None, *, once: bool
+) -> bool:
+    """Run `work` while serving the metrics. Unless `once`, SIGTERM cancels it and the result is False."""
+    with ExitStack() as stack:
+        stack.callback(work.close)
+        if metrics_listen:
+            _serve(metrics, metrics_listen, stack)
+        running = asyncio.create_task(work)
+        if not once:
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
+        try:
+            await asyncio.wait([running])
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+    if running.cancelled():
+        return False
+    running.result()
+    return True
+
+
+def _serve(metrics: RunMetrics, address: str, stack: ExitStack) -> None:
+    from prometheus_client import start_http_server
+
+    host, _, port = address.rpartition(":")
+    if not (host and port.isdecimal() and int(port) < 1 << 16):
+        raise UsageError("--metrics-listen needs HOST:PORT, such as 127.0.0.1:9464")
+    try:
+        server, _thread = start_http_server(int(port), host.strip("[]"), metrics.registry)
+    except OSError as error:
+        raise InputError(f"cannot listen on {address}: {error.strerror or error}") from error
+    stack.callback(server.server_close)
+    stack.callback(server.shutdown)
+
+
+@contextmanager
+def needing_extra(name: str) -> Iterator[None]:
+    """Turn a failed import into advice to install the extra `name`."""
+    try:
+        yield
+    except ImportError as error:
+        raise InputError(f"the package {error.name} is missing: {install_advice(name)}") from error

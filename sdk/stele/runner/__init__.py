@@ -1,0 +1,1 @@
+"""What sinks and sources share: retries and metrics."""

@@ -1,0 +1,69 @@
+"""Repeats the work of a sink or source after temporary failures, with back-off."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Awaitable, Callable
+from time import monotonic
+from typing import TYPE_CHECKING, TypeVar
+
+from stele.client import ServerFailed, SteleError, Unavailable
+
+if TYPE_CHECKING:
+    from stele.runner.metrics import RunMetrics
+
+RETRY_WAIT_INITIAL_S = 0.25
+RETRY_WAIT_MAX_S = 15.0
+
+Result = TypeVar("Result")
+
+
+class SideDown(Unavailable):
+    """A system other than the cluster has failed. A later attempt may succeed, `after_s` from now at best."""
+
+    side: str
+    """Its name in logs and metrics."""
+
+    def __init__(self, message: str, after_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.after_s = after_s
+
+
+class DatabaseDown(SideDown):
+    """The database of a source has failed."""
+
+    side = "database"
+
+
+async def retrying(
+    attempt: Callable[[], Awaitable[Result]],
+    metrics: RunMetrics,
+    position: Callable[[], object],
+    logger: logging.Logger,
+    timeout_s: float = float("inf"),
+) -> Result:
+    """Repeat `attempt` until it returns or raises a lasting error.
+
+    Raises a temporary error once `position` has stood still through failures for `timeout_s`.
+    """
+    failed_at, deadline_s, wait_s = object(), 0.0, 0.0
+    while True:
+        try:
+            return await attempt()
+        except SteleError as error:
+            if not (error.retryable or isinstance(error, Unavailable | ServerFailed)):
+                raise
+            if failed_at != position():
+                failed_at = position()
+                deadline_s, wait_s = monotonic() + timeout_s, RETRY_WAIT_INITIAL_S
+            side, pause_s = "cluster", random.uniform(wait_s / 2, wait_s)
+            if isinstance(error, SideDown):
+                side, pause_s = error.side, max(pause_s, error.after_s)
+            metrics.failures[side].inc()
+            if monotonic() + pause_s > deadline_s:
+                raise
+            logger.warning("the %s failed, retrying in %.1f s: %s", side, pause_s, error)
+        await asyncio.sleep(pause_s)
+        wait_s = min(2 * wait_s, RETRY_WAIT_MAX_S)

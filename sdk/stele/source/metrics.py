@@ -1,0 +1,36 @@
+"""The Prometheus metrics of a source."""
+
+from __future__ import annotations
+
+import time
+
+from stele.runner.metrics import RunMetrics
+
+
+class Metrics(RunMetrics):
+    """The source keeps the attributes current, and counts `revisions`."""
+
+    def __init__(self, ledger: str) -> None:
+        super().__init__("source", ledger, ("cluster", "database"))
+        self.position_lsn = 0
+        """The ledger has every change before this position in the WAL."""
+
+        self.newest_lsn = 0
+        """The end of the database's WAL."""
+
+        self.complete_at_s = time.time()
+        """The commit time of the last transaction recorded, or when the source last had nothing to do."""
+
+        self.retained_wal_bytes = 0
+        self.is_wal_bounded = True
+        self.has_gap = False
+        self._gauge("position_lsn", "The position in the WAL that is recorded.", lambda: self.position_lsn)
+        self._gauge("lag_bytes", "WAL not yet recorded.", lambda: max(0, self.newest_lsn - self.position_lsn))
+        self._gauge(
+            "lag_seconds",
+            "Time since the ledger is last known to have had every change.",
+            lambda: max(0, time.time() - self.complete_at_s),
+        )
+        self._gauge("retained_wal_bytes", "WAL that the slot keeps on disk.", lambda: self.retained_wal_bytes)
+        self._gauge("wal_bounded", "1 if max_slot_wal_keep_size is set.", lambda: self.is_wal_bounded)
+        self._gauge("gap", "1 if changes are missing, until a reconcile.", lambda: self.has_gap)
