@@ -1,6 +1,7 @@
 """Who wrote a revision and why: principals and contexts, through the client and a node."""
 
 from contextlib import aclosing
+from copy import deepcopy
 
 import pytest
 
@@ -162,3 +163,43 @@ async def test_expiry_spares_a_held_document_and_its_context(node, ledger, monke
     for table in (CONTEXTS_TABLE, "people"):
         rows = await ledger.query(f"SELECT * FROM {table}")  # noqa: S608
         assert (len(rows), rows.erased) == (1, 1)
+
+
+async def test_each_transaction_of_a_batch_has_its_own_context(ledger):
+    large = {"data": {"x": 1}, "operations": [{"data": {"y": "é" * 900}}]}
+    contexts = [WHY, None, {}, *[large] * 20]
+    writes = [Write([Put("people", "p", {"n": n})], context=each) for n, each in enumerate(contexts)]
+    await ledger.with_context({"common": True}).write_many(writes)
+    history = [each async for each in ledger.history("people", "p")]
+    assert [each.context for each in history] == [WHY, {"common": True}, *contexts[2:]]
+    assert [each.data for each in history] == [{"n": n} for n in range(len(contexts))]
+
+
+async def test_a_repeat_keeps_the_context_of_the_committed_attempt(ledger):
+    first = Write([Put("people", "p", {"n": 1})], idempotency_key="k1", context=WHY)
+    (committed,) = await ledger.write_many([first])
+    for context in (WHY, {"other": 1}, None):
+        assert (await ledger.write_many([first._replace(context=context)]))[0].seq == committed.seq
+    assert (await ledger.write(first.operations, idempotency_key="k1")).seq == committed.seq
+    alone = await ledger.write(first.operations, idempotency_key="k2")
+    assert (await ledger.write_many([first._replace(idempotency_key="k2")]))[0].seq == alone.seq
+    assert await authors_of(ledger) == [("clerk", WHY), ("clerk", None)]
+
+
+@pytest.mark.parametrize("context", [{"x": "x" * 2041}, [], "why"])
+async def test_a_bad_context_refuses_the_whole_batch(ledger, context, monkeypatch):
+    good = Write([Put("people", "p", {})], context={"x": "x" * 2040})
+    with pytest.raises(Invalid):
+        await ledger.write_many([good, good._replace(context=context)])
+    monkeypatch.setattr("stele.client.documents.batches.checked_context", lambda given: given)
+    with pytest.raises(Invalid) as refused:
+        await ledger.write_many([good, good._replace(context=context)])
+    assert refused.value.problem.field == "transactions[1].context"
+    assert (await ledger.write_many([good]))[0].revisions[0].version == 0
+
+
+def test_a_write_with_a_context_is_still_a_tuple_of_four():
+    write = Write([], (), 7, "k", context=WHY)
+    assert tuple(write) == ([], (), 7, "k")
+    assert deepcopy(write).context == write._replace(read_seq=8).context == WHY
+    assert Write._make(write).context is None

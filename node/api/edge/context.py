@@ -1,4 +1,4 @@
-"""The context of a transaction, from the header Stele-Context."""
+"""The context of a transaction, from the header Stele-Context or a member of a batch."""
 
 from __future__ import annotations
 
@@ -38,7 +38,21 @@ def sent_context(call: Call) -> bytes:
     except CanonicalError as error:
         detail = f"{CONTEXT.name} must be sent once, with a JSON object ({error.code})"
         raise Problem("invalid-header", detail, field=CONTEXT.name) from None
+    return _within_limit(canonical, "invalid-header", CONTEXT.name)
+
+
+def member_context(text: bytes) -> bytes:
+    """The canonical JSON of a transaction's member `context`. Raises Problem (invalid-field)."""
+    try:
+        # The body's parser allows more than a context may have: deeper nesting and declared numbers.
+        canonical = parse_object(text)[1]
+    except CanonicalError as error:
+        raise Problem("invalid-field", f"context: {error}", field="context") from None
+    return _within_limit(canonical, "invalid-field", "context")
+
+
+def _within_limit(canonical: bytes, slug: str, field: str) -> bytes:
     if len(canonical) > CONTEXT_SIZE_BYTES_MAX:
         detail = f"a context has at most {CONTEXT_SIZE_BYTES_MAX} bytes, not {len(canonical)}"
-        raise Problem("invalid-header", detail, field=CONTEXT.name, limit=CONTEXT_SIZE_BYTES_MAX)
+        raise Problem(slug, detail, field=field, limit=CONTEXT_SIZE_BYTES_MAX)
     return canonical

@@ -8,9 +8,9 @@ import msgspec
 
 from consensus.errors import ConsensusError
 from node import limits
-from node.api.edge.answers import WholeAnswer, answer
+from node.api.edge.answers import WholeAnswer, answer, encode
 from node.api.edge.bodies import Bodies
-from node.api.edge.context import CONTEXT, sent_context
+from node.api.edge.context import CONTEXT, member_context, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate, too_fast
 from node.api.edge.parameters import LedgerQuery
@@ -60,18 +60,22 @@ async def post_batch(
     check_tables(call, batch.transactions)
     texts, payloads = msgspec.json.decode(canonical, type=_Texts).transactions, iter(documents)
     commands: list[Transact] = []
-    context = sent_context(call)
-    for index, (wanted, text) in enumerate(zip(batch.transactions, texts, strict=True)):
+    common_context = sent_context(call)
+    for index, wanted in enumerate(batch.transactions):
         if index and not index % _TRANSACTIONS_AT_ONCE:
             await asyncio.sleep(0)
         try:
+            context = common_context
+            if wanted.context is not msgspec.UNSET:
+                texts[index], context = _split_context(texts[index])
             draft = draft_of(
-                call, query, writer.stamps, wanted, payloads, wanted.idempotency_key, bytes(text)
+                call, query, writer.stamps, wanted, payloads, wanted.idempotency_key, bytes(texts[index])
             )
         except Problem as problem:
             place = f"transactions[{index}]"
             field = ".".join(filter(None, (place, problem.members.get("field"))))
-            raise Problem(problem.slug, f"{place}: {problem.detail}", field=field) from problem
+            limit = problem.members.get("limit", msgspec.UNSET)
+            raise Problem(problem.slug, f"{place}: {problem.detail}", field=field, limit=limit) from problem
         commands.append(await writer.prepare(draft, writer.new_stamp(), context=context))
     allowed = commands[: gate.count_writes(call, len(commands))]
     await log_updates(call, allowed)
@@ -81,6 +85,16 @@ async def post_batch(
     if (info := writer.store.ledger(call.names[0])) is not None and query.wanted_ledger in (b"", info.id):
         call.ledger_id = info.id
     return answer(b'{"outcomes":[%b]}' % b",".join(_encoded(writer, commands, outcomes)))
+
+
+def _split_context(text: msgspec.Raw) -> tuple[msgspec.Raw, bytes]:
+    """A transaction's text without its context, and that context.
+
+    The request's digest must not cover a context: a repeat may have another, and a digest cannot be erased.
+    """
+    members = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
+    context = member_context(bytes(members.pop("context")))
+    return msgspec.Raw(encode(members)), context
 
 
 async def _find_repeats(

@@ -384,6 +384,10 @@ class TransactionBody(Strict, kw_only=True, frozen=True):
 
 class BatchedTransaction(TransactionBody, kw_only=True, frozen=True):
     idempotency_key: Annotated[str, Meta(pattern="^[!-~]{1,255}$")]
+    context: (
+        Annotated[dict[str, Any], Meta(description="Replaces the header Stele-Context for this transaction.")]
+        | UnsetType
+    ) = UNSET
 
 
 class BatchBody(Strict, kw_only=True, frozen=True):

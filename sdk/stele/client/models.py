@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol, Self
 
 import msgspec
 
@@ -173,13 +173,42 @@ class Unchanged(msgspec.Struct, frozen=True, omit_defaults=True):
 Condition = VersionIs | Unchanged
 
 
-class Write(NamedTuple):
-    """One transaction of Ledger.write_many. Its members are as the arguments of Ledger.write."""
-
+class _WriteMembers(NamedTuple):
     operations: Sequence[Operation | Update]
     conditions: Sequence[Condition] = ()
     read_seq: int | None = None
     idempotency_key: str | None = None
+
+
+class Write(_WriteMembers):
+    """One transaction of Ledger.write_many. Its members are as the arguments of Ledger.write.
+
+    `context` replaces that of `Ledger.with_context` for this transaction. It is an attribute beside the
+    tuple, which unpacks into four values and compares by them.
+    """
+
+    context: Mapping[str, Any] | None = None
+
+    def __new__(
+        cls,
+        operations: Sequence[Operation | Update],
+        conditions: Sequence[Condition] = (),
+        read_seq: int | None = None,
+        idempotency_key: str | None = None,
+        context: Mapping[str, Any] | None = None,
+    ) -> Self:
+        write = tuple.__new__(cls, (operations, conditions, read_seq, idempotency_key))
+        if context is not None:
+            write.context = context
+        return write
+
+    def _replace(self, **changes: Any) -> Self:
+        context = changes.pop("context", self.context)
+        write = super()._replace(**changes)
+        write.context = context
+        return write
+
+    __replace__ = _replace
 
 
 class Read(Protocol):

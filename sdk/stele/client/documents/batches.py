@@ -21,6 +21,7 @@ from stele.client.errors import (
     error_of,
 )
 from stele.client.models import Write
+from stele.client.proofs.authors import checked_context
 from stele.client.session import idempotency_key_of
 from stele.client.transport import retry
 from stele.client.transport.http import Request
@@ -82,6 +83,8 @@ def _members(write: Write, idempotency_key: str) -> dict[str, object]:
         members["conditions"] = [*write.conditions]
     if write.read_seq is not None:
         members["read_seq"] = write.read_seq
+    if write.context is not None:
+        members["context"] = checked_context(write.context)
     return members
 
 

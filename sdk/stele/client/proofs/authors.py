@@ -33,6 +33,11 @@ class _Page(msgspec.Struct):
 
 def context_header(context: Mapping[str, Any]) -> str:
     """A context as ASCII. Raises Invalid."""
+    return json.dumps(checked_context(context), separators=(",", ":"))
+
+
+def checked_context(context: Mapping[str, Any]) -> dict[str, Any]:
+    """A context as JSON values. Raises Invalid."""
     if not isinstance(context, Mapping):
         raise Invalid(f"a context is a dict, such as {{'reason': 'why'}}, not {type(context).__name__}")
     try:
@@ -41,7 +46,7 @@ def context_header(context: Mapping[str, Any]) -> str:
         raise Invalid(f"context: {error}") from error
     if len(canonical) > CONTEXT_SIZE_BYTES_MAX:
         raise Invalid(f"a context has at most {CONTEXT_SIZE_BYTES_MAX} bytes, not {len(canonical)}")
-    return json.dumps(value, separators=(",", ":"))
+    return value
 
 
 def with_proved_authors(
