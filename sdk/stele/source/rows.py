@@ -16,7 +16,9 @@ from stele.rules.keys import derived_key
 from stele.rules.values import Unfit
 from stele.source.pgoutput import UNCHANGED, Column, Texts
 from stele.source.tables import UNFIT, Table, UnfitTable
-from stele.source.values import ARRAY_ELEMENTS_MAX
+
+COMMAS_MAX = 300_000
+"""In the declared documents of one transaction. Nodes count values by their commas, also those in texts."""
 
 
 class ValueMissing(InputError):
@@ -51,7 +53,6 @@ class Converter:
             raise UnfitTable(f"the rows of table {table.schema}.{table.name} lack the column {min(missing)}")
         self._places = {name: places[column] for column, (name, _) in table.fields.items()}
         self._conversions = [(name, kind.convert) for name, kind in table.fields.values() if kind.convert]
-        self._arrays = [name for name, kind in table.fields.values() if kind.field.type == "ARRAY"]
         kinds = [(places[column], table.fields[column][1]) for column in table.key]
         self._key = [
             (place, kind.convert if kind.field.type in ("BOOL", "DECIMAL", "TIMESTAMP") else None)
@@ -87,17 +88,12 @@ class Converter:
                     document[name] = convert(text)
                 except Unfit:
                     _set_aside(document, name, text)
-        elements = 0
-        for name in self._arrays:
-            elements += len(document[name] or ())
-            if elements > ARRAY_ELEMENTS_MAX and document[name]:
-                _set_aside(document, name, texts[self._places[name]])
         try:
             data = canonicalize(document)
         except CanonicalError:
             data = self._without_undecodable(document, texts)
-        if len(data) > DOCUMENT_SIZE_BYTES_MAX:
-            data = self._without_largest(document, texts, len(data))
+        if len(data) > COMMAS_MAX:
+            data = self._without_largest(document, texts, data)
         return Row(self.key(texts), document, data)
 
     def _without_undecodable(self, document: dict[str, Any], texts: Texts) -> bytes:
@@ -109,17 +105,24 @@ class Converter:
                 _set_aside(document, name, {"hex": original.hex()})
         return canonicalize(document)
 
-    def _without_largest(self, document: dict[str, Any], texts: Texts, size_bytes: int) -> bytes:
+    def _without_largest(self, document: dict[str, Any], texts: Texts, data: bytes) -> bytes:
         """Replace values with their hashes, the largest first, until the document fits."""
+        size_bytes, commas = len(data), data.count(b",")
+        if size_bytes <= DOCUMENT_SIZE_BYTES_MAX and commas <= COMMAS_MAX:
+            return data
         aside = document.get(UNFIT, {})
-        sizes = {name: len(canonicalize({"": aside.get(name, document[name])})) for name in self._places}
-        for name in sorted(sizes, key=lambda each: (-sizes[each], each)):
+        parts = {name: canonicalize({name: aside.get(name, document[name])}) for name in self._places}
+        for name in sorted(parts, key=lambda each: (-len(parts[each]), each)):
+            own_commas = parts[name].count(b",")
+            if size_bytes <= DOCUMENT_SIZE_BYTES_MAX and not own_commas:
+                continue
             text = (texts[self._places[name]] or "").encode(errors="surrogateescape")
             _set_aside(document, name, {"sha256": sha256(text).hexdigest(), "size_bytes": len(text)})
-            size_bytes -= sizes[name]
-            if size_bytes <= DOCUMENT_SIZE_BYTES_MAX:
-                size_bytes = len(data := canonicalize(document))
-                if size_bytes <= DOCUMENT_SIZE_BYTES_MAX:
+            size_bytes, commas = size_bytes - len(parts[name]), commas - own_commas
+            if size_bytes <= DOCUMENT_SIZE_BYTES_MAX and commas <= COMMAS_MAX:
+                data = canonicalize(document)
+                size_bytes, commas = len(data), data.count(b",")
+                if size_bytes <= DOCUMENT_SIZE_BYTES_MAX and commas <= COMMAS_MAX:
                     return data
         raise AssertionError("the hashes of PostgreSQL's 1,600 columns fit in a document")
 

@@ -32,7 +32,8 @@ SETTINGS = {
     "idle_in_transaction_session_timeout": "0",
     "idle_session_timeout": "0",
 }
-ARRAY_ELEMENTS_MAX = 100_000
+ARRAY_ELEMENTS_MAX = 300_000
+"""No document can have more, so a longer array is not parsed to its end."""
 
 _NUMERIC = 1700
 _EXPONENT_FROM = 1e21
