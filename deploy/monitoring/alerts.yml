@@ -106,3 +106,37 @@ groups:
         annotations:
           summary: "The sink {{ $labels.instance }} is behind or has stopped"
           action: "Its log says whether the destination or the cluster fails"
+      - alert: SteleSourceBehind
+        expr: stele_source_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The source {{ $labels.instance }} is behind"
+          action: "Its log says whether the database or the cluster fails"
+      - alert: SteleSourceDown
+        expr: up{job="sources-of-stele"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The source {{ $labels.instance }} has stopped, and PostgreSQL keeps its WAL"
+          action: "Read its log, then start it again or run stele source remove"
+      - alert: SteleSourceRetainsWal
+        expr: stele_source_retained_wal_bytes > 4 * 2^30
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "PostgreSQL keeps more than 4 GiB of WAL for the source {{ $labels.instance }}"
+          action: "Check the database's free disk space, and why the source is behind"
+      - alert: SteleSourceWalUnbounded
+        expr: stele_source_wal_bounded == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The source {{ $labels.instance }} can fill PostgreSQL's disk"
+          action: "Set max_slot_wal_keep_size"
+      - alert: SteleSourceGap
+        expr: stele_source_gap == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The source {{ $labels.instance }} has missed changes"
+          action: "Find the cause, then run stele source compare and stele source reconcile"

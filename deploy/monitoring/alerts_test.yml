@@ -128,3 +128,57 @@ tests:
             exp_annotations:
               summary: "The sink lake is behind or has stopped"
               action: "Its log says whether the destination or the cluster fails"
+  - name: one source fails in every way, and another is well
+    interval: 1m
+    input_series:
+      - {series: 'stele_source_lag_seconds{job="sources-of-stele", instance="shop"}', values: "0+60x70"}
+      - {series: 'stele_source_lag_seconds{job="sources-of-stele", instance="well"}', values: "2x70"}
+      - {series: 'up{job="sources-of-stele", instance="shop"}', values: "1 0x70"}
+      - {series: 'up{job="sources-of-stele", instance="well"}', values: "1 0 0 1x70"}
+      - {series: 'stele_source_retained_wal_bytes{job="sources-of-stele", instance="shop"}', values: "0+1e9x70"}
+      - {series: 'stele_source_retained_wal_bytes{job="sources-of-stele", instance="well"}', values: "1e9x70"}
+      - {series: 'stele_source_wal_bounded{job="sources-of-stele", instance="shop"}', values: "0x70"}
+      - {series: 'stele_source_wal_bounded{job="sources-of-stele", instance="well"}', values: "1x70"}
+      - {series: 'stele_source_gap{job="sources-of-stele", instance="shop"}', values: "0 0 1x70"}
+      - {series: 'stele_source_gap{job="sources-of-stele", instance="well"}', values: "0x70"}
+    alert_rule_test:
+      - {alertname: SteleSourceBehind, eval_time: 9m, exp_alerts: []}
+      - alertname: SteleSourceBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sources-of-stele, instance: shop}
+            exp_annotations:
+              summary: "The source shop is behind"
+              action: "Its log says whether the database or the cluster fails"
+      - {alertname: SteleSourceDown, eval_time: 4m, exp_alerts: []}
+      - alertname: SteleSourceDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sources-of-stele, instance: shop}
+            exp_annotations:
+              summary: "The source shop has stopped, and PostgreSQL keeps its WAL"
+              action: "Read its log, then start it again or run stele source remove"
+      - {alertname: SteleSourceRetainsWal, eval_time: 8m, exp_alerts: []}
+      - alertname: SteleSourceRetainsWal
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sources-of-stele, instance: shop}
+            exp_annotations:
+              summary: "PostgreSQL keeps more than 4 GiB of WAL for the source shop"
+              action: "Check the database's free disk space, and why the source is behind"
+      - {alertname: SteleSourceWalUnbounded, eval_time: 59m, exp_alerts: []}
+      - alertname: SteleSourceWalUnbounded
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sources-of-stele, instance: shop}
+            exp_annotations:
+              summary: "The source shop can fill PostgreSQL's disk"
+              action: "Set max_slot_wal_keep_size"
+      - {alertname: SteleSourceGap, eval_time: 1m, exp_alerts: []}
+      - alertname: SteleSourceGap
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sources-of-stele, instance: shop}
+            exp_annotations:
+              summary: "The source shop has missed changes"
+              action: "Find the cause, then run stele source compare and stele source reconcile"

@@ -13,3 +13,7 @@ scrape_configs:
   - job_name: sinks-of-stele
     static_configs:
       - targets: []
+  # The same for sources.
+  - job_name: sources-of-stele
+    static_configs:
+      - targets: []

@@ -170,7 +170,7 @@ async def test_each_transaction_of_a_batch_has_its_own_context(ledger):
     contexts = [WHY, None, {}, *[large] * 20]
     writes = [Write([Put("people", "p", {"n": n})], context=each) for n, each in enumerate(contexts)]
     await ledger.with_context({"common": True}).write_many(writes)
-    history = [each async for each in ledger.history("people", "p")]
+    history = [each async for each in ledger.history("people", "p")][::-1]
     assert [each.context for each in history] == [WHY, {"common": True}, *contexts[2:]]
     assert [each.data for each in history] == [{"n": n} for n in range(len(contexts))]
 

@@ -26,6 +26,11 @@ from tests.waiting import eventually
 CHART = ROOT / "deploy" / "helm" / "stele"
 PROMTOOL = shutil.which("promtool")
 SINK = ("sinks.lake.args={delta,2026,s3://bucket/books}", "sinks.lake.tokenSecret=reader")
+SOURCE = (
+    "sources.lake.args={postgres,shop,postgresql://stele@db/shop}",
+    "sources.lake.tokenSecret=writer",
+    "sources.lake.credentialsSecret=db",
+)
 
 
 @pytest.fixture(scope="module")
@@ -150,6 +155,22 @@ def test_a_sink_is_scraped_and_does_not_count_as_a_node(helm):
     assert not found["PodDisruptionBudget", "bank"]["spec"]["selector"]["matchLabels"].items() <= labels
 
 
+def test_a_source_is_scraped_apart_from_a_sink_of_the_same_name(helm):
+    found = render(helm, "monitoring.enabled=true", *SINK, *SOURCE)
+    pod = found["StatefulSet", "bank-source-lake"]["spec"]["template"]
+    (container,) = pod["spec"]["containers"]
+    assert container["command"] + container["args"][:2] == ["stele", "source", "postgres", "shop"]
+    assert container["envFrom"] == [{"secretRef": {"name": "db"}}]
+    assert {"name": "STELE_SOURCE_METRICS_LISTEN", "value": "0.0.0.0:9400"} in container["env"]
+    selecting = [
+        name
+        for (kind, name), each in found.items()
+        if kind in ("PodMonitor", "PodDisruptionBudget", "StatefulSet")
+        and each["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    ]
+    assert sorted(selecting) == ["bank-source-lake", "bank-sources"]
+
+
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
 def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tmp_path: Path) -> None:
     """Not by the address of its pod, which Kubernetes tells it. The nodes are one job, as alerts expect."""
@@ -174,7 +195,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 )
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
-    found = render(helm, "backup.enabled=true", *SINK)
+    found = render(helm, "backup.enabled=true", *SINK, *SOURCE)
     specs = {
         name: each["spec"]["template"]["spec"]
         for (kind, name), each in found.items()

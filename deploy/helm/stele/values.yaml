@@ -35,6 +35,11 @@ monitoring: {enabled: false, tokenSecret: stele-monitoring}
 # files in /run/token. credentialsSecret has environment variables. The image has the nodes' tag followed by -sinks.
 #   lake: {args: [delta, books, "s3://bucket/books"], tokenSecret: stele-sink, credentialsSecret: object-store}
 sinks: {}
+# Processes of `stele source`, with the same settings and image. The token is that of the ledger's admin.
+# credentialsSecret has PGPASSWORD.
+#   shop: {args: [postgres, shop, "postgresql://stele@db/shop", --table, orders], tokenSecret: shop, credentialsSecret: db}
+sources: {}
+# For each sink and source without `resources`.
 sinkResources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 1Gi}

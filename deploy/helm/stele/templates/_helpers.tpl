@@ -37,8 +37,8 @@ defaultMode: 0440
 items: [{key: ca.pem, path: ca.pem}]
 {{- end }}
 
-{{- /* Not those of nodes, whose disruption budget and anti-affinity must not count sinks. */}}
-{{- define "stele.sinkLabels" -}}
-app.kubernetes.io/name: stele-sink
-app.kubernetes.io/instance: {{ .Release.Name }}-sinks
+{{- /* Not those of nodes, whose disruption budget and anti-affinity must not count sinks and sources. */}}
+{{- define "stele.runnerLabels" -}}
+app.kubernetes.io/name: stele-{{ .kind }}
+app.kubernetes.io/instance: {{ .release }}-{{ .kind }}s
 {{- end }}
