@@ -1,5 +1,7 @@
 """PostgreSQL's values on their way into a ledger. PostgreSQL judges whether they survive."""
 
+# ruff: noqa: E501, F811, S608
+
 import itertools
 import json
 import random
@@ -7,8 +9,6 @@ from contextlib import closing
 from hashlib import sha256
 
 import pytest
-
-psycopg2 = pytest.importorskip("psycopg2")
 
 from stele.client import BlockingClient
 from stele.source import pgoutput

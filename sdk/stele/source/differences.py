@@ -21,6 +21,7 @@ from stele.verify import shape
 from stele.verify.history import CATALOGUE
 
 _WHAT = "the rows to compare"
+_ERASED_VALUE = b'{"erased":true}'
 
 # Both sides are appended and sorted once, because keys arrive in any order. In `ledger`, the last row of a
 # key counts, and its digest is NULL if the last content was erased.
@@ -74,9 +75,12 @@ class Differences:
     def __exit__(self, *_: object) -> None:
         self._database.close()
 
-    def read_table(self, connection: Connection, converter: Converter) -> None:
-        """Read a table in the connection's snapshot. Blocks, and raises the errors of psycopg2."""
-        name, encoding = converter.table.stele_name, converter.table.encoding
+    def read_table(self, connection: Connection, converter: Converter, name: str | None = None) -> None:
+        """Read a table in the connection's snapshot. Blocks, and raises the errors of psycopg2.
+
+        `name` is its name in the ledger, which a renamed table keeps.
+        """
+        name, encoding = name or converter.table.stele_name, converter.table.encoding
 
         def add(line: bytes) -> None:
             key, _, data = converter.row(copied_texts(line, encoding))
@@ -123,9 +127,7 @@ class Differences:
                     self._database.execute("DELETE FROM ledger WHERE name = ?", (leaf.key,))
             elif (name := table_name(leaf.table)) in tables:
                 is_put = leaf.op == "put"
-                # The journal proves the canonical form, whichever form the node has sent.
-                digest = _digest(parse(bytes(data))[1]) if is_put and isinstance(data, msgspec.Raw) else None
-                rows.append((name, leaf.key, is_put, digest if is_put else b""))
+                rows.append((name, leaf.key, is_put, _content_digest(data) if is_put else b""))
         self._database.executemany("INSERT INTO ledger VALUES (?, ?, ?, ?)", rows)
 
     def _keep_erasures(self) -> None:
@@ -148,6 +150,15 @@ class _Lines(NamedTuple):
     """A file for `copy_expert`, which writes one row at a time."""
 
     write: Callable[[bytes], None]
+
+
+def _content_digest(data: msgspec.Raw | msgspec.UnsetType) -> bytes | None:
+    """None if the content, or a value that an update has kept, was erased."""
+    if not isinstance(data, msgspec.Raw):
+        return None
+    # The journal proves the canonical form, whichever form the node has sent.
+    canonical = parse(bytes(data))[1]
+    return None if _ERASED_VALUE in canonical else _digest(canonical)
 
 
 def _digest(data: bytes) -> bytes:
