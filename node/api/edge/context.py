@@ -41,13 +41,8 @@ def sent_context(call: Call) -> bytes:
     return _within_limit(canonical, "invalid-header", CONTEXT.name)
 
 
-def member_context(text: bytes) -> bytes:
-    """The canonical JSON of a transaction's member `context`. Raises Problem (invalid-field)."""
-    try:
-        # The body's parser allows more than a context may have: deeper nesting and declared numbers.
-        canonical = parse_object(text)[1]
-    except CanonicalError as error:
-        raise Problem("invalid-field", f"context: {error}", field="context") from None
+def member_context(canonical: bytes) -> bytes:
+    """A transaction's member `context`, from a canonical body. Raises Problem (invalid-field)."""
     return _within_limit(canonical, "invalid-field", "context")
 
 

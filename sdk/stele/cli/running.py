@@ -53,7 +53,7 @@ def _serve(metrics: RunMetrics, address: str, stack: ExitStack) -> None:
 
 @contextmanager
 def needing_extra(name: str) -> Iterator[None]:
-    """Turn a failed import into advice to install the extra `name`."""
+    """Turn a failed import into the advice of `install_advice`."""
     try:
         yield
     except ImportError as error:
