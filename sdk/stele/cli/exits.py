@@ -15,7 +15,8 @@ class Exit(enum.IntEnum):
     """Exit codes of all commands.
 
     REFUSED: the state of the ledger forbids it, for example a failed condition. DENIED: credentials or a
-    permission are missing. KEPT: an erasure of many documents has left some.
+    permission are missing. KEPT: an erasure of many documents has left some. GAP: a source may have
+    missed changes.
     """
 
     OK = 0
@@ -27,11 +28,17 @@ class Exit(enum.IntEnum):
     VERIFICATION_FAILED = 6
     DENIED = 7
     KEPT = 8
+    GAP = 9
     INTERRUPTED = 130
 
 
 def complain(text: str) -> None:
+    """Print a line with the command's name on standard error, if it is open."""
+    print_error_line(f"stele: {text}")
+
+
+def print_error_line(text: str) -> None:
     """Print a line on standard error, if it is open."""
     with contextlib.suppress(OSError):
-        sys.stderr.write(f"stele: {make_visible(text)}\n")
+        sys.stderr.write(f"{make_visible(text)}\n")
         sys.stderr.flush()

@@ -19,6 +19,7 @@ from stele.client import (
 from stele.client.trust.memory import state_path
 from stele.files import write_private
 from stele.hardware import HardwareKeyError, TokenUnavailable
+from stele.source.errors import Gap
 from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, VerificationError
 
 FAILURES = (SteleError, VerificationError, HardwareKeyError, InputError, UsageError)
@@ -35,6 +36,8 @@ def exit_of(error: Exception) -> Exit:
             return Exit.NOT_FOUND
         case Unauthenticated() | Forbidden():
             return Exit.DENIED
+        case Gap():
+            return Exit.GAP
         case Conflict():
             return Exit.REFUSED
         case Unavailable():

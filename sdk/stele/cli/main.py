@@ -20,7 +20,7 @@ HELP_FLAGS = ("--help", "-h")
 HELP = """The command line of Stele, a ledger database whose documents can be proved.
 
 Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 refused by the state of the ledger, 5 unavailable,
-6 VERIFICATION FAILED, 7 not permitted, 8 erased in part, 130 interrupted.
+6 VERIFICATION FAILED, 7 not permitted, 8 erased in part, 9 gap in a source, 130 interrupted.
 """
 
 
@@ -54,6 +54,7 @@ COMMANDS = {
         "Print each change as it is committed, one block per line of JSON, until Ctrl-C.",
     ),
     "sink": ("sinks:sink_app", "Copy changes to Delta Lake, Kafka or a webhook as they are committed."),
+    "source": ("sources:source_app", "Record the changes of a PostgreSQL database in a ledger."),
     "export": ("journal:export", "Export the journal as NDJSON, which `stele verify --file` checks offline."),
     "verify": ("verification:verify", "Verify a whole journal, or a receipt."),
     "audit": ("audit:audit", "Audit a ledger: check every block, version, state root and signed checkpoint."),
@@ -69,7 +70,7 @@ COMMANDS = {
 GROUPS = {
     "Define ledgers and tables": ("ledger", "table", "index"),
     "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction"),
-    "Load, export and stream": ("bulk", "import", "export", "watch", "sink"),
+    "Load, export and stream": ("bulk", "import", "export", "watch", "sink", "source"),
     "Verify": ("verify", "receipt", "audit", "report", "policy", "witness", "drill"),
     "Inspect the journal": ("block", "checkpoint", "proof"),
     "Retain and erase": ("retention", "hold", "erasure"),

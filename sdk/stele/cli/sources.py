@@ -1,0 +1,164 @@
+"""stele source"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import App, Parameter
+
+from stele.cli.connection import SESSION, Flag, Session
+from stele.cli.exits import InputError, UsageError, complain, print_error_line
+from stele.cli.progress import TERMINAL
+from stele.cli.running import needing_extra, run_until_stopped
+from stele.client import TrustPolicy
+from stele.files import NotPrivate, read_private
+from stele.source.errors import NotReady
+
+if TYPE_CHECKING:
+    from stele.source.postgres import Mode
+
+source_app = App(name="source", help="Record the changes of a PostgreSQL database in a ledger.")
+
+_SECRET_SIZE_BYTES_MIN = 16
+_SECRET_SIZE_BYTES_MAX = 4096
+
+Names = Annotated[tuple[str, ...], Parameter(negative="")]
+
+
+@Parameter(name="*")
+@dataclass(frozen=True, kw_only=True)
+class SourceOptions:
+    """The options of the commands that write to the ledger."""
+
+    table: Names = ()
+    """Follow this table, or all of SCHEMA.*; may be repeated. The ledger remembers it."""
+
+    exclude: Names = ()
+    """Never record this TABLE.COLUMN; may be repeated. The ledger remembers it."""
+
+    slot: str | None = None
+    """The name of the replication slot and the publication, at the first start."""
+
+    key_secret_file: Annotated[Path | None, Parameter(env_var="STELE_SOURCE_KEY_SECRET_FILE")] = None
+    """A private file with a secret. Documents then get keyed hashes as keys."""
+
+    session: Session = SESSION
+
+
+SOURCE_DEFAULTS = SourceOptions()
+
+
+@source_app.command
+def postgres(
+    ledger: str,
+    dsn: str,
+    /,
+    *,
+    once: Flag = False,
+    metrics_listen: Annotated[str | None, Parameter(env_var="STELE_SOURCE_METRICS_LISTEN")] = None,
+    how: SourceOptions = SOURCE_DEFAULTS,
+) -> None:
+    """Copy tables, then record each of their changes exactly once. Ends with exit code 9 at a gap.
+
+    Parameters
+    ----------
+    dsn
+        Such as postgresql://user@host/database. Give the password in PGPASSWORD or ~/.pgpass.
+    once
+        End when caught up, or after failures for --timeout-s.
+    metrics_listen
+        Serve Prometheus metrics at this HOST:PORT.
+    """
+    asyncio.run(_run(ledger, dsn, how, "once" if once else "follow", metrics_listen))
+
+
+@source_app.command
+def reconcile(ledger: str, dsn: str, /, *, how: SourceOptions = SOURCE_DEFAULTS) -> None:
+    """Accept a gap, and record each row that differs from the database as a marked revision.
+
+    Parameters
+    ----------
+    dsn
+        As for `stele source postgres`.
+    """
+    counts = asyncio.run(_run(ledger, dsn, how, "reconcile", None))
+    kinds = () if counts is None else ("missing", "altered", "extra", "erased")
+    how.session.printer().item(
+        {"result": "reconciled", **{kind: (counts or {}).get(kind, 0) for kind in kinds}}
+    )
+
+
+@source_app.command
+def remove(
+    ledger: str, dsn: str, /, *, table: Names = (), slot: str | None = None, session: Session = SESSION
+) -> None:
+    """Drop the replication slot and the publication. The ledger keeps its history.
+
+    Parameters
+    ----------
+    dsn
+        As for `stele source postgres`.
+    table
+        Only stop following this table; may be repeated.
+    slot
+        The name of the slot. With it, the cluster is not needed.
+    """
+    if table and slot:
+        raise UsageError("--table and --slot exclude each other")
+    _check_slot(slot)
+    with needing_extra("postgres"):
+        from stele.source import removal
+
+    async def removed() -> dict[str, object]:
+        async with session.open_async() as client:
+            if table:
+                return await removal.remove_tables(client.ledger(ledger), dsn, table)
+            return await removal.remove(client.ledger(ledger), dsn, slot)
+
+    session.printer().item(asyncio.run(removed()))
+
+
+async def _run(
+    ledger: str, dsn: str, how: SourceOptions, mode: Mode, metrics_listen: str | None
+) -> Counter[str] | None:
+    _check_slot(how.slot)
+    with needing_extra("postgres"):
+        from stele.source.postgres import Options, Source
+    options = Options(dsn, how.table, how.exclude, how.slot, read_key_secret(how.key_secret_file))
+    session, ends = how.session, mode != "follow"
+    # Only a reconcile reads the journal. Without a policy it remembers nothing, so a restored ledger is a gap.
+    trust, memory = session.trust(), session.memory() if session.trusts else None
+    async with session.open_async(trust or TrustPolicy.on_first_use(), memory) as client:
+        source = Source(client, ledger, options, TERMINAL)
+        work = source.run(mode, session.timeout_s) if ends else source.run()
+        try:
+            if await run_until_stopped(work, source.metrics, metrics_listen, once=ends) and mode == "once":
+                complain("caught up")
+        except NotReady as error:
+            for line in error.advice:
+                print_error_line(line)
+            raise
+    return source.reconciled
+
+
+def _check_slot(slot: str | None) -> None:
+    if slot is not None and not re.fullmatch("[a-z_][a-z0-9_]{0,62}", slot):
+        raise UsageError("--slot needs 1 to 63 characters a-z 0-9 _, not beginning with a digit")
+
+
+def read_key_secret(path: Path | None) -> bytes | None:
+    """The secret of `--key-secret-file`. Raises InputError."""
+    if path is None:
+        return None
+    try:
+        secret = read_private(path, _SECRET_SIZE_BYTES_MAX).strip()
+    except NotPrivate as error:
+        raise InputError(str(error)) from error
+    if len(secret) < _SECRET_SIZE_BYTES_MIN:
+        raise InputError(f"{path} needs a secret of at least {_SECRET_SIZE_BYTES_MIN} bytes")
+    return secret

@@ -1,0 +1,35 @@
+"""Errors of sources."""
+
+from stele.client import Conflict, Unavailable
+from stele.errors import InputError
+
+
+class Gap(Conflict):
+    """The ledger may lack changes that the database can no longer send.
+
+    `is_rewound`: the database may have older contents than the ledger. `resume_lsn` is the position from
+    which the slot can still be read, if it can.
+    """
+
+    code = "source-gap"
+
+    def __init__(self, reason: str, *, is_rewound: bool = False, resume_lsn: int | None = None) -> None:
+        super().__init__(
+            f"GAP: {reason}. Changes may be missing from the ledger. Find the cause, then run "
+            "`stele source reconcile` to record the differences"
+        )
+        self.reason, self.is_rewound, self.resume_lsn = reason, is_rewound, resume_lsn
+
+
+class NotReady(InputError):
+    """The database lacks settings, rights or keys. `advice` has comments and statements of SQL."""
+
+    code = "database-not-ready"
+
+    def __init__(self, advice: list[str]) -> None:
+        super().__init__("the database is not ready: run the SQL above as its administrator")
+        self.advice = advice
+
+
+class Superseded(Unavailable):
+    """The position or the settings in the ledger have changed, and the source must read them again."""
