@@ -135,7 +135,7 @@ def test_keeps_unchanged_values_unless_they_were_erased(pair, identity):
     pair.follow("--table", "t")
     for key in "234":
         pair.ledger.delete("t", key)
-        pair.ledger.erase("t", key, reason="asked")
+        pair.ledger.erase("t", key, [0], reason="asked")
     pair.sql("UPDATE t SET n = 1 WHERE id < 3; UPDATE t SET n = 2 WHERE id < 3; DELETE FROM t WHERE id = 4")
     pair.follow()
     assert pair.run("reconcile") == Exit.OK

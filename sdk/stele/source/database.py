@@ -67,7 +67,8 @@ def connect(dsn: str, *, replication: bool = False) -> Connection:
         factory = LogicalReplicationConnection if replication else None
         connection = psycopg2.connect(checked_dsn(dsn), connection_factory=factory)
         try:
-            connection.autocommit = True
+            if not replication:
+                connection.autocommit = True
             configure(connection)
             query(connection, _SESSION)
         except BaseException:
