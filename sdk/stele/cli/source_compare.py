@@ -1,0 +1,65 @@
+"""stele source compare"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import Parameter
+from cyclopts.validators import Number
+
+from stele.cli.connection import SESSION, Session
+from stele.cli.exits import Exit, complain
+from stele.cli.running import needing_extra
+from stele.client import TrustPolicy
+
+
+def compare_database(
+    ledger: str,
+    dsn: str,
+    /,
+    *,
+    wait_s: Annotated[float, Parameter(validator=Number(gte=0, lte=86_400))] = 60.0,
+    key_secret_file: Annotated[Path | None, Parameter(env_var="STELE_SOURCE_KEY_SECRET_FILE")] = None,
+    session: Session = SESSION,
+) -> Exit:
+    """Compare the database with the verified journal. Ends with exit code 6 if rows differ.
+
+    Parameters
+    ----------
+    dsn
+        As for `stele source postgres`.
+    wait_s
+        Seconds to wait for the source to catch up.
+    key_secret_file
+        That of the source, if it has one.
+    """
+    from stele.cli.sources import read_key_secret
+
+    with needing_extra("postgres"):
+        from stele.source.compare import Comparison, compare
+    secret = read_key_secret(key_secret_file)
+    if not session.trusts:
+        complain("without --policy or --verifier-key, the first key that the server shows is trusted")
+
+    async def compared() -> Comparison:
+        trust = session.trust() or TrustPolicy.on_first_use()
+        async with session.open_async(trust, session.memory()) as client:
+            return await compare(client.ledger(ledger), dsn, key_secret=secret, wait_s=wait_s)
+
+    found = asyncio.run(compared())
+    if found.gap is not None:
+        complain(f"GAP: {found.gap}")
+    for kind, table, key, _ in found.examples:
+        complain(f"{kind}: {table}, row {key!r}")
+    rows = [{"kind": each.kind, "table": each.table, "key": each.key} for each in found.examples]
+    result = {
+        "result": "differs" if rows else "equal",
+        "seq": found.seq,
+        "lsn": found.lsn,
+        "rows": found.rows,
+    }
+    details = {"gap": found.gap, "differences": rows} if session.json else {}
+    session.printer().item({**result, **found.counts, **details})
+    return Exit.VERIFICATION_FAILED if rows else Exit.OK
