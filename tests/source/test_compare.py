@@ -45,7 +45,7 @@ def catch_up(ledger, postgres):
 
 
 def compared(ledger, postgres):
-    result = stele("source", "compare", ledger.name, postgres.dsn, "--json")
+    result = stele("source", "compare", ledger.name, postgres.dsn, "-o", "json")
     assert result.code in (0, 6), result.err
     found = {(each["kind"], each["key"]) for each in result.json["differences"]}
     assert (result.code == 6) == bool(found)

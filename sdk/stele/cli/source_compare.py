@@ -60,6 +60,6 @@ def compare_database(
         "lsn": found.lsn,
         "rows": found.rows,
     }
-    details = {"gap": found.gap, "differences": rows} if session.json else {}
+    details = {"gap": found.gap, "differences": rows} if session.format == "json" else {}
     session.printer().item({**result, **found.counts, **details})
     return Exit.VERIFICATION_FAILED if rows else Exit.OK

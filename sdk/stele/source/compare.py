@@ -19,6 +19,7 @@ from stele.source.database import blocking, connect, database_errors, in_snapsho
 from stele.source.differences import Difference, Differences
 from stele.source.errors import Gap, Superseded
 from stele.source.pgoutput import Commit, decode, lsn_text, parse_lsn
+from stele.source.publication import check_publication, find_publication
 from stele.source.rows import Converter
 from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settings, State, read_state
 from stele.verify import shape
@@ -134,8 +135,7 @@ async def _await_source(
     slot = slots.find_slot(connection, settings.slot)
     state = await _state_when(ledger, lambda _: True, 0, "")
     slots.check_slot(state, slot)
-    if not query(connection, "SELECT 1 FROM pg_publication WHERE oid = %s", settings.publication_oid):
-        raise Gap(f"the publication {settings.slot} was dropped")
+    check_publication(find_publication(connection, settings.slot), state.settings, state.settings)
     if state.lsn < lsn and (last := await blocking(connection, _last_commit, settings.slot, lsn)):
         await _state_when(ledger, lambda each: each.lsn > last, wait_s, f"recorded {lsn_text(last)}")
 
