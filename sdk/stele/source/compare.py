@@ -46,7 +46,7 @@ AND relfilenode <> pg_relation_filenode(oid)
 
 @dataclass(frozen=True)
 class Comparison:
-    """The database's `rows` at `lsn` against the ledger as of block `seq`. `gap` says why none was awaited."""
+    """The database's `rows` at `lsn` against the ledger as of block `seq`. `gap` is the reason of a gap."""
 
     seq: int
     lsn: str
