@@ -22,6 +22,7 @@ nav:
       - start/quick-start.md
       - start/payments.md
       - start/console.md
+      - start/postgres.md
   - Concepts:
       - concepts/data-model.md
       - concepts/transactions.md
@@ -43,6 +44,7 @@ nav:
       - develop/data-tools.md
       - develop/streams.md
       - develop/sinks.md
+      - develop/postgres.md
       - develop/records.md
       - develop/attachments.md
       - develop/approvals.md
@@ -91,6 +93,7 @@ nav:
       - runbooks/hosts.md
       - runbooks/clocks.md
       - runbooks/mistakes.md
+      - runbooks/source.md
       - runbooks/recovery.md
       - runbooks/attack.md
   - Reference:
@@ -103,6 +106,7 @@ nav:
       - reference/python.md
       - reference/limits.md
       - reference/partiql.md
+      - reference/postgres-types.md
       - reference/formats.md
   - Internals:
       - internals/architecture.md
