@@ -65,6 +65,10 @@ class CosignedQuery(ViewQuery, kw_only=True, frozen=True):
     ] = ""
 
 
+class CosignedQueryBody(QueryBody, kw_only=True, frozen=True):
+    """A PartiQL statement that only reads, with its `parameters` and their `types`."""
+
+
 class QuestionBody(QueryBody, kw_only=True, frozen=True):
     """A query of block `read_seq`, under the checkpoint of `size` blocks.
 
@@ -84,7 +88,7 @@ class QuestionBody(QueryBody, kw_only=True, frozen=True):
     permission="verify",
     by_table=True,
     only_reads=True,
-    body=QueryBody,
+    body=CosignedQueryBody,
     body_size_bytes_max=_BODY_SIZE_BYTES_MAX,
     content=Content(JSON, {"type": "object"}),
     work_timeout_s=2 * _RUN_TIMEOUT_S,
@@ -102,7 +106,7 @@ async def post_cosigned_query(
 
     The answer is a receipt that can be verified offline. It shows nothing of documents outside its rows.
     """
-    asked, _ = await parse_statement(call, bodies, QueryBody)
+    asked, _ = await parse_statement(call, bodies, CosignedQueryBody)
     try:
         quorum = CosignerQuorum.parse(query.signers) if query.signers else None
     except QuorumInvalid as error:
