@@ -18,6 +18,7 @@ from textwrap import dedent
 
 import pytest
 
+from tests import postgres_server
 from tests.cluster.cluster import Cluster
 from tests.house.tree import ROOT, relative
 from tests.ports import free_port
@@ -26,6 +27,7 @@ from tests.qldb.export.synthetic import write_sample
 BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 SHOWN_PORT = 7400
 SHOWN_SERVICE_PORT = 8080
+SHOWN_POSTGRES_PORT = 5432
 RAFT_PORT_OFFSET = 100
 NODES = 3
 SHOWN_NODES = 5
@@ -95,7 +97,12 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
     if "exports/dmv" in script:
         write_sample(tmp_path / "exports")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    run(script, folder=tmp_path, home=tmp_path, path=path)
+    with contextlib.ExitStack() as stack:
+        if "postgresql://" in script:
+            server = stack.enter_context(postgres_server.running())
+            script = re.sub(rf"\b{SHOWN_POSTGRES_PORT}\b", str(server.port), script)
+            path += f":{server.folder.programs}"
+        run(script, folder=tmp_path, home=tmp_path, path=path)
 
 
 def test_commands_that_the_demo_prints_work(cluster: Cluster, tmp_path: Path) -> None:
