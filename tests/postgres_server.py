@@ -105,7 +105,7 @@ class Server:
         self.start(*settings)
 
     def standby(self, *settings, slot=None):
-        """Start a streaming standby, which ends with this server's `running`. It creates a physical `slot`."""
+        """Start a streaming standby, with a new physical `slot`. It ends with this server's `running`."""
         folder = replace(self.folder, name=f"standby{next(_numbers)}")
         with_slot = ("--create-slot", "--slot", slot) if slot else ()
         folder.copy_from(self.dsn, "--no-sync", *with_slot)
