@@ -135,7 +135,8 @@ groups:
           summary: "The source {{ $labels.instance }} can fill PostgreSQL's disk"
           action: "Set max_slot_wal_keep_size"
       - alert: SteleSourceGap
-        expr: stele_source_gap == 1
+        # The source ends after one scrape of its gap.
+        expr: last_over_time(stele_source_gap[1d]) == 1
         labels: {severity: critical}
         annotations:
           summary: "The source {{ $labels.instance }} has missed changes"

@@ -139,8 +139,8 @@ tests:
       - {series: 'stele_source_retained_wal_bytes{job="sources-of-stele", instance="well"}', values: "1e9x70"}
       - {series: 'stele_source_wal_bounded{job="sources-of-stele", instance="shop"}', values: "0x70"}
       - {series: 'stele_source_wal_bounded{job="sources-of-stele", instance="well"}', values: "1x70"}
-      - {series: 'stele_source_gap{job="sources-of-stele", instance="shop"}', values: "0 0 1x70"}
-      - {series: 'stele_source_gap{job="sources-of-stele", instance="well"}', values: "0x70"}
+      - {series: 'stele_source_gap{job="sources-of-stele", instance="shop"}', values: "0 0 1 stale"}
+      - {series: 'stele_source_gap{job="sources-of-stele", instance="well"}', values: "0 0 1 stale _ 0x70"}
     alert_rule_test:
       - {alertname: SteleSourceBehind, eval_time: 9m, exp_alerts: []}
       - alertname: SteleSourceBehind
@@ -176,7 +176,7 @@ tests:
               action: "Set max_slot_wal_keep_size"
       - {alertname: SteleSourceGap, eval_time: 1m, exp_alerts: []}
       - alertname: SteleSourceGap
-        eval_time: 2m
+        eval_time: 60m
         exp_alerts:
           - exp_labels: {severity: critical, job: sources-of-stele, instance: shop}
             exp_annotations:

@@ -15,5 +15,7 @@ scrape_configs:
       - targets: []
   # The same for sources.
   - job_name: sources-of-stele
+    # At a gap, a source waits 20 seconds for a last scrape.
+    scrape_interval: 15s
     static_configs:
       - targets: []

@@ -31,6 +31,8 @@ async def run_until_stopped(
         finally:
             running.cancel()
             await asyncio.wait([running])
+        if metrics_listen and not once and not running.cancelled():
+            await metrics.flush()
     if running.cancelled():
         return False
     running.result()

@@ -22,6 +22,9 @@ class RunMetrics:
         self.revisions = revisions.labels(ledger)
         self.failures = {side: failures.labels(ledger, side) for side in sides}
 
+    async def flush(self) -> None:
+        """Wait until Prometheus has seen why the process ends, if a metric says so."""
+
     def _gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
         gauge = Gauge(self._prefix + name, text, ["ledger"], registry=self.registry)
         gauge.labels(self._ledger).set_function(read)

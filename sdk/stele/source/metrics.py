@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 from stele.runner.metrics import RunMetrics
+
+GAP_SCRAPE_WAIT_S = 20.0
+"""Longer than the scrape interval in deploy/monitoring and the chart."""
+
+_POLL_S = 0.25
 
 
 class Metrics(RunMetrics):
@@ -24,6 +30,7 @@ class Metrics(RunMetrics):
         self.retained_wal_bytes = 0
         self.is_wal_bounded = True
         self.has_gap = False
+        self._is_gap_scraped = False
         self._gauge("position_lsn", "The position in the WAL that is recorded.", lambda: self.position_lsn)
         self._gauge("lag_bytes", "WAL not yet recorded.", lambda: max(0, self.newest_lsn - self.position_lsn))
         self._gauge(
@@ -33,4 +40,16 @@ class Metrics(RunMetrics):
         )
         self._gauge("retained_wal_bytes", "WAL that the slot keeps on disk.", lambda: self.retained_wal_bytes)
         self._gauge("wal_bounded", "1 if max_slot_wal_keep_size is set.", lambda: self.is_wal_bounded)
-        self._gauge("gap", "1 if changes are missing, until a reconcile.", lambda: self.has_gap)
+        self._gauge("gap", "1 if changes are missing, until a reconcile.", self._read_gap)
+
+    async def flush(self) -> None:
+        """A source ends at a gap, so the alert depends on one more scrape."""
+        for _ in range(round(GAP_SCRAPE_WAIT_S / _POLL_S) if self.has_gap else 0):
+            is_scraped = self._is_gap_scraped
+            await asyncio.sleep(_POLL_S)  # Also after the scrape, whose response is still being sent.
+            if is_scraped:
+                return
+
+    def _read_gap(self) -> bool:
+        self._is_gap_scraped = self.has_gap
+        return self._is_gap_scraped

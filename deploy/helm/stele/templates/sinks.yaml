@@ -74,6 +74,9 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
+      {{- if eq $kind "source" }}
+      interval: 15s
+      {{- end }}
       relabelings:
         - {targetLabel: job, replacement: {{ $kind }}s-of-stele}
 {{- end }}
