@@ -1,5 +1,8 @@
 """`stele source` against a real PostgreSQL and a real node."""
 
+import subprocess
+import sys
+import time
 
 import pytest
 
@@ -115,7 +118,9 @@ def test_follows_schema_changes_and_keeps_columns_excluded(pair):
     assert pair.rows("p").keys() == {"1", "2"}
 
 
-@pytest.mark.parametrize("harm", ["pg_replication_slot_advance(%s, pg_current_wal_lsn())", "pg_drop_replication_slot(%s)"])
+@pytest.mark.parametrize(
+    "harm", ["pg_replication_slot_advance(%s, pg_current_wal_lsn())", "pg_drop_replication_slot(%s)"]
+)
 def test_reports_a_gap_until_it_is_reconciled(pair, harm):
     pair.follow("--table", "t")
     pair.sql("UPDATE t SET v = 'hidden' WHERE id = 1; DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (4)")
@@ -152,3 +157,47 @@ def test_loses_nothing_while_the_ledger_refuses(pair):
     pair.ledger.query("ALTER TABLE t DROP CONSTRAINT short")
     pair.follow()
     assert [each.data["v"] for each in pair.history("1")] == ["a", "long"]
+
+
+def eventually(holds):
+    deadline_s = time.monotonic() + 60
+    while not holds():
+        assert time.monotonic() < deadline_s
+        time.sleep(0.05)
+
+
+def test_a_running_source_reconciles_on_request_and_unpublishes_a_table_without_key(pair):
+    pair.follow("--table", "t")
+    command = ["source", "postgres", pair.ledger.name, pair.database.dsn, "--endpoints", pair.endpoint]
+    with subprocess.Popen([sys.executable, "-m", "stele.cli", *command]) as source:
+        try:
+            pair.sql("INSERT INTO t VALUES (3, 'c')")
+            eventually(lambda: "3" in pair.rows())
+            assert pair.run("postgres", "--once", "--timeout-s", "0.1") == Exit.UNAVAILABLE
+            pair.ledger.put("t", "1", {"id": 1, "v": "forged"})
+            assert pair.run("reconcile") == Exit.OK
+            assert pair.rows()["1"]["v"] == "a"
+            pair.sql("ALTER TABLE t DROP CONSTRAINT t_pkey")
+            eventually(lambda: not pair.sql("SELECT * FROM pg_publication_rel"))
+            pair.sql("UPDATE t SET id = 0")
+        finally:
+            source.terminate()
+    assert source.returncode == Exit.OK
+    pair.sql("ALTER TABLE t ADD PRIMARY KEY (v)")
+    pair.follow()
+    assert pair.rows() == {v: {"id": 0, "v": v} for v in "abc"}
+
+
+def test_reports_another_database_and_does_not_restore_erased_contents_from_it(pair, postgres_server):  # noqa: F811
+    pair.follow("--table", "t")
+    pair.sql("UPDATE t SET v = 'anonymous'")
+    pair.follow()
+    pair.ledger.erase("t", "1", [0], reason="asked")
+    assert pair.run("remove") == Exit.OK
+    with postgres_server.new_database() as old:
+        old.sql("CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b')")
+        assert pair.run("postgres", "--once", dsn=old.dsn) == Exit.GAP
+        assert old.sql("SELECT * FROM pg_publication") == []
+        assert pair.run("reconcile", dsn=old.dsn) == Exit.OK
+        assert pair.run("postgres", "--once", dsn=old.dsn) == Exit.OK
+    assert [each["v"] for each in pair.rows().values()] == ["anonymous", "b"]

@@ -35,7 +35,8 @@ _SESSION = (
     "SET default_transaction_read_only = off; SET lock_timeout = 0"
 )
 _LOGIN_FAILURES = ("authentication failed", "no password supplied", "pg_hba.conf", "not permitted to log in")
-_TEMPORARY_CLASSES = ("08", "40", "53", "55", "57", "58")
+_TEMPORARY_CODES = ("08", "40", "53", "55", "57", "58", "42P01", "42703")
+"""Of SQLSTATE. A table or column can vanish between reading the catalogue and using it."""
 
 
 def checked_dsn(dsn: str) -> str:
@@ -96,7 +97,7 @@ def database_errors() -> Iterator[None]:
             raise Unauthenticated(f"{text}; check the user, and PGPASSWORD or ~/.pgpass") from None
         if code == "42501":
             raise Forbidden(text) from None
-        is_temporary = "does not exist" not in text if code is None else code.startswith(_TEMPORARY_CLASSES)
+        is_temporary = "does not exist" not in text if code is None else code.startswith(_TEMPORARY_CODES)
         raise (DatabaseDown if is_temporary else InputError)(text) from None
 
 

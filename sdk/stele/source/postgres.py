@@ -109,7 +109,8 @@ class _Run:
         self._source, self._catalogue, self._mode = source, catalogue, mode
         self._ledger, self._options, self._metrics = source.ledger, source.options, source.metrics
         self._dsn = same_server(source.options.dsn, catalogue)
-        self._is_stale = False
+        self._is_stale = True
+        """The settings must be set up again, or for the first time."""
 
     async def run(self) -> None:
         state = await read_state(self._ledger)
@@ -150,7 +151,7 @@ class _Run:
             metrics.newest_lsn = await blocking(catalogue, _newest_lsn)
             metrics.is_wal_bounded = await blocking(catalogue, checks.is_wal_bounded)
             await asyncio.sleep(WATCH_INTERVAL_S)
-            if hasattr(self, "_recorder") and not self._is_stale:
+            if not self._is_stale:
                 self._is_stale = await self._has_changed()
 
     async def _has_changed(self) -> bool:
@@ -183,17 +184,17 @@ class _Run:
                 await self._reconcile(surveyed, new, slot)
             elif state.settings.pending:
                 await self._reconcile(surveyed, set(), None)
-            if self._recorder.state.settings.pending:
-                return False
             self._source.notify(f"following {', '.join(surveyed.tables) or 'no table'} with the slot {slot}")
             await self._stream(until_lsn, may_stop=True)
-            return until_lsn is not None and state.lsn >= until_lsn
+            return until_lsn is not None and state.lsn >= until_lsn and not state.settings.pending
 
     async def _set_up(self, slot: str, stack: AsyncExitStack) -> tuple[Survey, set[str]]:
         """Check everything, then change the publication and the ledger. Also returns the new tables."""
         source, catalogue, ledger = self._source, self._catalogue, self._ledger
-        stored = await read_state(ledger)
+        # The ledger is read last, because other runs write to it before they change the database.
         found_slot = await blocking(catalogue, slots.wait_until_idle, slot)
+        found = await blocking(catalogue, publication.find_publication, slot)
+        stored = await read_state(ledger)
         advice = await blocking(catalogue, checks.server_advice, int(found_slot is None))
         server = slots.Server("", 0, 0, 0, {})
         if not advice:
@@ -203,7 +204,6 @@ class _Run:
             Settings(slot, "", 0, 0, key_secret_check=secret_check(self._options.key_secret))
         )
         before, gap = state.settings, source.gap
-        found = await blocking(catalogue, publication.find_publication, slot)
         try:
             if not advice:
                 _check_continuity(stored, server, found_slot, slot)
@@ -309,7 +309,6 @@ class _Run:
             name: Converter(surveyed.tables[name], key_secret=self._options.key_secret)
             for name in recorder.state.settings.pending
         }
-        compared = [name for name in converters if name not in new]
         with Differences(keep_data=True) as differences:
             async with self._snapshot(slot) as (snapshot, lsn):
                 for name, converter in converters.items():
@@ -318,10 +317,11 @@ class _Run:
                         source.observer.warn(f"copied {rows:,} rows of {name}")
                     else:
                         await blocking(snapshot, differences.read_table, converter, name)
-                # A table that was rewritten after the snapshot has looked empty.
-                settings = recorder.state.settings
-                if (await blocking(self._catalogue, survey, settings)).settings != settings:
-                    return
+            # A table that was rewritten after the snapshot has looked empty. It stays pending.
+            settings = recorder.state.settings
+            now = (await blocking(self._catalogue, survey, settings)).settings
+            changed = {name for name in converters if now.tables[name] != settings.tables[name]}
+            compared = [name for name in converters if name not in new | changed]
             if compared:
                 await self._stream(lsn, may_stop=False)
                 for name in compared:
@@ -332,9 +332,9 @@ class _Run:
                 source.observer.warn(f"reconciled {', '.join(compared)}: {shown or 'no differences'}")
         for name in compared:
             await declarations.complete(self._ledger, name, surveyed.tables[name])
-        settings = recorder.state.settings
-        tables = {name: replace(each, is_pending=False) for name, each in settings.tables.items()}
-        await recorder.save(replace(settings, tables=tables, cause="", is_rewound=False))
+        tables = {name: replace(each, is_pending=name in changed) for name, each in settings.tables.items()}
+        settings = replace(settings, tables=tables)
+        await recorder.save(settings if changed else replace(settings, cause="", is_rewound=False))
 
     @asynccontextmanager
     async def _snapshot(self, slot: str | None) -> AsyncIterator[tuple[Connection, int]]:

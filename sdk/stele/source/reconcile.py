@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Callable
+from itertools import chain, islice
 from typing import NamedTuple
 
 from psycopg2.extensions import connection as Connection
@@ -86,12 +87,11 @@ async def record_differences(
     counts: Counter[str] = Counter()
     block = Block()
     await differences.read_journal(ledger, names)
-    rows = iter(differences)
+    rows = (each for each in differences if each.table in names)
     with observer.progress("reconciling", "rows") as meter:
         # The first row needs a sort of all.
-        each = await asyncio.to_thread(next, rows, None)
-        while each is not None:
-            kind, name, key, data = each
+        first = await asyncio.to_thread(list, islice(rows, 1))
+        for kind, name, key, data in chain(first, rows):
             if settings.is_rewound and data is not None and await _has_erasure(ledger, name, key):
                 kind = "erased"
             counts[kind] += 1
@@ -101,7 +101,6 @@ async def record_differences(
                 meter.update(counts.total())
                 block = Block()
                 block.add(name, key, data)
-            each = next(rows, None)
     await _append(recorder, block, settings.cause or "schema")
     await recorder.flush()
     return counts

@@ -191,6 +191,8 @@ class Recorder:
             if not await self._left_out_absent(blocks[0], errors[0]):
                 self._check_refusal(blocks[0], errors[0])
                 await asyncio.sleep(wait_s)
+                if await read_state(self.ledger) != self.state:
+                    raise Superseded("the source's settings have changed")
                 wait_s = min(2 * wait_s, RETRY_WAIT_MAX_S)
 
     def _note(self, blocks: Sequence[Block]) -> None:

@@ -70,7 +70,7 @@ class Stream:
         last_lsn = parse_lsn(self._resumed.commit_lsn)
         self._expected_lsn = last_lsn if slot_lsn <= last_lsn else None
         self._slot_lsn = slot_lsn
-        self.start_lsn = self._expected_lsn or self._resumed_lsn
+        self.start_lsn = self._expected_lsn or slot_lsn
         self._relations: dict[int, Relation] = {}
         self._targets: dict[int, _Target] = {}
         self._begin: Begin | None = None
@@ -155,6 +155,15 @@ class Stream:
         last = f"transaction {self._resumed.xid} at {self._resumed.commit_lsn}"
         return Gap(f"the database was restored: it lacks {last}, which the ledger has", is_rewound=True)
 
+    def _check_recorded(
+        self, change: pgoutput.Insert | pgoutput.Update | pgoutput.Delete | pgoutput.Truncate
+    ) -> None:
+        """Raise Gap for a change in a stretch of WAL that the ledger has recorded as idle."""
+        oids = change.oids if isinstance(change, pgoutput.Truncate) else (change.oid,)
+        if self._begin and self._begin.xid != self._resumed.xid and any(map(self._followed, oids)):
+            reason = f"the database was restored: it has other changes before {self._resumed.lsn}"
+            raise Gap(reason, is_rewound=True)
+
     def _start(self, begin: Begin) -> None:
         resumed = self._resumed
         if self._expected_lsn is not None:
@@ -174,6 +183,8 @@ class Stream:
                     await self._truncate(message)
                 else:
                     await self._change(message)
+            elif self._is_recorded:
+                self._check_recorded(message)
             self._changes += 1
         elif isinstance(message, Commit):
             await self._commit(message)

@@ -16,8 +16,9 @@ from stele.source.database import query
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table, UnfitTable, describe, find_table, identifier
 
-# A rewrite, and a partition that is attached, detached or truncated, change rows without a stream.
-_FILES = MEMBERS + "SELECT oid, relfilenode FROM member JOIN pg_class USING (oid) ORDER BY 1"  # noqa: S608
+# These change rows without a stream: attaching, detaching or truncating a partition, and altering a column.
+_FILES = MEMBERS + "SELECT oid, relfilenode FROM member JOIN pg_class USING (oid) WHERE relispartition"  # noqa: S608
+_VERSIONS = "SELECT attnum, xmin::text FROM pg_attribute WHERE attrelid = %s AND attnum > 0"
 _TABLES = """
 SELECT c.oid, nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't' ORDER BY 2, 3
@@ -102,17 +103,24 @@ def survey(connection: Connection, settings: Settings) -> Survey:
             continue
         if (table := each.describe(connection)) is None or table.oid != each.oid:
             advice[name] = [comment(f"Table {each.sql_name} was dropped, or has become a partition.")]
-        elif lacking := identity_advice(connection, table) + reading_advice(connection, table):
+            continue
+        shape = _shape(connection, table)
+        is_pending = each.is_pending or shape != each.shape
+        # The stream needs no right to read.
+        lacking = identity_advice(connection, table) + (
+            reading_advice(connection, table) if is_pending else []
+        )
+        if lacking:
             advice[name] = lacking
         else:
-            tables[name], shape = table, _shape(connection, table)
+            tables[name] = table
             followed[name] = replace(
                 each,
                 sql_name=table.sql_name,
                 key=table.key,
                 columns=tuple(sorted({*each.columns, *table.fields})),
                 shape=shape,
-                is_pending=each.is_pending or shape != each.shape,
+                is_pending=is_pending,
                 is_published=True,
             )
     return Survey(replace(settings, tables=followed), tables, advice)
@@ -152,8 +160,12 @@ def _shape(connection: Connection, table: Table) -> str:
     columns = [(each.name, each.type_oid, each.modifier) for each in table.columns]
     types = [each.type_oid for each in table.columns] + [each.oid for each in table.derived_types.values()]
     labels = [row[1] for row in query(connection, _LABELS, types)]
-    numbers = sorted(_columns(connection, table.oid))
-    facts = table.key, columns, numbers, labels, query(connection, _FILES, table.oid)
+    facts = (
+        table.key,
+        columns,
+        labels,
+        [sorted(query(connection, each, table.oid)) for each in (_FILES, _VERSIONS)],
+    )
     return sha256(ascii(facts).encode()).hexdigest()[:16]
 
 

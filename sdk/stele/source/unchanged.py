@@ -55,7 +55,7 @@ def completed(
     texts, values, notes = [*update.new], {}, {}
     for at, column in columns.items():
         name, kind = converter.table.fields[column]
-        note = ERASED if previous is None else previous.get(UNFIT, {}).get(name)
+        note = _note(previous, name)
         if texts[at] is not UNCHANGED and note != ERASED:
             continue
         value, texts[at] = (previous or {}).get(name), None
@@ -76,6 +76,14 @@ def completed(
         return data
     data = canonicalize(row.document | {UNFIT: notes | dict.fromkeys(values, UNKNOWN)})
     return data if len(data) <= DOCUMENT_SIZE_BYTES_MAX else row.data
+
+
+def _note(previous: dict[str, Any] | None, name: str) -> Any:
+    """What stands for a value in the previous document. An erased value may have had another name."""
+    if previous is None:
+        return ERASED
+    notes = previous.get(UNFIT, {})
+    return ERASED if name not in previous and ERASED in notes.values() else notes.get(name)
 
 
 def _are_stored(items: Field, value: object) -> bool:
