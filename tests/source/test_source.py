@@ -50,7 +50,8 @@ def test_copies_and_follows_each_change_once(pair):
     pair.follow("--table", "t")
     pair.sql(
         """SELECT pg_logical_emit_message(true, 'stele', '{"user": "ada", "reason": "typo"}');"""
-        "UPDATE t SET v = 'x' WHERE id = 1; UPDATE t SET v = 'y' WHERE id = 1; UPDATE t SET id = 3 WHERE id = 2"
+        "UPDATE t SET v = 'x' WHERE id = 1; UPDATE t SET v = 'y' WHERE id = 1;"
+        "UPDATE t SET id = 3 WHERE id = 2"
     )
     pair.follow()
     pair.follow()
@@ -74,6 +75,13 @@ def test_cuts_large_transactions_and_follows_truncate(pair):
     assert pair.rows() == {"1": {"id": 1, "v": "new"}}
     assert [each.op for each in pair.history("0")] == ["put", "delete"]
     assert not any("reconcile" in each.context for each in pair.history("1100"))
+
+
+def test_copies_more_rows_than_two_requests_hold(pair):
+    pair.sql("INSERT INTO t SELECT generate_series(3, 21000)")
+    pair.follow("--table", "t")
+    assert pair.history("21000")[0].context["reconcile"] == "copy"
+    assert pair.run("compare") == Exit.OK
 
 
 def test_changes_nothing_in_a_database_that_is_not_ready(pair, capsys, monkeypatch):

@@ -131,7 +131,7 @@ async def _run(
         from stele.source.postgres import Options, Source
     options = Options(dsn, how.table, how.exclude, how.slot, read_key_secret(how.key_secret_file))
     session, ends = how.session, mode != "follow"
-    # Only a reconcile reads the journal. Without a policy it remembers nothing, so a restored ledger is a gap.
+    # Without a policy, no checkpoint is remembered, so that a restored ledger can be reconciled.
     trust, memory = session.trust(), session.memory() if session.trusts else None
     async with session.open_async(trust or TrustPolicy.on_first_use(), memory) as client:
         source = Source(client, ledger, options, TERMINAL)

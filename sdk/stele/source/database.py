@@ -87,7 +87,7 @@ def same_server(dsn: str, connection: Connection) -> str:
 
 @contextmanager
 def database_errors() -> Iterator[None]:
-    """Raise DatabaseDown for errors of psycopg2 that may pass; else Unauthenticated, Forbidden, InputError."""
+    """Raise DatabaseDown for temporary errors, or else Unauthenticated, Forbidden or InputError."""
     try:
         yield
     except psycopg2.Error as error:

@@ -33,6 +33,7 @@ from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settin
 
 BLOCK_WRITES_MAX = 999
 BATCH_WRITES_MAX = 10_000
+"""With the position and the two conditions of each block."""
 SIZE_BYTES_MAX = 4 << 20
 """Of a request, and so of a block."""
 
@@ -114,7 +115,7 @@ class Recorder:
     async def append(self, block: Block) -> None:
         """Queue a complete block. Waits if a full batch is queued behind the one that is being sent."""
         size_bytes = block.size_bytes + len(msgspec.json.encode(block.context))
-        writes = len(block.writes) + 1
+        writes = len(block.writes) + 3
         if (
             len(self._queued) == BATCH_TRANSACTIONS_MAX
             or self._writes + writes > BATCH_WRITES_MAX

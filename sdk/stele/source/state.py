@@ -40,7 +40,7 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     """A table of the database, with its quoted `sql_name`.
 
     `columns` has every name that was recorded, and `excluded` every name of the columns `excluded_numbers`.
-    `shape` changes with the columns, the key and the partitions. A table that `is_pending` awaits a reconcile.
+    `shape` changes with the columns, the key and the partitions. `is_pending`: it awaits a reconcile.
     """
 
     oid: int
