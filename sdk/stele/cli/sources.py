@@ -15,6 +15,7 @@ from stele.cli.connection import SESSION, Flag, Session
 from stele.cli.exits import InputError, UsageError, complain, print_error_line
 from stele.cli.progress import TERMINAL
 from stele.cli.running import needing_extra, run_until_stopped
+from stele.cli.source_compare import compare_database
 from stele.client import TrustPolicy
 from stele.files import NotPrivate, read_private
 from stele.source.errors import NotReady
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from stele.source.postgres import Mode
 
 source_app = App(name="source", help="Record the changes of a PostgreSQL database in a ledger.")
+source_app.command(compare_database, name="compare")
 
 _SECRET_SIZE_BYTES_MIN = 16
 _SECRET_SIZE_BYTES_MAX = 4096
