@@ -100,7 +100,7 @@ test("an abort ends only its own write, which is not sent unless it has left", a
   assert.deepEqual([unsent.name, sent.name, neighbour.key], ["AbortError", "OutcomeUnknown", "abort3"]);
   assert.equal(batches.flat().length, 2);
   await assert.rejects(direct.get("t", "abort1"), { name: "NotFound" });
-  assert.equal(timers(), before);
+  assert(timers() <= before); // A timer of an earlier test may have ended.
 });
 
 test("a write without a response stalls neither neighbours nor later writes", async () => {
