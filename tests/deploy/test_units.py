@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from bench import postgres
 from tests.house.tree import ROOT
 from tests.waiting import eventually
 
@@ -105,7 +106,7 @@ def removed(group: Path) -> bool:
     return not group.exists()
 
 
-def test_a_node_its_backups_and_a_sink_run_as_units(host: Host) -> None:
+def test_a_node_its_backups_a_sink_and_a_source_run_as_units(host: Host) -> None:
     host.run("systemd-analyze verify steled@n0.service stele-backup.service stele-backup.timer")
     host.run("useradd --system stele")
     host.run("steled init --out /etc/stele n0,zone-a,127.0.0.1; chown -R stele: /etc/stele")
@@ -149,3 +150,41 @@ def test_a_node_its_backups_and_a_sink_run_as_units(host: Host) -> None:
     eventually(lambda: host.ask(f"stele sink compare {copy}").returncode == 0, "the sink copies the ledger")
     host.run("systemctl stop stele-sink@lake")
     assert host.run("systemctl show -P Result stele-sink@lake") == "success"
+
+    if (folder := postgres.programs()) is not None:
+        follow_postgres(host, folder)
+
+
+def follow_postgres(host: Host, programs: Path) -> None:
+    """With the least role, and the database's password in a file."""
+    as_owner = f"setpriv --reuid nobody {programs}"
+    host.run(
+        f"cd /; install -d -o nobody /run/db; {as_owner}/initdb -D /run/db/data -U postgres --no-sync -EUTF8 "
+        "--auth-local=trust --auth-host=scram-sha-256; "
+        f"{as_owner}/pg_ctl -D /run/db/data -l /run/db/log -o '-k /run/db -c wal_level=logical' start"
+    )
+    sql = f"{programs}/psql -h /run/db -U postgres -v ON_ERROR_STOP=1 -c"
+    host.run(
+        f"{sql} \"CREATE ROLE stele LOGIN REPLICATION PASSWORD 'hunter2'; "
+        "GRANT CREATE ON DATABASE postgres TO stele; CREATE TABLE t (id int PRIMARY KEY); "
+        'ALTER TABLE t OWNER TO stele, REPLICA IDENTITY FULL; INSERT INTO t VALUES (1)"'
+    )
+    files = "/etc/stele/source-shop"
+    dsn = "postgresql://stele@127.0.0.1/postgres"
+    source = f"SOURCE=postgres shop {dsn} --table t"
+    host.run(
+        f"umask 077; stele ledger create shop; stele token create shop --output {files}.token; "
+        f"stele grant add shop admin --ledger shop; echo '127.0.0.1:5432:*:stele:hunter2' > {files}.pgpass; "
+        f"printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS '{source}' > {files}.env; chown stele: {files}.*; "
+        "systemctl start stele-source@shop"
+    )
+    eventually(lambda: host.ask("stele document get shop t 1").returncode == 0, "the source copies the table")
+    host.run(f"{sql} 'INSERT INTO t VALUES (2)'")
+    eventually(lambda: host.ask("stele document get shop t 2").returncode == 0, "the source follows it")
+    host.run(
+        "stele token create checker --output /run/checker; stele grant add checker reader --ledger shop; "
+        f"PGPASSFILE={files}.pgpass stele source compare shop {dsn} --token-file /run/checker"
+    )
+    host.run("systemctl stop stele-source@shop")
+    assert host.run("systemctl show -P Result stele-source@shop") == "success"
+    assert "hunter2" not in host.journal()
