@@ -89,10 +89,10 @@ def reconcile(ledger: str, dsn: str, /, *, how: SourceOptions = SOURCE_DEFAULTS)
         As for `stele source postgres`.
     """
     counts = asyncio.run(_run(ledger, dsn, how, "reconcile", None))
-    kinds = () if counts is None else ("missing", "altered", "extra", "erased")
-    how.session.printer().item(
-        {"result": "reconciled", **{kind: (counts or {}).get(kind, 0) for kind in kinds}}
+    found = (
+        {} if counts is None else {kind: counts[kind] for kind in ("missing", "altered", "extra", "erased")}
     )
+    how.session.printer().item({"result": "reconciled", **found})
 
 
 @source_app.command

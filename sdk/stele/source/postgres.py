@@ -368,7 +368,8 @@ class _Run:
 async def slot_name(catalogue: Connection, ledger: str, state: State | None, given: str | None) -> str:
     """The slot that the ledger remembers, or else the given or the default one."""
     if state is None:
-        return given or await blocking(catalogue, slots.default_slot, ledger)
+        default = await blocking(catalogue, slots.default_slot, ledger)
+        return given or default
     if given not in (None, state.settings.slot):
         raise UsageError(f"the ledger follows the slot {state.settings.slot}: leave out --slot")
     return state.settings.slot

@@ -49,7 +49,7 @@ class Replication:
     def __init__(self, connection: Connection, slot: str, start_lsn: int) -> None:
         query(connection, "SET wal_sender_timeout = '60s'")
         self._cursor = connection.cursor()
-        self._cursor.start_replication_expert(  # type: ignore[attr-defined]
+        self._cursor.start_replication_expert(
             f"START_REPLICATION SLOT {slot} LOGICAL {lsn_text(start_lsn)} "
             f"(proto_version '1', publication_names '{slot}', messages 'true')"
         )
