@@ -165,7 +165,7 @@ def follow_postgres(host: Host, programs: Path) -> None:
     )
     sql = f"{programs}/psql -h /run/db -U postgres -v ON_ERROR_STOP=1 -c"
     host.run(
-        f"{sql} \"CREATE ROLE stele LOGIN REPLICATION PASSWORD 'hunter2'; "
+        f"{sql} \"CREATE ROLE stele LOGIN REPLICATION PASSWORD 'hunter2'; "  # noqa: S608
         "GRANT CREATE ON DATABASE postgres TO stele; CREATE TABLE t (id int PRIMARY KEY); "
         'ALTER TABLE t OWNER TO stele, REPLICA IDENTITY FULL; INSERT INTO t VALUES (1)"'
     )
@@ -179,7 +179,7 @@ def follow_postgres(host: Host, programs: Path) -> None:
         "systemctl start stele-source@shop"
     )
     eventually(lambda: host.ask("stele document get shop t 1").returncode == 0, "the source copies the table")
-    host.run(f"{sql} 'INSERT INTO t VALUES (2)'")
+    host.run(f"{sql} 'INSERT INTO t VALUES (2)'")  # noqa: S608
     eventually(lambda: host.ask("stele document get shop t 2").returncode == 0, "the source follows it")
     host.run(
         "stele token create checker --output /run/checker; stele grant add checker reader --ledger shop; "
