@@ -34,6 +34,7 @@ from bench import (
     report,
     security,
     sink,
+    source,
     statemap,
     throughput,
     tpch,
@@ -356,6 +357,20 @@ def sink_command(
     data: folder for the cluster's data and the copy; by default a temporary one under var/
     """
     _with_stele(lambda stele: sink.run(stele, documents, seconds, _show), data)
+
+
+@app.command(name="source")
+def source_command(*, rows: Documents = limits.SOURCE_ROWS, data: Path | None = None) -> None:
+    """Measure `stele source postgres` beside `write_many` and `stele bulk`, and its memory.
+
+    Parameters
+    ----------
+    rows: number of rows to copy, to compare, and to change in one transaction
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    if rows < limits.SOURCE_ROWS_MIN:
+        raise BenchmarkError(f"--rows must be at least {limits.SOURCE_ROWS_MIN}")
+    _with_stele(lambda stele: source.run(stele, rows, _show), data)
 
 
 @app.command(name="cost")

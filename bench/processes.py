@@ -5,6 +5,7 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -33,6 +34,23 @@ def stop(processes: Sequence[subprocess.Popen[bytes]]) -> None:
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
+
+
+def stele_command(arguments: Sequence[object]) -> list[str]:
+    return [sys.executable, "-m", "stele.cli", *map(str, arguments)]
+
+
+def run_stele(arguments: Sequence[object], log: Path) -> tuple[float, int]:
+    """The duration and the highest resident memory of a command, which is at least that of this process."""
+    began_s = time.perf_counter()
+    process = start(stele_command(arguments), log)
+    try:
+        _, status, usage = os.wait4(process.pid, 0)
+    finally:
+        stop([process])
+    if status:
+        raise BenchmarkError(f"stele {arguments[0]} failed: {log.read_text()[-1000:]}")
+    return time.perf_counter() - began_s, usage.ru_maxrss * 1024
 
 
 def free_ports(*offsets: int) -> int:

@@ -5,11 +5,9 @@ import base64
 import json
 import os
 import socket
-import sys
 from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
-from time import perf_counter
 
 from bench import declared, limits, processes, throughput
 from bench.connection import BenchmarkError, measure
@@ -28,13 +26,14 @@ async def run(stele: Stele, documents: int, seconds: float, report: Callable[[st
         await client.create_ledger("copied")
         table = await client.ledger("copied").create_table("transfers", declared.FIELDS)
     source, lake = stele.folder / "transfers.ndjson", stele.folder / "lake"
+    log = stele.folder / "commands.log"
     spread = range(0, documents, max(1, documents // limits.SINK_UPDATES))
     report(HEAD)
     for case, numbers, added_cents in (("new", range(documents), 0), ("updated, in all files", spread, 1)):
         _write_documents(source, numbers, added_cents)
-        bulk_s, _ = _timed(stele, "bulk", "copied", "transfers", source)
+        bulk_s, _ = processes.run_stele(("bulk", "copied", "transfers", source), log)
         await throughput.rest([stele])
-        sink_s, memory_bytes = _timed(stele, "sink", "delta", "copied", lake, "--once")
+        sink_s, memory_bytes = processes.run_stele(("sink", "delta", "copied", lake, "--once"), log)
         times = f"{bulk_s:.1f} | {sink_s:.1f} | {bulk_s / sink_s:.2f}"
         report(f"| {len(numbers):,} {case} | {times} | {memory_bytes / 1e6:.0f} |")
         if memory_bytes > limits.SINK_MEMORY_BYTES_MAX:
@@ -55,23 +54,6 @@ def _write_documents(path: Path, numbers: range, added_cents: int) -> None:
             file.write(json.dumps({"key": key(number), "data": data}) + "\n")
 
 
-def _command(*arguments: object) -> list[str]:
-    return [sys.executable, "-m", "stele.cli", *map(str, arguments)]
-
-
-def _timed(stele: Stele, *arguments: object) -> tuple[float, int]:
-    """The duration and the highest resident memory of a command."""
-    log, began_s = stele.folder / "commands.log", perf_counter()
-    process = processes.start(_command(*arguments), log)
-    try:
-        _, status, usage = os.wait4(process.pid, 0)
-    finally:
-        processes.stop([process])
-    if status:
-        raise BenchmarkError(f"stele {arguments[0]} failed: {log.read_text()[-1000:]}")
-    return perf_counter() - began_s, usage.ru_maxrss * 1024
-
-
 def _count_and_sum(table: Path) -> object:
     # Imported late: a child's highest memory begins at that of its parent.
     import duckdb
@@ -88,7 +70,8 @@ async def _outage(stele: Stele, seconds: float) -> float:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         url, ledger = f"http://127.0.0.1:{closed.getsockname()[1]}", LEDGER.rpartition("/")[2]
-        command = _command("sink", "webhook", ledger, url, "--position-file", stele.folder / "position")
+        position = stele.folder / "position"
+        command = processes.stele_command(("sink", "webhook", ledger, url, "--position-file", position))
         for has_sink in (True, False, False, True) * (limits.SINK_ROUNDS // 2):
             sinks = [processes.start(command, stele.folder / "commands.log")] if has_sink else []
             try:
