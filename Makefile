@@ -62,7 +62,7 @@ test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the
 
 # One at a time: each keeps two cores busy, and one measures how long writes pause.
 test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
-	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos
+	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source
 
 test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10
