@@ -77,6 +77,19 @@ def test_cuts_large_transactions_and_follows_truncate(pair):
     assert not any("reconcile" in each.context for each in pair.history("1100"))
 
 
+def test_a_truncate_without_rows_is_no_gap_when_it_is_sent_again(pair):
+    pair.follow("--table", "t")
+    pair.sql("DELETE FROM t")
+    pair.sql("TRUNCATE t")
+    (slot,) = pair.slots()
+    pair.sql("SELECT pg_copy_logical_replication_slot(%s, 'earlier')", slot)
+    pair.follow()
+    # As after a crash of PostgreSQL, the slot returns to an earlier position.
+    pair.sql("SELECT pg_drop_replication_slot(%s)", slot)
+    pair.sql("SELECT pg_copy_logical_replication_slot('earlier', %s)", slot)
+    pair.follow()
+
+
 def test_copies_more_rows_than_two_requests_hold(pair):
     pair.sql("INSERT INTO t SELECT generate_series(3, 21000)")
     pair.follow("--table", "t")

@@ -198,7 +198,7 @@ class Stream:
 
     async def _commit(self, commit: Commit) -> None:
         self._read_lsn = max(self._read_lsn, commit.end_lsn)
-        if self._block.writes or self._parts or "unreadable_changes" in self._notes:
+        if self._block.writes or self._parts or self._notes.keys() & {"unreadable_changes", "truncate"}:
             await self._seal(commit.end_lsn)
         elif not self._is_recorded:
             await self._note_idle(is_urgent=self._must_record)
