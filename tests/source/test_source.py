@@ -222,3 +222,29 @@ def test_reports_another_database_and_does_not_restore_erased_contents_from_it(p
         assert pair.run("reconcile", dsn=old.dsn) == Exit.OK
         assert pair.run("postgres", "--once", dsn=old.dsn) == Exit.OK
     assert [each["v"] for each in pair.rows().values()] == ["anonymous", "b"]
+
+
+def test_a_new_key_does_not_restore_erased_contents(pair):
+    pair.sql("ALTER TABLE t ADD region int DEFAULT 7")
+    pair.follow("--table", "t")
+    pair.ledger.erase("t", "1", [0], reason="asked")
+    pair.sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, region)")
+    pair.follow()
+    assert pair.run("reconcile") == pair.run("compare") == Exit.OK
+    assert pair.rows().keys() == {"2,7"}
+
+
+def test_a_table_that_is_created_again_is_reported_and_stops_no_other(pair):
+    pair.sql("CREATE TABLE u (id int PRIMARY KEY); CREATE ROLE least LOGIN REPLICATION PASSWORD 'x'")
+    pair.sql("GRANT SELECT ON t, u TO least; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO least")
+    pair.follow("--table", "t", "--table", "u")
+    pair.sql("DROP TABLE u; CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (5)")
+    pair.sql("INSERT INTO t VALUES (3, 'c')")
+    assert pair.run("compare", "--wait-s", "0.1") == Exit.UNAVAILABLE
+    least = pair.database.dsn_of("least").replace("@", ":x@")
+    assert pair.run("postgres", "--once", dsn=least) == Exit.OK
+    assert (pair.rows().keys(), pair.rows("u")) == ({"1", "2", "3"}, {})
+    pair.sql(f"ALTER PUBLICATION {pair.slots()[0][0]} ADD TABLE u")
+    assert pair.run("postgres", "--once", dsn=least) == pair.run("compare") == Exit.OK
+    assert pair.rows("u").keys() == {"5"}
+    assert {"resumed": ["u"]} in [each.context for each in pair.history("settings", "_postgres")]

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 from psycopg2.extensions import connection as Connection
@@ -22,6 +23,7 @@ from stele.source.pgoutput import Commit, decode, lsn_text, parse_lsn
 from stele.source.publication import check_publication, find_publication
 from stele.source.rows import Converter
 from stele.source.state import POSITION, SETTINGS, STATE_TABLE, Position, Settings, State, read_state
+from stele.source.survey import survey
 from stele.verify import shape
 
 EXAMPLES_MAX = 1_000
@@ -70,7 +72,7 @@ async def compare(ledger: Ledger, dsn: str, *, key_secret: bytes | None = None, 
 async def _compare(ledger: Ledger, dsn: str, key_secret: bytes | None, wait_s: float) -> Comparison:
     with closing(connect(dsn)) as connection, Differences() as differences:
         dsn = same_server(dsn, connection)
-        state = await _state_when(ledger, lambda each: not each.settings.pending, wait_s, "copied its tables")
+        state = await _state_when(ledger, partial(_has_copied, connection), wait_s, "copied its tables")
         settings = state.settings
         settings.check_key_secret(key_secret)
         with ExitStack() as stack:
@@ -98,6 +100,14 @@ async def _compare(ledger: Ledger, dsn: str, key_secret: bytes | None, wait_s: f
         return Comparison(seq, lsn_text(lsn), differences.rows, gap, counts, examples)
 
 
+def _has_copied(connection: Connection, state: State) -> bool:
+    """Whether no table awaits a reconcile, or was replaced without the source's knowledge."""
+    known, found = state.settings, survey(connection, state.settings).settings
+    return not known.pending and all(
+        found.tables[name].oid == each.oid for name, each in known.tables.items()
+    )
+
+
 def _followed(settings: Settings) -> dict[str, object]:
     tables = settings.tables.items()
     return {name: (each.oid, each.excluded, each.is_pending) for name, each in tables if not each.is_removed}
@@ -108,7 +118,8 @@ def _read_tables(
 ) -> None:
     for name in _followed(settings):
         if (table := settings.tables[name].describe(snapshot)) is not None:
-            differences.read_table(snapshot, Converter(table, None, key_secret), name)
+            converter = Converter(table, None, key_secret)
+            differences.read_table(snapshot, converter, name, settings.tables[name].former_keys)
             if query(snapshot, _REWRITTEN, table.oid, table.oid):
                 raise Superseded(f"{table.sql_name} was rewritten during the comparison: try again")
 
@@ -135,7 +146,8 @@ async def _await_source(
     slot = slots.find_slot(connection, settings.slot)
     state = await _state_when(ledger, lambda _: True, 0, "")
     slots.check_slot(state, slot)
-    check_publication(find_publication(connection, settings.slot), state.settings, state.settings)
+    wanted = survey(connection, state.settings).settings
+    check_publication(find_publication(connection, settings.slot), state.settings, wanted)
     if state.lsn < lsn and (last := await blocking(connection, _last_commit, settings.slot, lsn)):
         await _state_when(ledger, lambda each: each.lsn > last, wait_s, f"recorded {lsn_text(last)}")
 

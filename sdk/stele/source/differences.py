@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
-from contextlib import aclosing
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import aclosing, suppress
 from hashlib import sha256
 from typing import Literal, NamedTuple, Self
 
@@ -14,7 +14,7 @@ from stele.client import Ledger
 from stele.format.canonical import parse
 from stele.format.names import table_name
 from stele.rules.table import TableEntry
-from stele.source.rows import Converter
+from stele.source.rows import Converter, ValueMissing
 from stele.source.values import copied_texts
 from stele.temporary_database import file_errors, temporary_database
 from stele.verify import shape
@@ -24,7 +24,8 @@ _WHAT = "the rows to compare"
 _ERASED_VALUE = b'{"erased":true}'
 
 # Both sides are appended and sorted once, because keys arrive in any order. In `ledger`, the last row of a
-# key counts, and its digest is NULL if the last content was erased.
+# key counts, and its digest is NULL if the last content was erased. A row that was erased under a former key
+# is not missing.
 _DIFFERENCES = """
 WITH current AS (
     SELECT name, key, max(rowid), is_put, digest FROM ledger GROUP BY name, key
@@ -37,7 +38,9 @@ WITH current AS (
         UNION ALL SELECT name, key, 0, 0, NULL, digest, rowid FROM snapshot
     ) GROUP BY name, key
 )
-SELECT CASE WHEN is_erased THEN 'erased' WHEN NOT is_put THEN 'missing' WHEN copied IS NULL THEN 'extra'
+SELECT CASE WHEN is_erased OR (NOT is_put AND place IN (SELECT place FROM former WHERE (name, key) IN (
+        SELECT name, key FROM current WHERE digest IS NULL
+    ))) THEN 'erased' WHEN NOT is_put THEN 'missing' WHEN copied IS NULL THEN 'extra'
     ELSE 'altered' END, name, key, (SELECT data FROM snapshot WHERE rowid = place)
 FROM paired WHERE (is_put OR copied IS NOT NULL) AND (NOT is_put OR is_erased OR digest IS NOT copied)
 """
@@ -68,6 +71,7 @@ class Differences:
         with file_errors(_WHAT):
             self._database = temporary_database(self, "CREATE TABLE snapshot (name, key, digest, data)")
             self._database.execute("CREATE TABLE ledger (name, key, is_put, digest)")
+            self._database.execute("CREATE TABLE former (name, key, place)")
 
     def __enter__(self) -> Self:
         return self
@@ -75,17 +79,31 @@ class Differences:
     def __exit__(self, *_: object) -> None:
         self._database.close()
 
-    def read_table(self, connection: Connection, converter: Converter, name: str | None = None) -> None:
+    def read_table(
+        self,
+        connection: Connection,
+        converter: Converter,
+        name: str | None = None,
+        former_keys: Sequence[tuple[str, ...]] = (),
+    ) -> None:
         """Read a table in the connection's snapshot. Blocks, and raises the errors of psycopg2.
 
         `name` is its name in the ledger, which a renamed table keeps.
         """
         name, encoding = name or converter.table.stele_name, converter.table.encoding
+        former = [
+            converter.with_key(each) for each in former_keys if converter.table.fields.keys() >= {*each}
+        ]
 
         def add(line: bytes) -> None:
-            key, _, data = converter.row(copied_texts(line, encoding))
+            key, _, data = converter.row(texts := copied_texts(line, encoding))
             row = name, key, _digest(data), data if self._keep_data else None
-            self._database.execute("INSERT INTO snapshot VALUES (?, ?, ?, ?)", row)
+            place = self._database.execute("INSERT INTO snapshot VALUES (?, ?, ?, ?)", row).lastrowid
+            for each in former:
+                with suppress(ValueMissing):  # A row with a null never had that key.
+                    self._database.execute(
+                        "INSERT INTO former VALUES (?, ?, ?)", (name, each.key(texts), place)
+                    )
             self.rows += 1
 
         with file_errors(_WHAT), connection.cursor() as cursor:

@@ -29,9 +29,10 @@ from stele.source.replication import Replication
 from stele.source.rows import Converter
 from stele.source.state import STATE_TABLE, Position, Settings, State, read_state, secret_check
 from stele.source.stream import Stream
-from stele.source.survey import Survey, survey, with_options
+from stele.source.survey import Survey, is_streamed, survey, with_options
 
 WATCH_INTERVAL_S = 2.0
+_NAMED_TABLES_MAX = 16
 
 Mode = Literal["follow", "once", "reconcile"]
 
@@ -265,6 +266,12 @@ class _Run:
             settings = _all_pending(settings)
         elif not state.lsn and not settings.cause:
             settings = replace(settings, cause="copy")
+        if resumed := _resumed(state.settings, settings):
+            context = {**(context or {}), "resumed": resumed[:_NAMED_TABLES_MAX]}
+            source.observer.warn(
+                f"the stream lacks the changes of {', '.join(resumed)} since the table was replaced or "
+                "unpublished: only their result is recorded"
+            )
         await self._recorder.save(settings, position, context)
         source.has_options, source.has_requested, source.gap, self._is_stale = False, True, None, False
 
@@ -316,7 +323,8 @@ class _Run:
                         rows = await copy_table(snapshot, recorder, name, converter, source.observer)
                         source.observer.warn(f"copied {rows:,} rows of {name}")
                     else:
-                        await blocking(snapshot, differences.read_table, converter, name)
+                        former_keys = recorder.state.settings.tables[name].former_keys
+                        await blocking(snapshot, differences.read_table, converter, name, former_keys)
             # A table that was rewritten after the snapshot has looked empty. It stays pending.
             settings = recorder.state.settings
             now = (await blocking(self._catalogue, survey, settings)).settings
@@ -397,6 +405,15 @@ def _without_oids(settings: Settings, server: slots.Server) -> Settings:
         for name, each in settings.tables.items()
     }
     return replace(settings, tables=tables)
+
+
+def _resumed(before: Settings, after: Settings) -> list[str]:
+    """The tables that were recorded before, and return to the stream after an absence."""
+    return [
+        name
+        for name, each in before.tables.items()
+        if each.columns and (now := after.tables[name]).is_published and not is_streamed(each, now.oid)
+    ]
 
 
 def _all_pending(settings: Settings) -> Settings:

@@ -9,6 +9,7 @@ from psycopg2.extensions import connection as Connection
 from stele.source.database import query
 from stele.source.errors import Gap
 from stele.source.state import Settings
+from stele.source.tables import Table
 
 _OPTIONS = "(publish = 'insert, update, delete, truncate', publish_via_partition_root = true)"
 
@@ -70,12 +71,24 @@ def statements(found: Publication | None, settings: Settings) -> list[str]:
 def may_publish(connection: Connection, found: Publication | None, settings: Settings) -> bool:
     """Whether the role may run the `statements`."""
     added = [*_published(settings).keys() - (found.tables.keys() - found.filtered if found else set())]
+    return _may_add(connection, settings.slot, added)
+
+
+def adding_advice(connection: Connection, name: str, table: Table) -> list[str]:
+    """The statement that adds a table to an existing publication, if the role may not run it."""
+    found = find_publication(connection, name)
+    if found is None or table.oid in found.tables or _may_add(connection, name, [table.oid]):
+        return []
+    return [f"ALTER PUBLICATION {name} ADD TABLE ONLY {table.sql_name};"]
+
+
+def _may_add(connection: Connection, name: str, added: list[int]) -> bool:
     ((may,),) = query(
         connection,
         "SELECT coalesce((SELECT pg_has_role(pubowner, 'USAGE') FROM pg_publication WHERE pubname = %s), "
         "has_database_privilege(current_database(), 'CREATE')) AND NOT EXISTS ("
         "SELECT FROM pg_class WHERE oid = ANY (%s::oid[]) AND NOT pg_has_role(relowner, 'USAGE'))",
-        *(settings.slot, added),
+        *(name, added),
     )
     return bool(may)
 

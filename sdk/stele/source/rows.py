@@ -5,6 +5,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any, NamedTuple
 
@@ -58,6 +59,10 @@ class Converter:
             (place, kind.convert if kind.field.type in ("BOOL", "DECIMAL", "TIMESTAMP") else None)
             for place, kind in kinds
         ]
+
+    def with_key(self, key: tuple[str, ...]) -> Converter:
+        """A converter for copied rows, with other columns as the key."""
+        return Converter(replace(self.table, key=key), None, self._key_secret)
 
     def key(self, texts: Texts) -> str:
         """The key of a row, of which only the key's columns are needed. Raises ValueMissing."""

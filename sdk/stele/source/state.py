@@ -50,6 +50,7 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     excluded: tuple[str, ...] = ()
     excluded_numbers: tuple[int, ...] = ()
     former_oids: tuple[int, ...] = ()
+    former_keys: tuple[tuple[str, ...], ...] = ()
     shape: str = ""
     is_pending: bool = False
     is_published: bool = False

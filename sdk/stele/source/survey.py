@@ -13,6 +13,7 @@ from psycopg2.extensions import connection as Connection
 from stele.errors import UsageError
 from stele.source.checks import MEMBERS, comment, identity_advice, reading_advice
 from stele.source.database import query
+from stele.source.publication import adding_advice
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table, UnfitTable, describe, find_table, identifier
 
@@ -110,6 +111,8 @@ def survey(connection: Connection, settings: Settings) -> Survey:
         lacking = identity_advice(connection, table) + (
             reading_advice(connection, table) if is_pending else []
         )
+        if not is_streamed(settings.tables.get(name), each.oid):
+            lacking += adding_advice(connection, settings.slot, table)
         if lacking:
             advice[name] = lacking
         else:
@@ -118,12 +121,18 @@ def survey(connection: Connection, settings: Settings) -> Survey:
                 each,
                 sql_name=table.sql_name,
                 key=table.key,
+                former_keys=tuple(sorted({*each.former_keys, each.key} - {(), table.key})),
                 columns=tuple(sorted({*each.columns, *table.fields})),
                 shape=shape,
                 is_pending=is_pending,
                 is_published=True,
             )
     return Survey(replace(settings, tables=followed), tables, advice)
+
+
+def is_streamed(followed: Followed | None, oid: int) -> bool:
+    """Whether the stream has had the changes of the table with this OID."""
+    return followed is not None and followed.is_published and followed.oid == oid
 
 
 def _entered(followed: dict[str, Followed], table: Table) -> str:
