@@ -55,6 +55,7 @@ COMMANDS = {
     ),
     "sink": ("sinks:sink_app", "Copy changes to Delta Lake, Kafka or a webhook as they are committed."),
     "source": ("sources:source_app", "Record the changes of a PostgreSQL database in a ledger."),
+    "gateway": ("gateways:gateway_app", "Serve psql, JDBC, ODBC and other clients of PostgreSQL."),
     "export": ("journal:export", "Export the journal as NDJSON, which `stele verify --file` checks offline."),
     "verify": ("verification:verify", "Verify a whole journal, or a receipt."),
     "audit": ("audit:audit", "Audit a ledger: check every block, version, state root and signed checkpoint."),
@@ -69,7 +70,7 @@ COMMANDS = {
 
 GROUPS = {
     "Define ledgers and tables": ("ledger", "table", "index"),
-    "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction"),
+    "Read and write": ("document", "attachment", "query", "shell", "transact", "transaction", "gateway"),
     "Load, export and stream": ("bulk", "import", "export", "watch", "sink", "source"),
     "Verify": ("verify", "receipt", "audit", "report", "policy", "witness", "drill"),
     "Inspect the journal": ("block", "checkpoint", "proof"),

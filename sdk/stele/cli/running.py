@@ -1,4 +1,4 @@
-"""Runs a sink or source as a process: its extra, its metrics' port and its signals."""
+"""Runs a sink, source or gateway as a process: its extra, its metrics' port and its signals."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from stele.cli.exits import InputError, UsageError
 from stele.extras import install_advice
 
 if TYPE_CHECKING:
-    from stele.runner.metrics import RunMetrics
+    from stele.runner.metrics import ServedMetrics
 
 
 async def run_until_stopped(
-    work: Coroutine[Any, Any, object], metrics: RunMetrics, metrics_listen: str | None, *, once: bool
+    work: Coroutine[Any, Any, object], metrics: ServedMetrics, metrics_listen: str | None, *, once: bool
 ) -> bool:
     """Run `work` while serving the metrics. Unless `once`, SIGTERM cancels it and the result is False."""
     with ExitStack() as stack:
@@ -39,14 +39,20 @@ async def run_until_stopped(
     return True
 
 
-def _serve(metrics: RunMetrics, address: str, stack: ExitStack) -> None:
-    from prometheus_client import start_http_server
-
+def host_and_port(option: str, address: str, example: str) -> tuple[str, int]:
+    """The parts of an option's HOST:PORT. Raises UsageError."""
     host, _, port = address.rpartition(":")
     if not (host and port.isdecimal() and int(port) < 1 << 16):
-        raise UsageError("--metrics-listen needs HOST:PORT, such as 127.0.0.1:9464")
+        raise UsageError(f"{option} needs HOST:PORT, such as {example}")
+    return host.strip("[]"), int(port)
+
+
+def _serve(metrics: ServedMetrics, address: str, stack: ExitStack) -> None:
+    from prometheus_client import start_http_server
+
+    host, port = host_and_port("--metrics-listen", address, "127.0.0.1:9464")
     try:
-        server, _thread = start_http_server(int(port), host.strip("[]"), metrics.registry)
+        server, _thread = start_http_server(port, host, metrics.registry)
     except OSError as error:
         raise InputError(f"cannot listen on {address}: {error.strerror or error}") from error
     stack.callback(server.server_close)

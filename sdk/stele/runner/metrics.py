@@ -7,11 +7,21 @@ from collections.abc import Callable, Iterable
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
-class RunMetrics:
+class ServedMetrics:
+    """The metrics that a process serves."""
+
+    def __init__(self) -> None:
+        self.registry = CollectorRegistry()
+
+    async def flush(self) -> None:
+        """Wait until Prometheus has seen why the process ends, if a metric says so."""
+
+
+class RunMetrics(ServedMetrics):
     """The metrics of one ledger, named `stele_<kind>_…`. `sides` are the systems that can fail."""
 
     def __init__(self, kind: str, ledger: str, sides: Iterable[str]) -> None:
-        self.registry = CollectorRegistry()
+        super().__init__()
         self._prefix, self._ledger = f"stele_{kind}_", ledger
         revisions = Counter(
             self._prefix + "revisions", "Revisions delivered.", ["ledger"], registry=self.registry
@@ -21,9 +31,6 @@ class RunMetrics:
         )
         self.revisions = revisions.labels(ledger)
         self.failures = {side: failures.labels(ledger, side) for side in sides}
-
-    async def flush(self) -> None:
-        """Wait until Prometheus has seen why the process ends, if a metric says so."""
 
     def _gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
         gauge = Gauge(self._prefix + name, text, ["ledger"], registry=self.registry)

@@ -1,0 +1,121 @@
+"""stele gateway"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from cyclopts import App, Parameter
+
+from stele.cli.connection import ENDPOINTS_DEFAULT, Connection, KeyText
+from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.running import host_and_port, needing_extra, run_until_stopped
+from stele.client import Client
+from stele.client.limits import TIMEOUT_S_DEFAULT
+from stele.client.trust.memory import InProcessMemory
+from stele.gateway.limits import CONNECTIONS_MAX_DEFAULT
+from stele.pem import openssl_file
+from stele.text import NotText
+
+if TYPE_CHECKING:
+    from stele.gateway.server import Gateway
+
+gateway_app = App(name="gateway", help="Serve psql, JDBC, ODBC and other clients of PostgreSQL.")
+
+
+@gateway_app.command
+def postgres(
+    *,
+    listen: Annotated[str, Parameter(env_var="STELE_GATEWAY_LISTEN")] = "127.0.0.1:5432",
+    tls_certificate_file: Annotated[
+        Path | None, Parameter(env_var="STELE_GATEWAY_TLS_CERTIFICATE_FILE")
+    ] = None,
+    tls_key_file: Annotated[Path | None, Parameter(env_var="STELE_GATEWAY_TLS_KEY_FILE")] = None,
+    connections_max: Annotated[
+        int, Parameter(env_var="STELE_GATEWAY_CONNECTIONS_MAX")
+    ] = CONNECTIONS_MAX_DEFAULT,
+    metrics_listen: Annotated[str | None, Parameter(env_var="STELE_GATEWAY_METRICS_LISTEN")] = None,
+    endpoints: Annotated[str, Parameter(env_var="STELE_ENDPOINTS")] = ENDPOINTS_DEFAULT,
+    policy: Annotated[Path | None, Parameter(env_var="STELE_POLICY")] = None,
+    verifier_key: Annotated[KeyText, Parameter(env_var="STELE_VERIFIER_KEY")] = None,
+    ca_file: Annotated[Path | None, Parameter(env_var="STELE_CA_FILE")] = None,
+    timeout_s: Annotated[float, Parameter(env_var="STELE_TIMEOUT_S")] = TIMEOUT_S_DEFAULT,
+) -> None:
+    """Speak the protocol of PostgreSQL. The database is a ledger, and the password is a token.
+
+    The gateway has no token of its own.
+
+    Parameters
+    ----------
+    listen
+        HOST:PORT for clients. An address beyond the loopback needs --tls-certificate-file.
+    tls_certificate_file
+        PEM file of the gateway's certificate.
+    tls_key_file
+        PEM file of its private key, unless that is in the file of the certificate.
+    connections_max
+        Further connections are refused.
+    metrics_listen
+        Serve Prometheus metrics at this HOST:PORT.
+    endpoints
+        Addresses of one or more nodes, separated by commas.
+    policy
+        A trust policy. It verifies receipts, and the reads of connections that SET stele.cosigned = on.
+    verifier_key
+        Key of the log, which verifies receipts without a policy.
+    ca_file
+        PEM file of the authority that certifies the nodes. By default, this machine's authorities.
+    timeout_s
+        Deadline of a call to the cluster, including retries, in seconds.
+    """
+    with needing_extra("gateway"):
+        from stele.gateway.server import Gateway
+    host, port = host_and_port("--listen", listen, "127.0.0.1:5432")
+    if connections_max < 1:
+        raise UsageError("--connections-max must be at least 1")
+    if tls_key_file is not None and tls_certificate_file is None:
+        raise UsageError("--tls-key-file needs --tls-certificate-file")
+    connection = Connection(policy=policy, verifier_key=verifier_key, ca_file=ca_file)
+    trust, cluster_tls, memory = connection.trust(first_use=True), connection.tls(), InProcessMemory()
+
+    def client_of(token: str | None) -> Client:
+        return Client(
+            endpoints, token=token, tls=cluster_tls, trust=trust, memory=memory, timeout_s=timeout_s
+        )
+
+    client_of(None)  # Raises Invalid for malformed endpoints.
+    tls = None if tls_certificate_file is None else _server_tls(tls_certificate_file, tls_key_file)
+    gateway = Gateway(client_of, tls, has_policy=policy is not None, connections_max=connections_max)
+    logging.basicConfig(format="stele: %(message)s")
+    asyncio.run(run_until_stopped(_serve(gateway, host, port), gateway.metrics, metrics_listen, once=False))
+
+
+async def _serve(gateway: Gateway, host: str, port: int) -> None:
+    from stele.gateway.server import TlsMissing
+
+    try:
+        port = await gateway.listen(host, port)
+    except TlsMissing as error:
+        raise UsageError(f"{error}: give --tls-certificate-file and --tls-key-file") from error
+    except OSError as error:
+        raise InputError(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
+    complain(f"listening on {f'[{host}]' if ':' in host else host}:{port}")
+    await gateway.serve()
+
+
+def _server_tls(certificate_file: Path, key_file: Path | None) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.set_alpn_protocols(["postgresql"])
+    try:
+        with openssl_file(certificate_file) as certificate, openssl_file(key_file or certificate_file) as key:
+            # An empty password, because OpenSSL would prompt for that of an encrypted key.
+            context.load_cert_chain(certificate, key, password="")
+    except (OSError, NotText) as error:
+        raise InputError(
+            f"{certificate_file} is not a PEM certificate with an unencrypted private key: {error}"
+        ) from error
+    return context

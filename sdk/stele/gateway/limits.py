@@ -1,0 +1,27 @@
+"""Bounds and timeouts of the gateway. Names end in their unit."""
+
+from __future__ import annotations
+
+CONNECTIONS_MAX_DEFAULT = 200
+LOGINS_MAX = 128
+"""Connections that have not logged in. A further one closes the oldest."""
+
+LOGIN_TIMEOUT_S = 10.0
+"""For the client's part of logging in, including the TLS handshake."""
+
+LOGIN_MESSAGE_SIZE_BYTES_MAX = 16 << 10
+MESSAGE_SIZE_BYTES_MAX = 4 << 20
+
+STALL_TIMEOUT_S = 30.0
+"""For the rest of a message that has begun, and for a client to accept more of a result."""
+
+STATEMENTS_MAX = 1_000
+PORTALS_MAX = 64
+SAVEPOINTS_MAX = 1_000
+SETTINGS_MAX = 100
+SETTING_SIZE_BYTES_MAX = 1_024
+HELD_SIZE_BYTES_MAX = 16 << 20
+"""The texts and parameters of a connection's prepared statements and portals."""
+
+SEND_SIZE_BYTES = 64 << 10
+"""Output is sent when it reaches this size, or when the client waits for it."""
