@@ -1,0 +1,1 @@
+"""PostgreSQL's dialect: a statement gives PostgreSQL's answer, or an error."""

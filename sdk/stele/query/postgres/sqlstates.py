@@ -1,0 +1,41 @@
+"""Errors that carry PostgreSQL's SQLSTATE."""
+
+from __future__ import annotations
+
+from stele.query.errors import EvaluationFailed, QueryInvalid
+
+NOT_SUPPORTED = "0A000"
+TEXT_TOO_LONG = "22001"
+OUT_OF_RANGE = "22003"
+INVALID_TIME = "22007"
+TIME_OUT_OF_RANGE = "22008"
+DIVISION_BY_ZERO = "22012"
+INVALID_ARGUMENT = "22023"
+INVALID_TEXT = "22P02"
+WRONG_TYPE = "42804"
+LIMIT_EXCEEDED = "54000"
+
+
+class Invalid(QueryInvalid):
+    """The statement is wrong regardless of the data. `at` is the position in its text, from 0."""
+
+    def __init__(self, sqlstate: str, message: str, at: int = 0) -> None:
+        super().__init__(message, at=at)
+        self.sqlstate = sqlstate
+
+
+class Failed(EvaluationFailed):
+    """A value does not fit an operation."""
+
+    def __init__(self, sqlstate: str, message: str) -> None:
+        super().__init__(message)
+        self.sqlstate = sqlstate
+        self.is_placed = True  # As in PostgreSQL, such an error has no position.
+
+
+def unsupported(what: str, at: int = 0) -> Invalid:
+    return Invalid(NOT_SUPPORTED, f"{what} is not supported", at)
+
+
+def unsupported_value(what: str) -> Failed:
+    return Failed(NOT_SUPPORTED, f"{what} is not supported")
