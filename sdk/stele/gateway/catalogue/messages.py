@@ -1,0 +1,59 @@
+"""What the gateway and its catalogue worker send each other."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from stele.wire.ledgers import TableInfo
+
+NOT_SUPPORTED = "0A000"
+
+
+class CatalogueError(Exception):
+    """A catalogue query failed or was refused."""
+
+    def __init__(self, sqlstate: str, message: str) -> None:
+        super().__init__(message)
+        self.sqlstate, self.message = sqlstate, message
+
+
+class Column(Struct, frozen=True):
+    """`type` is a name in pg_type. Some, such as oid, name, char and int2vector, occur only here."""
+
+    name: str
+    type: str
+    oid: int
+    modifier: int = -1
+
+
+class Answer(Struct, frozen=True):
+    """Rows are in PostgreSQL's text format. A description has none."""
+
+    parameters: list[str]
+    parameter_oids: list[int]
+    columns: list[Column]
+    rows: list[list[str | None]] = []
+
+
+class Contents(Struct, frozen=True):
+    """Everything that one connection's catalogue shows."""
+
+    database: str
+    user: str
+    settings: dict[str, str]
+    tables: list[TableInfo]
+
+
+class Request(Struct, frozen=True):
+    """Without `parameters`, the statement is only described."""
+
+    contents: Contents
+    statement: str
+    parameter_types: list[str | int | None]
+    parameters: list[str | None] | None
+
+
+class Reply(Struct, frozen=True):
+    answer: Answer | None = None
+    sqlstate: str = ""
+    message: str = ""

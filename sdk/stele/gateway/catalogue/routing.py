@@ -1,0 +1,170 @@
+"""Tells catalogue queries from queries of the ledger, by the relations that they read."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
+
+RELATIONS = frozenset(
+    """pg_am pg_attrdef pg_attribute pg_auth_members pg_class pg_collation pg_constraint pg_database pg_depend
+    pg_description pg_enum pg_event_trigger pg_extension pg_foreign_server pg_foreign_table pg_index pg_indexes
+    pg_inherits pg_language pg_matviews pg_namespace pg_opclass pg_partitioned_table pg_policy pg_proc
+    pg_publication pg_publication_namespace pg_publication_rel pg_range pg_rewrite pg_roles pg_sequence
+    pg_settings pg_shdescription pg_statistic_ext pg_tables pg_tablespace pg_trigger pg_type pg_user pg_views
+    """.split()
+)
+"""As in PostgreSQL, these hide a table of the same name, which `public.name` still reaches."""
+
+_OWN_VIEWS = frozenset({"user_tables"})
+"""The part of information_schema that the nodes serve."""
+_FUNCTIONS = frozenset(
+    """col_description current_database current_schema current_schemas current_setting format_type
+    has_database_privilege has_schema_privilege obj_description pg_encoding_to_char pg_get_constraintdef
+    pg_get_indexdef pg_get_userbyid pg_is_in_recovery pg_table_is_visible to_regclass to_regtype version
+    """.split()
+)
+_VALUES = frozenset({"current_catalog", "current_role", "current_schema", "current_user", "session_user"})
+_CASTS = frozenset({"regclass", "regtype", "regnamespace"})
+_CLAUSES = frozenset("where group having order limit offset fetch window union intersect except for".split())
+_QUERIES = ("select", "with", "table", "values")
+
+_may_concern = re.compile(
+    r"pg_|information_schema|current_[cdrsu]|session_user|version\s*\(|reg[ctn]|format_type|_description"
+    r"|_privilege",
+    re.IGNORECASE,
+).search
+_token = re.compile(
+    r"""\s+ | --[^\n\r]* | (?P<comment>/\*)
+    | (?P<text>[eE]'(?:[^'\\]++|\\.|'')*+'? | '[^']*+'?) | (?P<dollar>\$(?:[^\W\d]\w*+)?\$)
+    | "(?P<quoted>(?:[^"]++|"")*+)"? | (?P<word>[^\W\d][\w$]*+) | (?P<sign>::|\d++|.)""",
+    re.VERBOSE | re.DOTALL,
+).match
+_comment_mark = re.compile(r"/\*|\*/").search
+_TOKENS_MAX = 20_000
+"""A longer statement goes to the ledger, so that it does not hold up the gateway here."""
+
+Token = tuple[str, str]
+"""The kind ("word", "quoted", "text" or "sign") and the text."""
+_END: Token = ("sign", "")
+
+
+@dataclass
+class _Level:
+    """The state within one pair of brackets."""
+
+    is_query: bool = False
+    in_from: bool = False
+    expects_relation: bool = False
+
+
+def is_catalogue_query(statement: str) -> bool:
+    """Whether one statement is a query of the catalogue. Raises CatalogueError if it also reads a table."""
+    if not _may_concern(statement):
+        return False
+    tokens = _tokens(statement)
+    first = next((text for kind, text in tokens if (kind, text) != ("sign", "(")), "")
+    if first not in _QUERIES:
+        return False
+    local = set(_common_tables(tokens))
+    named = [each for each in _relations(tokens) if len(each) > 1 or each[0] not in local]
+    system = [each for each in named if _is_system(each)]
+    if system and len(system) < len(named):
+        raise CatalogueError(
+            NOT_SUPPORTED, "a query cannot read both the system catalogue and tables; send two queries"
+        )
+    return bool(system) or (not named and _calls_catalogue(tokens))
+
+
+def _is_system(name: tuple[str, ...]) -> bool:
+    if len(name) == 1:
+        return name[0] in RELATIONS
+    return name[-2] == "pg_catalog" or (name[-2] == "information_schema" and name[-1] not in _OWN_VIEWS)
+
+
+def _tokens(statement: str) -> list[Token]:
+    found: list[Token] = []
+    place = depth = 0
+    for _ in range(2 * _TOKENS_MAX):
+        if depth:
+            if (mark := _comment_mark(statement, place)) is None:
+                return []
+            place, depth = mark.end(), depth + (1 if mark[0] == "/*" else -1)
+            continue
+        if (match := _token(statement, place)) is None:
+            return [*found, _END]
+        place, kind = match.end(), match.lastgroup
+        if kind == "comment":
+            depth = 1
+        elif kind == "dollar":
+            if (end := statement.find(match[0], place)) < 0:
+                return []
+            place = end + len(match[0])
+            found.append(("text", ""))
+        elif kind is not None:
+            found.append((kind, match[kind].lower() if kind == "word" else match[kind]))
+    return []
+
+
+def _is_name(token: Token) -> bool:
+    return token[0] in ("word", "quoted")
+
+
+def _common_tables(tokens: list[Token]) -> Iterator[str]:
+    """The names that WITH defines."""
+    for place, token in enumerate(tokens[:-2]):
+        if token[1] in ("with", "recursive", ",") and _is_name(tokens[place + 1]):
+            after = place + 2
+            if tokens[after] == ("sign", "("):
+                after += 1
+                while _is_name(tokens[after]) or tokens[after] == ("sign", ","):
+                    after += 1
+                after += 1
+            if [text for _, text in tokens[after : after + 2]] in (["as", "("], ["as", "materialized"]):
+                yield tokens[place + 1][1]
+
+
+def _relations(tokens: list[Token]) -> Iterator[tuple[str, ...]]:
+    """The relations in FROM. A function there counts only if it reads a table, as `history` does."""
+    levels = [_Level()]
+    for place, token in enumerate(tokens[:-1]):
+        level, before = levels[-1], tokens[place - 1]
+        word = token[1] if token[0] == "word" and before not in (("sign", "."), ("word", "as")) else ""
+        expected, level.expects_relation = level.expects_relation, False
+        if token in (("sign", "("), ("sign", "[")):
+            levels.append(_Level(in_from=expected, expects_relation=expected))
+        elif token in (("sign", ")"), ("sign", "]")):
+            levels = levels[:-1] or levels
+        elif word in ("select", "with", "values"):
+            level.is_query, level.in_from = True, False
+        elif word in ("table", "join") or (word == "from" and level.is_query and not _compares(tokens, place)):
+            level.in_from = level.expects_relation = True
+        elif word in _CLAUSES:
+            level.in_from = False
+        elif token == ("sign", ",") or (expected and word in ("only", "lateral")):
+            level.expects_relation = level.in_from
+        elif expected and _is_name(token):
+            end = place
+            while tokens[end + 1] == ("sign", ".") and _is_name(tokens[end + 2]):
+                end += 2
+            if tokens[end + 1] != ("sign", "(") or tokens[end][1] == "history":
+                yield tuple([text for _, text in tokens[place : end + 1 : 2]])
+
+
+def _compares(tokens: list[Token], place: int) -> bool:
+    """Whether this FROM belongs to IS DISTINCT FROM."""
+    return tokens[place - 1] == ("word", "distinct") and tokens[place - 2][1] in ("is", "not")
+
+
+def _calls_catalogue(tokens: list[Token]) -> bool:
+    return any(
+        kind == "word"
+        and (
+            (text in _VALUES and before not in (("word", "as"), ("sign", ".")))
+            or (text in _FUNCTIONS and after == ("sign", "("))
+            or (text in _CASTS and before in (("sign", "::"), ("sign", ".")))
+        )
+        for before, (kind, text), after in zip(tokens, tokens[1:], tokens[2:], strict=False)
+    )

@@ -1,0 +1,120 @@
+"""Runs catalogue queries in a child process, which can be killed at a limit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from stele.child_process import module_command, module_environment
+from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
+from stele.wire.ledgers import TableInfo
+
+if TYPE_CHECKING:
+    from stele.client.ledger import Ledger
+
+START_TIMEOUT_S = 60.0
+QUERY_TIMEOUT_S = 10.0
+WAIT_TIMEOUT_S = 60.0
+"""For the queries of other connections."""
+STATEMENT_LENGTH_MAX = 65_536
+
+
+@dataclass(frozen=True)
+class Scope:
+    """A connection. `ledger` has its principal's token, and `settings` are what SHOW answers."""
+
+    ledger: Ledger
+    database: str
+    user: str
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+class Catalogue:
+    """Answers the catalogue queries of all connections, one at a time.
+
+    A parameter's type is a name, an OID, or None or 0 to infer it. Methods raise CatalogueError and the errors
+    of the client library. Cancelling a call stops its query.
+    """
+
+    def __init__(self, timeout_s: float = QUERY_TIMEOUT_S) -> None:
+        self._timeout_s = timeout_s
+        self._turn = asyncio.Lock()
+        self._worker: asyncio.subprocess.Process | None = None
+
+    async def describe(
+        self, scope: Scope, statement: str, parameter_types: Sequence[str | int | None] = ()
+    ) -> Answer:
+        """The types of the parameters and columns."""
+        contents = Contents(scope.database, scope.user, dict(scope.settings), await _readable(scope.ledger))
+        return await self.answer(Request(contents, statement, list(parameter_types), None))
+
+    async def run(
+        self,
+        scope: Scope,
+        statement: str,
+        parameter_types: Sequence[str | int | None] = (),
+        parameters: Sequence[str | None] = (),
+    ) -> Answer:
+        """The description and all rows."""
+        contents = Contents(scope.database, scope.user, dict(scope.settings), await _readable(scope.ledger))
+        return await self.answer(Request(contents, statement, list(parameter_types), list(parameters)))
+
+    async def answer(self, request: Request) -> Answer:
+        """Answer from the given contents."""
+        if len(request.statement) > STATEMENT_LENGTH_MAX:
+            raise CatalogueError("54000", f"a catalogue query has at most {STATEMENT_LENGTH_MAX} characters")
+        try:
+            await asyncio.wait_for(self._turn.acquire(), WAIT_TIMEOUT_S)
+        except TimeoutError:
+            raise CatalogueError("53000", "too many catalogue queries are waiting; try again") from None
+        try:
+            reply = msgspec.json.decode(await self._exchange(msgspec.json.encode(request)), type=Reply)
+        finally:
+            self._turn.release()
+        if reply.answer is None:
+            raise CatalogueError(reply.sqlstate, reply.message)
+        return reply.answer
+
+    async def close(self) -> None:
+        """End the worker. A later query starts another."""
+        worker, self._worker = self._worker, None
+        if worker is not None:
+            with suppress(ProcessLookupError):
+                worker.kill()
+            await worker.communicate()
+
+    async def _exchange(self, request: bytes) -> bytes:
+        try:
+            if self._worker is None or self._worker.returncode is not None:
+                self._worker = await asyncio.create_subprocess_exec(
+                    *module_command("stele.gateway.catalogue.worker"),
+                    env=module_environment(),
+                    stdin=asyncio.subprocess.PIPE,
+                    stdout=asyncio.subprocess.PIPE,
+                    start_new_session=True,
+                )
+                await asyncio.wait_for(_received(self._worker), START_TIMEOUT_S)
+            assert self._worker.stdin is not None
+            self._worker.stdin.write(request + b"\n")
+            return await asyncio.wait_for(_received(self._worker), self._timeout_s)
+        except BaseException as error:
+            await self.close()
+            if isinstance(error, TimeoutError):
+                raise CatalogueError("57014", f"a catalogue query may take {self._timeout_s:g} s") from None
+            if isinstance(error, asyncio.IncompleteReadError | OSError):
+                raise CatalogueError("53200", "the catalogue's worker ended, probably out of memory") from error
+            raise
+
+
+async def _received(worker: asyncio.subprocess.Process) -> bytes:
+    assert worker.stdout is not None
+    return await worker.stdout.readexactly(int.from_bytes(await worker.stdout.readexactly(4)))
+
+
+async def _readable(ledger: Ledger) -> list[TableInfo]:
+    return [each for each in await ledger.tables() if each.state == "active"]
