@@ -6,6 +6,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.revision_types import revision_declaration
 
@@ -57,6 +59,9 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
     """A field for the values of two; None if they differ in more than precision, scale and NOT NULL."""
     if field is None or other is None or (field.type, field.name) != (other.type, other.name):
         return None
+    if field.subtype and field.subtype == other.subtype:
+        length = field.length and other.length and max(field.length, other.length)
+        return replace(field, not_null=False, length=length)
     if field.type == "DECIMAL":
         return Field("DECIMAL", field.name, precision=PRECISION_MAX, scale=max(field.scale, other.scale))
     others = {each.name: each for each in other.fields}

@@ -42,7 +42,9 @@ _TWINS: dict[type, Waiver] = {
 """Commands that a stricter subclass has replaced, and the rule that each does not obey."""
 
 _MEMBERS_OF_SHARED_RULES = b'"declaration":', b'"write_once_seq":', b'"system":'
-_MEMBERS_OF_WHOLE_RECORDS = b'"concealed_holds":', b'"primary_key":', b'"references":', b'"op":"*"'
+_MEMBERS_OF_WHOLE_RECORDS = (
+    b'"concealed_holds":', b'"primary_key":', b'"references":', b'"op":"*"', b'"subtype":', b'"default":',
+)  # fmt: skip
 _SHORT_NONCE_LENGTH = 32
 _SHORT_NONCE_PREFIX_LENGTH = 12
 

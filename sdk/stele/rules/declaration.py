@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
@@ -26,11 +27,14 @@ CONDITION_FACTORS_MAX = 8
 """Of one product, whose digits grow with each factor."""
 KEY_FIELDS_MAX = 8
 REFERENCES_MAX = 32
+DEFAULT_LENGTH_MAX = 1_000
 
 ION = "$ion"
 """The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
 
 Type = Literal["STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"]
+Subtype = Literal["", "int2", "int4", "int8", "numeric", "float4", "varchar", "bpchar", "uuid", "timestamp"]
+"""A type of PostgreSQL that has fewer values than the field's `Type` (stele.rules.subtypes)."""
 Operator = Literal[
     "field", "sum",
     "number", "text", "true", "false",
@@ -56,6 +60,18 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     scale: int = 0
     fields: tuple[Field, ...] = ()
     items: Field | None = None
+    subtype: Subtype = ""
+    length: int = 0
+    """The most characters of a varchar or bpchar; 0 for any number."""
+    default: str = ""
+    """An expression for INSERT in the PostgreSQL dialect. Other writes ignore it."""
+
+    @property
+    def released_form(self) -> Field:
+        fields, items = tuple([each.released_form for each in self.fields]), self.items
+        return replace(
+            self, fields=fields, items=items and items.released_form, subtype="", length=0, default=""
+        )
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -106,9 +122,9 @@ class Declaration(
 
     @property
     def released_form(self) -> Declaration:
-        """Without keys, references and products, which protocol 12 and its clients do not know."""
+        """Without keys, references, products, subtypes and defaults, which protocol 12 does not know."""
         checks = tuple([each for each in self.checks if not _has_product(each.condition)])
-        return Declaration(self.fields, checks, self.closed)
+        return Declaration(tuple([each.released_form for each in self.fields]), checks, self.closed)
 
 
 def _has_product(condition: Condition) -> bool:

@@ -12,6 +12,7 @@ from stele.rules import declaration as bounds
 from stele.rules.conditions import Evaluate, compiled, condition_text, terms_of
 from stele.rules.declaration import ION, Check, Condition, Declaration, Field, folded, quoted, type_text
 from stele.rules.errors import ConstraintViolated, DeclarationInvalid
+from stele.rules.subtypes import is_well_formed
 from stele.rules.values import Unfit, is_stored, kind_of, stored_value, typed_value
 
 Document = dict[str, Any]
@@ -232,8 +233,11 @@ def _check_fields(fields: Sequence[Field]) -> None:
             (field.type != "DECIMAL" and (field.precision or field.scale))
             or (field.fields and field.type != "OBJECT")
             or (field.items is not None and (field.type != "ARRAY" or field.items.name))
+            or not is_well_formed(field)
         ):
             raise DeclarationInvalid(f"field {quoted(field.name)} has members that {field.type} lacks")
+        if len(field.default) > bounds.DEFAULT_LENGTH_MAX:
+            raise DeclarationInvalid(f"a default has at most {bounds.DEFAULT_LENGTH_MAX} characters")
 
 
 def _check_keys(declaration: Declaration) -> None:
@@ -263,6 +267,8 @@ def _key_fields(declaration: Declaration, paths: Sequence[tuple[str, ...]], what
             raise DeclarationInvalid(f"the {what} needs the declared field {shown}: drop the {what} first")
         if passed[-1].type in ("FLOAT", "OBJECT", "ARRAY"):
             raise DeclarationInvalid(f"field {shown} of the {what} cannot have the type {passed[-1].type}")
+        if passed[-1].subtype == "numeric":  # 1.0 and 1.00 would be different keys.
+            raise DeclarationInvalid(f"field {shown} of the {what} needs a precision and a scale")
         if len(paths) > 1 and len(passed) > len(path):
             raise DeclarationInvalid(f"the {what} has several fields, so {shown} cannot be in an array")
         found.append(passed[-1])

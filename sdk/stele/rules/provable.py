@@ -55,7 +55,11 @@ class _Column:
                 f"field {text} is {field.type}, and provable index {index!r} needs one of {', '.join(types)}"
             )
             raise RuleBroken("rule-refused", fact)
-        # ALTER TABLE can lower the precision, and older revisions keep their entries.
+        if field.subtype == "numeric":
+            fact = f"field {text} needs a precision and a scale for provable index {index!r}"
+            raise RuleBroken("rule-refused", fact)
+        # ALTER TABLE can lower the precision or length, and older revisions keep their entries.
+        field = field.released_form
         if field.type == "DECIMAL":
             field = msgspec.structs.replace(field, precision=PRECISION_MAX)
         self.field: Field = field

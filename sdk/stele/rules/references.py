@@ -144,7 +144,8 @@ def _check_target(declaration: Declaration, reference: Reference, target: TableE
 
 
 def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:
-    return [(each.type, each.scale) for each in fields]
+    """Types whose values give the same keys are equal."""
+    return [("INT" if each.subtype == "int8" else each.type, each.scale) for each in fields]
 
 
 def _plain_key(values: Sequence[str | int]) -> str:

@@ -18,6 +18,7 @@ from stele.format.errors import InvalidTime
 from stele.format.limits import INTEGER_MAX
 from stele.format.times import format_time, parse_time
 from stele.rules.declaration import PRECISION_MAX, Field
+from stele.rules.subtypes import restriction
 
 _NUMBER_LENGTH_MAX = 400
 _EXACT = Context(prec=PRECISION_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[Inexact, InvalidOperation])
@@ -36,11 +37,21 @@ class Unfit(ValueError):
 
 def is_stored(field: Field) -> Callable[[Any], object]:
     """The test of whether a decoded JSON value is in the stored form of a field's type."""
+    has_type = _has_type(field)
+    if (narrowed := restriction(field)) is None:
+        return has_type
+    fits = narrowed[0]
+    return lambda value: has_type(value) and fits(value)
+
+
+def _has_type(field: Field) -> Callable[[Any], object]:
     if field.type != "DECIMAL":
         return _IS_STORED[field.type]
     before = field.precision - field.scale
     whole = f"(?:0|[1-9][0-9]{{0,{before - 1}}})" if before else "0"
     fraction = rf"\.[0-9]{{{field.scale}}}" if field.scale else ""
+    if field.subtype == "numeric":
+        fraction = rf"(?:\.[0-9]{{1,{field.scale}}})?"
     matches = re.compile(rf"(?!-[0.]*\Z)-?{whole}{fraction}").fullmatch
     return lambda value: type(value) is str and matches(value)
 
@@ -76,6 +87,13 @@ def stored_value(field: Field, value: Any) -> Any:
 
     A float stands for its shortest digits. Nothing is rounded.
     """
+    found = _of_type(field, value)
+    if field.subtype and (narrowed := restriction(field)) is not None and not narrowed[0](found):
+        raise Unfit(narrowed[1])
+    return found
+
+
+def _of_type(field: Field, value: Any) -> Any:
     match field.type:
         case "DECIMAL":
             return _decimal_text(field, value)
@@ -156,13 +174,16 @@ def _decimal_text(field: Field, value: Any) -> str:
     number = number_in(str(value)) if isinstance(value, str) else _number(value)
     if number is None:
         raise Unfit("is a text that is no number")
-    before = field.precision - field.scale
+    before, scale = field.precision - field.scale, field.scale
+    if field.subtype == "numeric":
+        if (scale := max(0, -int(number.as_tuple().exponent))) > field.scale:
+            raise Unfit(f"has more than {field.scale} decimals: round it first")
     if not number:
         number = Decimal(0)  # Without a sign.
     elif number.adjusted() >= before:
         raise Unfit(f"has more than {before} digits before the point")
     try:
-        return f"{_EXACT.quantize(number, _quantum(field.scale)):f}"
+        return f"{_EXACT.quantize(number, _quantum(scale)):f}"
     except (Inexact, InvalidOperation):
         raise Unfit(f"has more than {field.scale} decimals: round it first") from None
 

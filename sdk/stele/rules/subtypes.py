@@ -1,0 +1,71 @@
+"""The types of PostgreSQL that narrow a declared type. Journals depend on these rules.
+
+A bigint is a DECIMAL(19, 0), because JSON numbers lack its range. A numeric without precision keeps the scale
+of each value. A bpchar is stored without its padding, and a timestamp without time zone as if it were in UTC.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import replace
+
+from stele.rules.declaration import PRECISION_MAX, Field, Subtype
+
+LENGTH_MAX = 10_485_760
+"""Of a varchar or bpchar, as in PostgreSQL."""
+
+SUBTYPES: dict[Subtype, Field] = {
+    each.subtype: each
+    for each in (
+        Field("INT", subtype="int2"),
+        Field("INT", subtype="int4"),
+        Field("DECIMAL", precision=19, subtype="int8"),
+        Field("DECIMAL", precision=PRECISION_MAX, scale=20, subtype="numeric"),
+        Field("FLOAT", subtype="float4"),
+        Field("STRING", subtype="varchar"),
+        Field("STRING", subtype="bpchar"),
+        Field("STRING", subtype="uuid"),
+        Field("TIMESTAMP", subtype="timestamp"),
+    )
+}
+
+_BITS = {"int2": 16, "int4": 32, "int8": 64}
+_FLOAT4 = struct.Struct("<f")
+_FLOAT4_MAX = (2 - 2**-23) * 2**127
+_is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
+
+
+def is_well_formed(field: Field) -> bool:
+    """Whether a field's subtype and length fit its other members."""
+    if not field.subtype:
+        return not field.length
+    length_max = LENGTH_MAX if field.subtype in ("varchar", "bpchar") else 0
+    bare = replace(field, name="", not_null=False, length=0, default="")
+    return bare == SUBTYPES[field.subtype] and 0 <= field.length <= length_max
+
+
+def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
+    """The test of a stored value of the field's type, and how "the value …" continues if it fails."""
+    length = field.length or LENGTH_MAX
+    match field.subtype:
+        case "int2" | "int4" | "int8":
+            end = 1 << (_BITS[field.subtype] - 1)
+            return lambda value: -end <= int(value) < end, f"is not from {-end} to {end - 1}"
+        case "float4":
+            return _is_float4, "is not exactly a 32-bit float"
+        case "varchar":
+            return lambda value: len(value) <= length, f"has more than {length} characters"
+        case "bpchar":
+            fact = f"has more than {length} characters, or ends with a space"
+            return lambda value: len(value) <= length and not value.endswith(" "), fact
+        case "uuid":
+            return _is_uuid, "is not a UUID in lower case with hyphens"
+    return None
+
+
+def _is_float4(value: float) -> bool:
+    return abs(value) <= _FLOAT4_MAX and _FLOAT4.unpack(_FLOAT4.pack(value)) == (value,)
