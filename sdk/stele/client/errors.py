@@ -39,6 +39,8 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     kept_seq: int | None = None
     rule: str | None = None
     may_have_happened: bool = False
+    sqlstate: str | None = None
+    position: int | None = None
 
     @property
     def slug(self) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from functools import cached_property, wraps
 from inspect import iscoroutinefunction
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
 from stele.client.documents.approvals import Approvals
 from stele.client.documents.open_transaction import Habits, Transaction
@@ -35,6 +35,9 @@ from stele.client.trust.policy import TrustPolicy
 from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 from stele.wire.transactions import Committed
+
+if TYPE_CHECKING:
+    from stele.client.queries.postgres import PostgresStatements
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -256,6 +259,12 @@ class Ledger:
         other._session = self._session.with_context(context)
         vars(other).pop("_parts", None)  # They use the former session.
         return other
+
+    def postgres(self) -> PostgresStatements:
+        """The calls for statements in PostgreSQL's dialect, which `stele gateway postgres` uses."""
+        from stele.client.queries.postgres import PostgresStatements
+
+        return PostgresStatements(self._session, self._parts["ProvedReads"])
 
     async def transact_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
         """Deprecated: use `write_json`."""

@@ -29,10 +29,16 @@ class AnswerProof(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     signatures: str
 
 
+class ColumnType(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    type: str
+    modifier: int
+
+
 class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_only=True):
     """A statement and its answer as of block `read_seq`, whose time is `at`.
 
-    `sealed_at` is the time of the checkpoint's last block. `types` belong to the parameters.
+    `sealed_at` is the time of the checkpoint's last block. `types` belong to the parameters. The dialect
+    "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts.
     """
 
     receipt: Literal[3]
@@ -43,6 +49,7 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     statement: str
     parameters: list[Any]
     types: dict[str, Any] | None = None
+    parameter_types: list[str | None] | None = None
     strict: bool = False
     as_of: str | None = None
     read_seq: Count
@@ -51,6 +58,7 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     warnings: tuple[str, ...]
     erased: Count
     columns: list[str]
+    column_types: list[ColumnType] | None = None
     rows: list[Any]
     row_types: dict[str, Any] | None = None
     proof: AnswerProof
@@ -116,6 +124,8 @@ def verify_answer(text: bytes, trust: Trust) -> CosignedAnswer:
         raise NewerFormat(str(error)) from None
     if receipt.read_seq >= checkpoint.size:
         raise Mismatch("block of the answer", expected=f"< {checkpoint.size}", found=receipt.read_seq)
+    if receipt.dialect == "postgres" and len(receipt.column_types or ()) != len(receipt.columns):
+        raise Malformed("receipt: column_types must have one type for each column")
     names = {each.key.name for each in replicas.witnesses.values()}
     return CosignedAnswer(receipt, checkpoint, signers, len(names))
 

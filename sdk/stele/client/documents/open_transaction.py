@@ -184,7 +184,8 @@ class Transaction:
             raise self.failure
 
     @property
-    def _path(self) -> str:
+    def path(self) -> str:
+        """The path of the transaction's requests, once it has begun."""
         return f"{self._ledger_path}/sessions/{self._id}"
 
     async def __aenter__(self) -> Transaction:
@@ -239,7 +240,7 @@ class Transaction:
         answer = None if self._id else await self._begin({"get": {"table": table, "key": key}})
         if answer is None:
             await self._flush((table, key))
-            answer = await self._call("GET", self._path + suffix)
+            answer = await self._call("GET", self.path + suffix)
         return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
 
     async def put(self, table: str, key: str, data: Json) -> None:
@@ -256,7 +257,7 @@ class Transaction:
             self._buffered[table, key] = body
             return
         await self._flush((table, key))
-        await self._call("PUT", self._path + suffix, body)
+        await self._call("PUT", self.path + suffix, body)
         if habits is not None:
             habits.writable.add(table)
         if self._sign is not None:
@@ -281,7 +282,7 @@ class Transaction:
             return
         async with self._beginning:
             for place in [each for each in self._buffered if only in (None, each)]:
-                await self._call("PUT", document_path(self._path, *place), self._buffered[place])
+                await self._call("PUT", document_path(self.path, *place), self._buffered[place])
                 del self._buffered[place]
 
     def _puts(self) -> dict[str, Any]:
@@ -341,7 +342,7 @@ class Transaction:
         suffix, body = document_path("", table, key), change_body(add, set, remove)
         async with self._turn:
             await self._flush((table, key))
-            answer = await self._call("PATCH", self._path + suffix, body, repeat=False)
+            answer = await self._call("PATCH", self.path + suffix, body, repeat=False)
         return typed_document(answer.decode(TransactionDocument), types_in(answer) if self._typed else None)
 
     async def delete(self, table: str, key: str) -> None:
@@ -352,7 +353,7 @@ class Transaction:
     async def _delete(self, table: str, key: str) -> None:
         await self._flush((table, key))
         try:
-            await self._call("DELETE", document_path(self._path, table, key))
+            await self._call("DELETE", document_path(self.path, table, key))
         except NotFound as error:
             if not error.may_have_happened:
                 raise
@@ -378,7 +379,7 @@ class Transaction:
         while left is None or left > 0:
             await self._flush()
             query["limit"] = str(min(left or PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX))
-            answer = await self._call("GET", table_path(self._path, table) + "/documents", query=query)
+            answer = await self._call("GET", table_path(self.path, table) + "/documents", query=query)
             page = answer.decode(TransactionPage)
             for document in page.documents:
                 yield typed_document(document, page.types if typed else None)
@@ -400,16 +401,20 @@ class Transaction:
             return await self._query(statement, parameters)
 
     async def _query(self, statement: str, parameters: Sequence[object] = ()) -> Rows:
-        members = {"statement": statement, **parameter_members(parameters)}
-        answer = None if self._id else await self._begin(members if statement else {})
+        answer = await self.send_statement({"statement": statement, **parameter_members(parameters)})
+        return rows_of(decode_exactly(answer.body, QueryRows), typed=self._typed)
+
+    async def send_statement(self, members: dict[str, Any]) -> Answer:
+        """Send the body of a statement's request, for other dialects; `query` is the usual way."""
+        answer = None if self._id else await self._begin(members if members["statement"] else {})
         if answer is None:
             # No flush may follow the statement: it would undo its writes.
             async with self._beginning if self._buffered else nullcontext():
                 body = encode_json(members | self._puts())
                 # Not retried: the statement may write.
-                answer = await self._call("POST", f"{self._path}/query", body, repeat=False)
+                answer = await self._call("POST", f"{self.path}/query", body, repeat=False)
                 self._buffered.clear()
-        return rows_of(decode_exactly(answer.body, QueryRows), typed=self._typed)
+        return answer
 
     async def _change(self, statement: str, parameters: Sequence[object]) -> Rows:
         """Evaluate a statement that writes, and write its changes. Returns as `query`."""
@@ -520,7 +525,7 @@ class Transaction:
                 ]
                 signed = await self._sign(writes)
                 body = encode_json({"signed": signed})
-            response = await self._send(Request("POST", f"{self._path}/commit", body=body))
+            response = await self._send(Request("POST", f"{self.path}/commit", body=body))
             answer = response.decode(SessionCommitted)
         except (ConditionFailed, TransactionEnded) as error:
             self.failure = error
@@ -555,7 +560,7 @@ class Transaction:
         if not self._id:
             return
         with suppress(TransactionEnded, Unavailable):
-            await self._send(Request("DELETE", self._path, repeat=False, only_reads=True))
+            await self._send(Request("DELETE", self.path, repeat=False, only_reads=True))
 
     def _check_not_aborted(self) -> None:
         if self._is_aborted:

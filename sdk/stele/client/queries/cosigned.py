@@ -24,6 +24,8 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.wire.members import Response
 
+_OPTIONAL = ("types", "strict", "parameter_types")
+
 
 class _Proved(Response, frozen=True):
     proof: AnswerProof
@@ -37,10 +39,12 @@ class CosignedQuery:
     consistency: ReadConsistency = "strong"
     min_seq: int | None = None
     strict: bool = False
+    members: dict[str, Any] | None = None
+    """The request's body, for a statement in another dialect."""
 
     async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, CosignedAnswer]:
         """The receipt and its verified contents. Raises NotTrusted, Invalid and VerificationFailed."""
-        members = {"statement": self.statement, **parameter_members(self.parameters)}
+        members = self.members or {"statement": self.statement, **parameter_members(self.parameters)}
         try:
             body = exact_request(encode_json(members | {"strict": True} if self.strict else members))
         except CanonicalError as error:
@@ -85,10 +89,12 @@ class CosignedQuery:
         """Raise VerificationFailed for the answer to another request."""
         receipt, moment = answer.receipt, self.moment or Moment(seq=answer.checkpoint.size - 1)
         shown: dict[str, Any] = {"statement": receipt.statement, "parameters": receipt.parameters}
-        shown |= {name: value for name in ("types", "strict") if (value := getattr(receipt, name))}
+        shown |= {name: value for name in _OPTIONAL if (value := getattr(receipt, name))}
+        if receipt.dialect != DIALECT:
+            shown["dialect"] = receipt.dialect
         for what, is_same in (
             ("ledger", (receipt.ledger, receipt.ledger_id) == (origin, ledger_id)),
-            ("statement or parameter", receipt.dialect == DIALECT and canonicalize(shown) == body),
+            ("statement or parameter", canonicalize(shown) == body),
             ("block or time", receipt.as_of == moment.at and moment.seq in (None, receipt.read_seq)),
         ):
             if not is_same:

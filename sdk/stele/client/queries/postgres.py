@@ -1,0 +1,338 @@
+"""Statements in PostgreSQL's dialect, whose values are in PostgreSQL's text format."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import aiohttp
+import msgspec
+
+from stele.client.documents.open_transaction import Habits, Transaction
+from stele.client.encoding import encode_json
+from stele.client.errors import (
+    Conflict,
+    ConstraintViolation,
+    Invalid,
+    NotTrusted,
+    OutcomeUnknown,
+    Problem,
+    ServerFailed,
+    SteleError,
+    TransactionEnded,
+    Unavailable,
+    VerificationFailed,
+    counted,
+    error_of,
+)
+from stele.client.journal.export import lines_together, open_stream
+from stele.client.limits import ABORT_TIMEOUT_S, QUERY_TIMEOUT_S
+from stele.client.proofs.reads import ProvedReads
+from stele.client.queries.cosigned import CosignedQuery
+from stele.client.session import LedgerSession, idempotency_key_of
+from stele.client.transport import retry
+from stele.client.transport.http import LEDGER_ID, Request
+from stele.query.syntax.tokens import DEFINING, first_word, may_change
+from stele.wire.postgres import (
+    DIALECT,
+    OUTCOME_UNKNOWN,
+    PAGE_RULE,
+    SERIALIZATION_FAILURE,
+    Column,
+    Description,
+    TextRows,
+    sqlstate_of_problem,
+)
+
+_IN_LINES = {"Accept": "application/x-ndjson"}
+
+
+class Statement(NamedTuple):
+    """One statement with $1, $2 and so on. The node infers the types that are None or left out."""
+
+    text: str
+    parameters: Sequence[str | None] = ()
+    parameter_types: Sequence[str | None] = ()
+
+    @property
+    def writes(self) -> bool:
+        """Whether it may change rows or tables."""
+        return may_change(self.text)
+
+    def members(self) -> dict[str, Any]:
+        """The members of a request's body."""
+        members = {"statement": self.text, "dialect": DIALECT, "parameters": [*self.parameters]}
+        return members | {"parameter_types": [*self.parameter_types]} if self.parameter_types else members
+
+
+class Part(NamedTuple):
+    """Some rows of a result. Only the last part has a `tag`, and the members after it.
+
+    `cosigned_by` names the replicas that have signed a cosigned result.
+    """
+
+    columns: tuple[Column, ...]
+    rows: list[list[str | None]]
+    tag: str | None = None
+    warnings: tuple[str, ...] = ()
+    erased: int | None = None
+    read_seq: int | None = None
+    cosigned_by: tuple[str, ...] = ()
+
+
+class _Line(msgspec.Struct):
+    """A line of a streamed result: its columns, a row, its end, or an error."""
+
+    row: list[str | None] | None = None
+    columns: tuple[Column, ...] | None = None
+    rows: int | None = None
+    tag: str | None = None
+    warnings: tuple[str, ...] = ()
+    erased: int | None = None
+    read_seq: int | None = None
+    problem: Problem | None = None
+
+
+_decode_lines = msgspec.json.Decoder(_Line).decode_lines
+
+
+def sqlstate_of(error: SteleError) -> str:
+    """The SQLSTATE of any error of this module. 40001 means that nothing was written, and 08007 unknown."""
+    if isinstance(error, OutcomeUnknown):
+        return OUTCOME_UNKNOWN
+    if isinstance(error, TransactionEnded):
+        return SERIALIZATION_FAILURE
+    if (problem := error.problem) is not None:
+        return problem.sqlstate or sqlstate_of_problem(problem.slug, problem.status, problem.rule)
+    kinds = (Unavailable, "57P03"), (NotTrusted, "55000"), (VerificationFailed, "XX001"), (Invalid, "22023")
+    return next((state for kind, state in kinds if isinstance(error, kind)), "XX000")
+
+
+@dataclass(eq=False, repr=False)
+class PostgresStatements:
+    """Runs statements in PostgreSQL's dialect. Made by Ledger.postgres().
+
+    All calls raise SteleError: see `sqlstate_of`, and `problem.position` for the place in the statement.
+    """
+
+    _session: LedgerSession
+    _reads: ProvedReads
+
+    async def describe(self, text: str, parameter_types: Sequence[str | None] = ()) -> Description:
+        """The types of a statement's parameters and columns. Runs nothing."""
+        body = encode_json(Statement(text, (), parameter_types).members())
+        path = f"{self._session.path}/query/describe"
+        with _explaining_older_nodes():
+            request = Request("POST", path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
+            return await self._session.fetch(request, Description)
+
+    async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:
+        """Run a statement as a transaction of its own, and yield at least one part of its result.
+
+        A query has any number of rows, and waits while the caller does not read them. Closing the generator,
+        or cancelling its task, cancels the query. A write is committed at most once, also across changes of
+        the leader; cancelling it leaves its outcome unknown.
+        """
+        path, body = f"{self._session.path}/query", encode_json(statement.members())
+        with _explaining_older_nodes():
+            if statement.writes:
+                yield await self._write(statement, path, body)
+                return
+            async with aclosing(_streamed(self._session, path, body, repeat=True)) as parts:
+                async for part in parts:
+                    yield part
+
+    async def _write(self, statement: Statement, path: str, body: bytes) -> Part:
+        _check_unsigned(self._session)
+        defines = first_word(statement.text) in DEFINING  # A repeated DROP could drop a new table.
+        key = None if defines else idempotency_key_of(None)
+        request = Request(
+            "POST", path, body=body, idempotency_key=key, once=defines, attempt_timeout_s=QUERY_TIMEOUT_S
+        )
+        with _doubting():
+            found = await self._session.fetch(request, TextRows)
+        self._session.note_written(found.read_seq)
+        return _whole(found)
+
+    async def cosigned(self, statement: Statement) -> Part:
+        """Run a query on the policy's replicas, and verify their signatures. It has at most 10,000 rows."""
+        query = CosignedQuery(statement.text, (), None, members=statement.members())
+        with _explaining_older_nodes():
+            _, answer = await query.ask(self._session, self._reads)
+        receipt = answer.receipt
+        types = zip(receipt.columns, receipt.column_types or (), strict=True)
+        columns = tuple([Column(name, each.type, each.modifier) for name, each in types])
+        tag = f"SELECT {len(receipt.rows)}"
+        return Part(
+            columns, receipt.rows, tag, receipt.warnings, receipt.erased, receipt.read_seq, answer.signers
+        )
+
+    def begin(self) -> PostgresTransaction:
+        """A serializable transaction. It sends nothing before its first statement."""
+        return PostgresTransaction(self._session)
+
+
+class PostgresTransaction:
+    """An interactive transaction, for one task at a time. It expires a minute after its last statement.
+
+    A failed statement has written nothing. After SQLSTATE 40001, or a cancelled statement that writes, the
+    transaction cannot be committed.
+    """
+
+    def __init__(self, session: LedgerSession) -> None:
+        self._session = session
+        self._open = Transaction(session.call, session.path, Habits(), session.note_written)
+        self._has_begun = False
+
+    async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:
+        """As PostgresStatements.run, on the transaction's state."""
+        if self._open.failure is not None:
+            raise _lost(self._open.failure)
+        if statement.writes:
+            _check_unsigned(self._session)
+        self._has_begun = True
+        try:
+            with _explaining_older_nodes():
+                whole = await self._in_one_page(statement)
+            if whole is not None:
+                yield whole
+                return
+            path, body = f"{self._open.path}/query", encode_json(statement.members())
+            async with aclosing(_streamed(self._session, path, body, repeat=False)) as parts:
+                async for part in parts:
+                    yield part
+        except Unavailable as error:
+            self._open.failure = error
+            raise _lost(error) from error
+
+    async def _in_one_page(self, statement: Statement) -> Part | None:
+        """None if the rows must be streamed. A stream could neither begin the transaction nor queue."""
+        try:
+            return _whole((await self._open.send_statement(statement.members())).decode(TextRows))
+        except Invalid as error:
+            if error.problem is None or (error.slug, error.problem.rule) != ("query-too-large", PAGE_RULE):
+                raise
+            return None
+        except (asyncio.CancelledError, ServerFailed):
+            if statement.writes:
+                self._open.failure = TransactionEnded("a statement that writes was interrupted")
+            raise
+
+    async def commit(self) -> None:
+        """Commit all writes in one block. Only OutcomeUnknown leaves open whether that has happened."""
+        if self._open.failure is not None:
+            await self.abort()
+            raise _lost(self._open.failure)
+        if not self._has_begun:
+            return
+        try:
+            with _doubting(Conflict, ConstraintViolation):  # A repeated commit gets the first outcome.
+                await self._open.commit()
+        except OutcomeUnknown:
+            raise
+        except Unavailable as error:
+            await self.abort()
+            raise _lost(error) from error
+
+    async def abort(self) -> None:
+        """End the transaction without writing. Raises nothing, because it expires anyway."""
+        with suppress(TimeoutError, SteleError):
+            async with asyncio.timeout(ABORT_TIMEOUT_S):
+                await self._open.abort()
+
+
+def _lost(cause: SteleError) -> SteleError:
+    if not isinstance(cause, Unavailable):
+        return cause
+    return TransactionEnded(f"the transaction has ended, and nothing was written; run it again: {cause}")
+
+
+def _check_unsigned(session: LedgerSession) -> None:
+    if session.signer is not None:
+        raise Invalid("statements in PostgreSQL's dialect cannot be signed: use a ledger without a signer")
+
+
+@contextmanager
+def _doubting(*final: type[SteleError]) -> Iterator[None]:
+    """Raise OutcomeUnknown for an error of a write that may have happened, unless the error is `final`."""
+    try:
+        yield
+    except (OutcomeUnknown, *final):
+        raise
+    except SteleError as error:
+        if error.may_have_happened or (isinstance(error, ServerFailed) and error.slug != "route-unknown"):
+            raise OutcomeUnknown(f"{error}; the write may have happened") from error
+        raise
+
+
+@contextmanager
+def _explaining_older_nodes() -> Iterator[None]:
+    try:
+        yield
+    except SteleError as error:
+        is_refused = error.slug == "invalid-field" and "dialect" in str(error)
+        if error.problem is None or not (is_refused or error.slug == "route-unknown"):
+            raise
+        problem = msgspec.structs.replace(error.problem, sqlstate="0A000")
+        detail = "the node has an older version, which lacks PostgreSQL's dialect: upgrade all nodes"
+        raise Invalid(detail, problem=problem) from error
+
+
+def _whole(found: TextRows) -> Part:
+    return Part(found.columns, found.rows, found.tag, found.warnings, found.erased, found.read_seq)
+
+
+async def _opened(session: LedgerSession, request: Request, stack: AsyncExitStack) -> aiohttp.ClientResponse:
+    """As `open_stream`, whose retries would cost a fifth of a short query if they made the first attempt."""
+    await session.transport.refresh()
+    try:
+        async with asyncio.timeout(request.attempt_timeout_s):
+            return await stack.enter_async_context(session.transport.open(request))
+    except (SteleError, retry.RetryLater, *retry.CONNECTION_ERRORS) as error:
+        if not request.repeat or not retry.passes(error):
+            raise retry.final_error(error) from error
+        await asyncio.sleep(retry.wait_s(error, 1))
+    return await open_stream(session.transport, request, stack)
+
+
+async def _streamed(
+    session: LedgerSession, path: str, body: bytes, *, repeat: bool
+) -> AsyncGenerator[Part, None]:
+    request = Request(
+        "POST", path, None, body, _IN_LINES, repeat=repeat, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True
+    )
+    columns: tuple[Column, ...] = ()
+    count = 0
+    try:
+        async with AsyncExitStack() as stack:
+            response = await _opened(session, session.of_this_ledger(request), stack)
+            session.note_ledger(response.headers.get(LEDGER_ID))
+            async for lines in await stack.enter_async_context(
+                aclosing(lines_together(response, QUERY_TIMEOUT_S))
+            ):
+                try:
+                    found = _decode_lines(b"\n".join(lines))
+                except (msgspec.DecodeError, UnicodeDecodeError) as error:
+                    raise ServerFailed(f"a line of the answer cannot be read: {error}") from error
+                columns, end = found[0].columns or columns, found[-1]
+                rows = [each.row for each in found if each.row is not None]
+                count += len(rows)
+                if end.tag is not None:
+                    await response.content.read()  # The connection is reused only after the body's end.
+                    break
+                if rows:
+                    yield Part(columns, rows)
+                if end.problem is not None:
+                    raise error_of(end.problem)
+            else:
+                raise ConnectionResetError("the connection was closed")
+    except retry.CONNECTION_ERRORS as error:
+        if count == 0:
+            raise retry.final_error(error) from error
+        raise Unavailable(f"the connection broke after row {count}: {error}") from error
+    if end.rows != count:
+        raise ServerFailed(f"the answer has {counted(count, 'row')}, and should have {end.rows}")
+    yield Part(columns, rows, end.tag, end.warnings, end.erased, end.read_seq)

@@ -1,0 +1,95 @@
+"""Responses to statements in PostgreSQL's dialect, and the SQLSTATEs of problems."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from stele.wire.members import Count, Omitted, ReadSeq, Response
+
+DIALECT: Final = "postgres"
+
+SERIALIZATION_FAILURE: Final = "40001"
+"""Nothing was written, and running the transaction again may help."""
+
+OUTCOME_UNKNOWN: Final = "08007"
+"""The write may have been committed. Not 40003, because programs retry after the whole class 40."""
+
+PAGE_RULE: Final = "page"
+"""The `rule` of a problem whose query succeeds if its rows are streamed."""
+
+
+class Column(Response, frozen=True):
+    """A column of a result. `type` and `modifier` are as PostgreSQL's `typname` and `atttypmod`."""
+
+    name: str
+    type: str
+    modifier: int = -1
+
+
+class Description(Response, frozen=True):
+    """What a statement takes and returns.
+
+    `command` is its tag without numbers, such as SELECT or CREATE TABLE. `parameters` are names of types.
+    """
+
+    command: str
+    parameters: tuple[str, ...]
+    columns: tuple[Column, ...]
+
+
+class TextRows(Response, frozen=True):
+    """The rows of a statement in PostgreSQL's dialect, with values in PostgreSQL's text format.
+
+    `tag` is PostgreSQL's command tag. The other members are as in QueryRows.
+    """
+
+    columns: tuple[Column, ...]
+    rows: list[list[str | None]]
+    tag: str
+    read_seq: ReadSeq
+    warnings: Omitted[tuple[str, ...]] = ()
+    erased: Omitted[Count | None] = None
+
+
+_SLUGS_OF_SQLSTATE = {
+    OUTCOME_UNKNOWN: "outcome-unknown already-committed",
+    "0A000": "unsupported upgrade-incomplete route-unknown",
+    "22021": "invalid-utf8",
+    "22023": "as-of-in-future block-unknown not-found invalid-field invalid-parameter",
+    "23505": "unique-violation",
+    "25006": "ledger-read-only system-ledger",
+    "28P01": "unauthenticated",
+    "3D000": "ledger-unknown ledger-replaced",
+    SERIALIZATION_FAILURE: "condition-failed read-too-old version-mismatch session-unknown session-expired",
+    "42501": "forbidden write-once approval-required signature-invalid held retained",
+    "42601": "query-invalid",
+    "42602": "invalid-name",
+    "42704": "index-unknown",
+    "42P01": "table-unknown table-dropped",
+    "42P07": "table-exists index-exists",
+    "53000": "overloaded rate-limited session-limit stream-limit",
+    "53100": "disk-space-short quota-exceeded",
+    "54000": "query-too-large transaction-too-large body-too-large index-value-too-large table-limit "
+    "index-limit nesting-too-deep",
+    "55000": "index-building check-incomplete ledger-importing ledger-time-ahead cosigners-unknown",
+    "57014": "client-gone",
+    "XX001": "replicas-disagree split-view",
+}
+_OF_SLUG = {slug: state for state, slugs in _SLUGS_OF_SQLSTATE.items() for slug in slugs.split()}
+_OF_RULE = {
+    "not-null": "23502",
+    "references": "23503",
+    "key": "23505",
+    "type": "22000",
+    "value": "22000",
+    "closed": "42703",
+}
+
+
+def sqlstate_of_problem(slug: str, status: int, rule: str | None) -> str:
+    """The SQLSTATE of a problem whose cause has none of its own."""
+    if slug == "constraint-violation":
+        return _OF_RULE.get(rule or "", "23514")  # Other rules are the names of checks.
+    if slug == "query-invalid" and rule in _OF_RULE:
+        return _OF_RULE[rule]
+    return _OF_SLUG.get(slug) or ("57P03" if status in (502, 503, 504) else "XX000")
