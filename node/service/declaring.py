@@ -23,6 +23,8 @@ from node.service.referencing import check_targets, resolved
 from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.query.errors import QueryError
+from stele.query.postgres.schema_steps import ABSENT, EMPTY
+from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration
 from storage.commands import DeclareTable
 from storage.errors import LedgerImporting, TableDropped, TableUnknown
@@ -34,6 +36,13 @@ CHECK_TIMEOUT_S = 20.0
 
 VALIDATIONS_KEPT_MAX = 2
 """Unfinished checks that a leader remembers."""
+
+_NEW_COLUMN = {
+    ABSENT: "documents have a field with the new column's name, such as a dropped column: choose another "
+    "name, or remove the field with UPDATE … REMOVE in Stele's dialect",
+    EMPTY: "existing rows cannot get the default of a new column: add the column without it, UPDATE the "
+    "rows, and then SET DEFAULT",
+}
 
 Alter = Callable[[Declaration | None], Declaration | None]
 """Makes the new declaration from the current one. Raises QueryError and Problem."""
@@ -47,11 +56,19 @@ class Declaring:
         self._unfinished: dict[object, Validation] = {}
 
     async def declare(
-        self, sender: Sender, ledger: str, ledger_id: bytes, table: str, alter: Alter, write_once: bool | None
+        self,
+        sender: Sender,
+        ledger: str,
+        ledger_id: bytes,
+        table: str,
+        alter: Alter,
+        write_once: bool | None,
+        tested: Declaration | None = None,
     ) -> int:
         """Change a table, and return a block that shows it. `write_once` None: as it is.
 
-        Raises Problem, and what reading and committing raise.
+        The existing documents must obey `tested` instead, if it is given. Raises Problem, and what reading
+        and committing raise.
         """
         require(sender.principal, "define", ledger, table)
         await self.writer.reads.strong()
@@ -76,7 +93,7 @@ class Declaring:
                 outcome = await self.writer.committer.submit(command)
             else:
                 with _explained(sender, ledger, table):
-                    outcome = await self._check_and_commit(sender, command, deadline_s)
+                    outcome = await self._check_and_commit(sender, command, tested or wanted, deadline_s)
             if not (isinstance(outcome, Refused) and outcome.reason == "condition-failed"):
                 done = self.writer.accepted(command, outcome)
                 return done.seq if isinstance(done, Committed) else self.writer.store.view(ledger).seq
@@ -95,13 +112,15 @@ class Declaring:
             raise TableDropped(table)
         return view, info
 
-    async def _check_and_commit(self, sender: Sender, command: DeclareTable, deadline_s: float) -> Outcome:
+    async def _check_and_commit(
+        self, sender: Sender, command: DeclareTable, tested: Declaration | None, deadline_s: float
+    ) -> Outcome:
         ledger, table = command.ledger, command.table
         view = self.writer.store.view(ledger)
         indexes = _unique_numbers(view, table)
-        subject = command.ledger_id, command.table_id, command.replaced, command.declaration, indexes
+        subject = command.ledger_id, command.table_id, command.replaced, tested, indexes
         validation = self._unfinished.pop(subject, None)
-        validation = validation or Validation(view, table, command.replaced, command.declaration)
+        validation = validation or Validation(view, table, command.replaced, tested)
         try:
             async with sender.unless_gone():
                 await self._validate(validation, command, deadline_s)
@@ -158,6 +177,10 @@ def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
         yield
     except InvalidDocument as invalid:
         cause = invalid.cause
+        if cause.rule in _NEW_COLUMN:
+            raise Problem(
+                "query-invalid", f"{unchanged}: {_NEW_COLUMN[cause.rule]}", sqlstate=NOT_SUPPORTED
+            ) from invalid
         what = f"document {invalid.key!r}" if sender.principal.may("read", ledger, table) else "a document"
         detail = f"{unchanged}, because {what} does not fit: {cause.fact}"
         raise Problem("constraint-violation", detail, field=cause.field, rule=cause.rule) from invalid

@@ -176,8 +176,9 @@ def _decimal_text(field: Field, value: Any) -> str:
         raise Unfit("is a text that is no number")
     before, scale = field.precision - field.scale, field.scale
     if field.subtype == "numeric":
-        if (scale := max(0, -int(number.as_tuple().exponent))) > field.scale:
-            raise Unfit(f"has more than {field.scale} decimals: round it first")
+        scale = min(max(0, -int(number.as_tuple().exponent)), scale + 1)
+    if scale > field.scale:
+        raise Unfit(f"has more than {field.scale} decimals: round it first")
     if not number:
         number = Decimal(0)  # Without a sign.
     elif number.adjusted() >= before:
