@@ -13,7 +13,7 @@ from stele.client import BulkLine, Client, Ledger, SteleError
 
 HEAD = "| query | seconds | answer |\n|--:|--:|:--|"
 QUERIES = 22
-_LEDGER = "tpch"
+LEDGER = "tpch"
 
 
 def read_queries(folder: Path, only: str = "") -> dict[int, str]:
@@ -32,11 +32,7 @@ async def run(
     tpch_tables.generate(data)
     judge, failed = Judge(data), []
     async with Client((await stele.leader()).url) as client:
-        await client.create_ledger(_LEDGER)
-        ledger = client.ledger(_LEDGER)
-        for table in tpch_tables.FIELDS:
-            await _load(ledger, table, data, closed=closed)
-        await ledger.query("SELECT 1")  # The first query starts a worker process.
+        ledger = await loaded_ledger(client, data, closed=closed)
         report(HEAD)
         for number, statement in statements.items():
             problem: str | None
@@ -52,6 +48,16 @@ async def run(
                 failed.append(str(number))
     if failed:
         raise BenchmarkError(f"these queries failed or differ from DuckDB: {', '.join(failed)}")
+
+
+async def loaded_ledger(client: Client, data: Path, *, closed: bool) -> Ledger:
+    """A new ledger with all tables."""
+    await client.create_ledger(LEDGER)
+    ledger = client.ledger(LEDGER)
+    for table in tpch_tables.FIELDS:
+        await _load(ledger, table, data, closed=closed)
+    await ledger.query("SELECT 1")  # The first query starts a worker process.
+    return ledger
 
 
 async def _load(ledger: Ledger, table: str, data: Path, *, closed: bool) -> None:
