@@ -14,6 +14,8 @@ STAMP  := $(VENV)/.setup-stamp
 # Where `make run` keeps its data and which ports it takes (node i serves on PORT + i).
 DATA ?= var/demo
 PORT ?= 7400
+# The port for psql and other clients of PostgreSQL; 0 chooses a free one.
+POSTGRES_PORT ?= 0
 # Processes that run tests side by side: one more than there are cores, because many tests wait for a node.
 WORKERS ?= $(shell expr $$(nproc) + 1)
 # Seeds that `make simulate` plays, first..last.
@@ -45,7 +47,7 @@ $(STAMP): requirements.lock pyproject.toml sdk/pyproject.toml
 	@touch $@
 
 run: $(STAMP)  ## start three nodes in three zones with a sample ledger
-	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT)
+	@exec $(BIN)/steled demo --nodes 3 --data $(DATA) --port $(PORT) --postgres-port $(POSTGRES_PORT)
 
 # A module runs on one worker, in its order: its tests may share a node.
 PYTEST := $(BIN)/python -m pytest -q --maxprocesses 8 --dist loadfile --durations=10
@@ -62,7 +64,7 @@ test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the
 
 # One at a time: each keeps two cores busy, and one measures how long writes pause.
 test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
-	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source
+	$(BIN)/python -m pytest -q -m faults --durations=10 tests/cluster tests/chaos tests/source tests/drivers
 
 test-slow: $(STAMP)  ## run the slow tests: crashes, fuzzing, real data
 	$(BIN)/python -m pytest -q -m slow --timeout 1200 --durations=10

@@ -18,6 +18,7 @@ def demo(
     data: Path = Path("stele-demo"),
     nodes: int = 3,
     port: int = 7400,
+    postgres_port: int = 0,
     ready_file: Path | None = None,
     sample: bool = True,
     insecure: Annotated[bool, Parameter(negative="")] = False,
@@ -38,6 +39,9 @@ def demo(
         Number of nodes, spread over the zones zone-a, zone-b, zone-c, ….
     port
         Node i serves HTTP on port + i and replicates on port + 100 + i.
+    postgres_port
+        Port for psql and other clients of PostgreSQL; 0 chooses a free one. Needs the extra `gateway` of
+        stele-ledger. The gateway takes STELE_GATEWAY_ settings from the environment.
     ready_file
         A file with one line of JSON, written when the cluster is ready, and again after each restart of a
         node.
@@ -56,6 +60,7 @@ def demo(
             data=data,
             nodes=nodes,
             port=port,
+            postgres_port=postgres_port,
             ready_file=ready_file,
             sample=sample,
             insecure=insecure,

@@ -17,7 +17,7 @@ import aiohttp
 
 from node import certificates, limits
 from node.config import ConfigInvalid, Peer, check_data_path, check_seal_interval
-from node.demo import sample
+from node.demo import gateway, sample
 from node.demo.demo_words import policy_text, ready_text
 from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
@@ -46,6 +46,7 @@ def run_demo(
     insecure: bool,
     seal_interval_s: float,
     allow_erasure: bool = True,
+    postgres_port: int = 0,
 ) -> int:
     """Run until SIGTERM or SIGINT, and return the exit code.
 
@@ -55,6 +56,8 @@ def run_demo(
         raise ConfigInvalid(f"nodes: must be 1 to {limits.DEMO_NODES_MAX}, got {nodes}")
     if not 1 <= port <= 65_535 - _RAFT_PORT_OFFSET - nodes:
         raise ConfigInvalid(f"port: must be 1 to {65_535 - _RAFT_PORT_OFFSET - nodes}, got {port}")
+    if not 0 <= postgres_port <= 65_535:
+        raise ConfigInvalid(f"postgres_port: must be 0 to 65535, got {postgres_port}")
     check_seal_interval(seal_interval_s)
     data = data.resolve()
     check_data_path("data", data)
@@ -76,6 +79,7 @@ def run_demo(
                 insecure=insecure,
                 seal_interval_s=seal_interval_s,
                 allow_erasure=allow_erasure,
+                postgres_port=postgres_port,
             )
         except OSError as error:
             raise DemoFailed(f"data: {data} cannot be used: {error}") from error
@@ -127,7 +131,9 @@ class DemoCluster:
         insecure: bool,
         seal_interval_s: float,
         allow_erasure: bool = True,
+        postgres_port: int = 0,
     ) -> None:
+        self._postgres_port = postgres_port
         self._data = data
         self._seal_interval_s = seal_interval_s
         self._allow_erasure = allow_erasure
@@ -148,6 +154,10 @@ class DemoCluster:
         self._verifier_key: str | None = None
         self._unready = {peer.id for peer in self._peers}
         self._desk = DrillDesk(data, self._supervisor, self._drilled, self._until_serving, _say)
+        endpoints = [peer.http_url for peer in self._peers]
+        self._gateway = gateway.DemoGateway(
+            endpoints, self._policy_file, data / "gateway.log", self._write_ready_file, _say
+        )
 
     async def run(self, *, with_sample: bool) -> int:
         stop = asyncio.Event()
@@ -168,6 +178,7 @@ class DemoCluster:
         finally:
             stopped.cancel()
             _say("stopping")
+            await self._gateway.stop()
             await self._desk.stop()
             await self._supervisor.stop()
             if self._ready_file is not None:
@@ -257,6 +268,8 @@ class DemoCluster:
             _say(f"ready_file: {self._ready_file} cannot be written: {error}")
 
     def _described(self) -> dict[str, object]:
+        address = self._gateway.address
+        postgres = {} if address is None else {"postgres": f"{address[0]}:{address[1]}"}
         return {
             "nodes": [
                 {
@@ -264,6 +277,7 @@ class DemoCluster:
                     "zone": peer.zone,
                     "http": peer.http_url,
                     "pid": self._supervisor.pid(peer.id),
+                    **postgres,
                 }
                 for peer in self._peers
             ],
@@ -278,6 +292,7 @@ class DemoCluster:
 
     async def _bring_up(self, with_sample: bool) -> None:
         """Wait until the nodes serve, create the sample ledger, and print instructions."""
+        has_gateway = gateway.is_installed()  # While the nodes start.
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session:
             try:
                 async with asyncio.timeout(limits.DEMO_READY_TIMEOUT_S):
@@ -288,9 +303,12 @@ class DemoCluster:
             except TimeoutError as error:
                 reason = f"the cluster did not come up within {limits.DEMO_READY_TIMEOUT_S:.0f} s"
                 raise self._failure(reason) from error
+        if has_gateway:
+            # Only now, so that the kernel cannot choose the port of a node.
+            self._gateway.listen(_HOST, self._postgres_port)
         await self._desk.start()
         self._write_ready_file()
-        sys.stdout.write(ready_text(self._peers, verifier_key, self._policy_file))
+        sys.stdout.write(ready_text(self._peers, verifier_key, self._policy_file, self._gateway.address))
         sys.stdout.flush()
 
     async def _require_ready(self, session: aiohttp.ClientSession, peer: Peer) -> None:

@@ -11,16 +11,21 @@ from node.config import Peer
 from node.demo import sample
 
 
-def ready_text(peers: Sequence[Peer], verifier_key: str, policy_file: Path) -> str:
+def ready_text(
+    peers: Sequence[Peer], verifier_key: str, policy_file: Path, postgres: tuple[str, int] | None = None
+) -> str:
     """Build the text. Its commands work in the shell in which the demo was started."""
     first = peers[0].http_url
     documents = f"{first}/v1/ledgers/{sample.LEDGER}/tables/{sample.TABLE}/documents"
     stele = _stele_command()
     names = ", ".join(f"{peer.id} in {peer.zone}: {peer.http_url}" for peer in peers)
     of_vehicle = f"{sample.LEDGER} {sample.TABLE} {sample.FIRST_VIN}"
+    psql = ""
+    if postgres is not None:
+        psql = f"  clients of PostgreSQL: psql -h {postgres[0]} -p {postgres[1]} {sample.LEDGER}\n"
     return (
         f"\nStele is running.\n  {names}\n  console: {first}/console\n  API: {first}/docs\n"
-        f"  drivers of Amazon QLDB: AWS_ENDPOINT_URL_QLDB_SESSION={first}\n"
+        f"  drivers of Amazon QLDB: AWS_ENDPOINT_URL_QLDB_SESSION={first}\n{psql}"
         f"  verifier key of ledger {sample.LEDGER!r}: {verifier_key}\n"
         f"  trust policy (the log and a majority of the replicas): {policy_file}\n\n"
         "Try:\n"

@@ -43,7 +43,7 @@ _OPTION_VARIABLES = frozenset({"STELED_ALLOW_ERASURE", "STELED_SEAL_INTERVAL_S"}
 
 _LOG_TAIL_SIZE_BYTES = 64 << 10
 _PR_SET_PDEATHSIG = 1
-_KILLED_FROM_OUTSIDE = (-signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT, 0)
+KILLED_FROM_OUTSIDE = (-signal.SIGKILL, -signal.SIGTERM, -signal.SIGINT, 0)
 
 
 @dataclass(frozen=True)
@@ -162,7 +162,7 @@ class Supervisor:
                 stderr=log,
                 # A separate session, so that Ctrl-C only reaches the supervisor.
                 start_new_session=True,
-                preexec_fn=_die_with(os.getpid()),
+                preexec_fn=die_with(os.getpid()),
                 env=_environment(),
             )
         self._on_change()
@@ -176,7 +176,7 @@ class Supervisor:
                 return
             self.ends[node.node_id].append(code)
             quick = time.monotonic() - started_s < DEMO_QUICK_DEATH_S
-            own_fault = code not in _KILLED_FROM_OUTSIDE
+            own_fault = code not in KILLED_FROM_OUTSIDE
             quick_deaths = quick_deaths + 1 if own_fault and quick else 0
             # A disk can be repaired or cleaned up at any time, so never give up on it.
             if quick_deaths >= DEMO_QUICK_DEATHS_MAX and code != limits.DISK_EXIT_CODE:
@@ -221,7 +221,7 @@ def _environment() -> dict[str, str]:
     return {name: value for name, value in module_environment().items() if name not in withheld}
 
 
-def _die_with(parent_pid: int) -> Callable[[], None] | None:
+def die_with(parent_pid: int) -> Callable[[], None] | None:
     """Make a child process end with the supervisor, even after kill -9.
 
     It runs in the child before its program, and uses PR_SET_PDEATHSIG of prctl(2), on Linux only. The signal

@@ -28,6 +28,7 @@ class Node:
     zone: str
     http: str
     pid: int
+    postgres: str | None = None
 
 
 class Cluster:

@@ -147,9 +147,12 @@ def _run(arguments: list[str], address: str) -> None:
     from node.cli.main import main
 
     if arguments[0] == "demo":
+        spawn = asyncio.create_subprocess_exec
 
-        async def start(*command: str, env: Mapping[str, str], stdout: IO[bytes], **_: Any) -> _NodeOfDemo:
+        async def start(*command: str, env: Mapping[str, str], stdout: IO[bytes], **options: Any) -> Any:
             """In place of `python -m node.cli.main serve …`."""
+            if "serve" not in command:
+                return await spawn(*command, env=env, stdout=stdout, **options)
             reader, writer = await asyncio.open_unix_connection(address)
             writer.write(_request(command[command.index("serve") :], env, Path(stdout.name)))
             return _NodeOfDemo(int(await reader.readline()), reader, writer)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import urllib.request
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psycopg
 import pytest
 
 from node import limits
@@ -94,7 +96,7 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
     ready = demo.start()
     # Exactly these members: programs wait for this file and read it.
     assert ready.keys() == {"nodes", "ledger", "verifier_key"}
-    assert [node.keys() for node in ready["nodes"]] == [{"id", "zone", "http", "pid"}]
+    assert [node.keys() for node in ready["nodes"]] == [{"id", "zone", "http", "pid", "postgres"}]
     assert [(node["id"], node["zone"]) for node in ready["nodes"]] == [("n0", "zone-a")]
     ledger = demo.get(f"/v1/ledgers/{ready['ledger']}")
     assert ledger["verifier_key"] == ready["verifier_key"]
@@ -137,6 +139,50 @@ def test_the_sample_has_exact_amounts_and_keeps_what_a_user_did_to_its_tables(de
         assert sorted(active) == ["owners", "vehicles"]
 
 
+def gateway_pids(demo):
+    children = Path(f"/proc/{demo.process.pid}/task/{demo.process.pid}/children").read_text().split()
+    return [pid for pid in map(int, children) if pid != demo.node_pid]
+
+
+@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL])
+def test_the_gateway_starts_at_a_connection_and_ends_with_the_demo(demo, ending):
+    address = demo.start()["nodes"][0]["postgres"]
+    line = f"psql -h {address.replace(':', ' -p ')} sample"
+    eventually(lambda: line in (demo.directory / "demo.log").read_text(), "the demo prints a psql line")
+    assert gateway_pids(demo) == []
+
+    def serving_pid():
+        with psycopg.connect(f"postgresql://anybody@{address}/sample", autocommit=True) as connection:
+            assert connection.execute("SELECT count(*) FROM sales").fetchone() == (150,)
+        (pid,) = gateway_pids(demo)
+        return pid
+
+    pid = serving_pid()
+    if ending == signal.SIGTERM:
+        os.kill(pid, signal.SIGKILL)
+        eventually(lambda: not alive(pid), "the gateway ends")
+        pid = serving_pid()
+    demo.signal(ending)
+    eventually(lambda: not alive(pid), "the gateway outlived the demo")
+
+
+def test_a_demo_runs_without_the_gateways_extra(demo, monkeypatch):
+    (demo.directory / "pygwire.py").write_text("raise ModuleNotFoundError('pygwire')")
+    monkeypatch.syspath_prepend(demo.directory)
+    assert "postgres" not in demo.start()["nodes"][0]
+    assert demo.serves()
+    assert "psql" not in (demo.directory / "demo.log").read_text()
+
+
+def test_a_demo_goes_on_if_its_gateway_fails(demo, monkeypatch):
+    monkeypatch.setenv("STELE_GATEWAY_CONNECTIONS_MAX", "0")
+    host, port = demo.start()["nodes"][0]["postgres"].split(":")
+    with socket.create_connection((host, int(port)), timeout=60) as waiting, pytest.raises(ConnectionError):
+        waiting.recv(1)
+    eventually(lambda: "postgres" not in demo.ready()["nodes"][0], "the address is withdrawn")
+    assert demo.serves()
+
+
 def test_a_port_in_use_and_a_directory_in_use_are_said_clearly(
     demo: Demo, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -163,6 +209,7 @@ def test_a_port_in_use_and_a_directory_in_use_are_said_clearly(
         (["--data", "{}/new", "--seal-interval-s", "-1"], 2, "seal_interval_s: must be"),
         (["--data", "{}/new", "--nodes", "0"], 2, "nodes: must be"),
         (["--data", "{}/new", "--port", "0"], 2, "port: must be 1 to"),
+        (["--data", "{}/new", "--postgres-port", "65536"], 2, "postgres_port: must be"),
         (["--data", "{}/new", "--colour", "red"], 2, "Unknown option"),
     ],
 )
