@@ -106,6 +106,13 @@ groups:
         annotations:
           summary: "The sink {{ $labels.instance }} is behind or has stopped"
           action: "Its log says whether the destination or the cluster fails"
+      - alert: SteleGatewayDown
+        expr: up{job="gateways-of-stele"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} for clients of PostgreSQL has stopped"
+          action: "Read its log, and start it again"
       - alert: SteleSourceBehind
         expr: stele_source_lag_seconds > 300
         for: 5m

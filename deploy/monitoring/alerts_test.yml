@@ -128,6 +128,19 @@ tests:
             exp_annotations:
               summary: "The sink lake is behind or has stopped"
               action: "Its log says whether the destination or the cluster fails"
+  - name: a gateway stops
+    interval: 1m
+    input_series:
+      - {series: 'up{job="gateways-of-stele", instance="g"}', values: "1 1 0x5"}
+    alert_rule_test:
+      - {alertname: SteleGatewayDown, eval_time: 3m, exp_alerts: []}
+      - alertname: SteleGatewayDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gateways-of-stele, instance: g}
+            exp_annotations:
+              summary: "The gateway g for clients of PostgreSQL has stopped"
+              action: "Read its log, and start it again"
   - name: one source fails in every way, and another is well
     interval: 1m
     input_series:

@@ -19,3 +19,7 @@ scrape_configs:
     scrape_interval: 15s
     static_configs:
       - targets: []
+  # The same for `stele gateway postgres`.
+  - job_name: gateways-of-stele
+    static_configs:
+      - targets: []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import io
 import json
 import re
@@ -19,6 +20,7 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from node.api.v1.routes import ROUTES
+from stele.cli import gateways
 from tests.house.tree import ROOT
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -31,6 +33,7 @@ SOURCE = (
     "sources.lake.tokenSecret=writer",
     "sources.lake.credentialsSecret=db",
 )
+POSTGRES = ("postgres.enabled=true", "postgres.policyConfigMap=trust")
 
 
 @pytest.fixture(scope="module")
@@ -171,6 +174,29 @@ def test_a_source_is_scraped_apart_from_a_sink_of_the_same_name(helm):
     assert sorted(selecting) == ["bank-source-lake", "bank-sources"]
 
 
+def test_the_gateway_has_tls_and_no_token_and_does_not_count_as_a_node(helm):
+    found = render(helm, "monitoring.enabled=true", *POSTGRES, "postgres.args={--connections-max,500}")
+    pod = found["Deployment", "bank-postgres"]["spec"]["template"]
+    (container,) = pod["spec"]["containers"]
+    assert container["command"] + container["args"] == [
+        "stele",
+        "gateway",
+        "postgres",
+        "--connections-max",
+        "500",
+    ]
+    variables = {each["name"] for each in container["env"]}
+    assert variables >= {"STELE_GATEWAY_TLS_CERTIFICATE_FILE", "STELE_POLICY", "STELE_CA_FILE"}
+    assert variables <= set(re.findall(r"STELE_\w+", inspect.getsource(gateways.postgres)))
+    selecting = [
+        kind
+        for (kind, _), each in found.items()
+        if (selector := each["spec"].get("selector"))
+        and selector.get("matchLabels", selector).items() <= pod["metadata"]["labels"].items()
+    ]
+    assert sorted(selecting) == ["Deployment", "PodMonitor", "Service"]
+
+
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
 def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tmp_path: Path) -> None:
     """Not by the address of its pod, which Kubernetes tells it. The nodes are one job, as alerts expect."""
@@ -195,7 +221,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
 )
 @pytest.mark.timeout(600)
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
-    found = render(helm, "backup.enabled=true", *SINK, *SOURCE)
+    found = render(helm, "backup.enabled=true", *SINK, *SOURCE, *POSTGRES)
     specs = {
         name: each["spec"]["template"]["spec"]
         for (kind, name), each in found.items()
@@ -203,6 +229,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
     }
     for spec in specs.values():
         spec["volumes"].append({"name": "data", "emptyDir": {}})  # Of volumeClaimTemplates.
+    specs["postgres"] = found["Deployment", "bank-postgres"]["spec"]["template"]["spec"]
     specs["backup"] = found["CronJob", "bank-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     pods = [
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}

@@ -106,7 +106,7 @@ def removed(group: Path) -> bool:
     return not group.exists()
 
 
-def test_a_node_its_backups_a_sink_and_a_source_run_as_units(host: Host) -> None:
+def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Host) -> None:
     host.run("systemd-analyze verify steled@n0.service stele-backup.service stele-backup.timer")
     host.run("useradd --system stele")
     host.run("steled init --out /etc/stele n0,zone-a,127.0.0.1; chown -R stele: /etc/stele")
@@ -153,6 +153,26 @@ def test_a_node_its_backups_a_sink_and_a_source_run_as_units(host: Host) -> None
 
     if (folder := postgres.programs()) is not None:
         follow_postgres(host, folder)
+        serve_psql(host, folder)
+
+
+def serve_psql(host: Host, programs: Path) -> None:
+    """With access control, and with TLS on both sides of the gateway."""
+    host.run(
+        "cd /etc/stele; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "
+        "-subj /CN=localhost -keyout gateway.key -out gateway.crt; printf '%s\\n' "
+        "STELE_ENDPOINTS=$STELE_ENDPOINTS STELE_GATEWAY_LISTEN=127.0.0.1:6432 "
+        "STELE_GATEWAY_TLS_CERTIFICATE_FILE=$PWD/gateway.crt STELE_GATEWAY_TLS_KEY_FILE=$PWD/gateway.key "
+        "> gateway.env; chown stele: gateway.*; systemctl start stele-gateway"
+    )
+    dsn = "postgresql://localhost:6432/books?sslmode=verify-full&sslrootcert=/etc/stele/gateway.crt"
+    psql = f"{programs}/psql -XAtw '{dsn}'"
+    admin = f"PGPASSWORD=$(cat $STELE_TOKEN_FILE) {psql}"
+    eventually(lambda: host.ask(f"{admin} -c 'SELECT key FROM cars'").stdout == "a\n", "the gateway serves")  # noqa: S608
+    assert "cars" in host.run(f"{admin} -c '\\dt'")  # In a process of its own.
+    assert host.ask(f"PGPASSWORD=wrong {psql} -c 'SELECT 1'").returncode == 2
+    host.run("systemctl stop stele-gateway")
+    assert host.run("systemctl show -P Result stele-gateway") == "success"
 
 
 def follow_postgres(host: Host, programs: Path) -> None:

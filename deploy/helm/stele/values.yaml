@@ -44,5 +44,19 @@ sinkResources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 1Gi}
 
+# `stele gateway postgres` behind the service RELEASE-postgres, for psql, JDBC and ODBC. It has the image of the sinks.
+# tlsSecret has tls.crt and tls.key. policyConfigMap has a trust policy as its key `policy`.
+postgres:
+  enabled: false
+  replicas: 2
+  image: ""
+  tlsSecret: stele-postgres
+  policyConfigMap: ""
+  # More options, such as [--connections-max, 500].
+  args: []
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+
 # Gateway API routes to the named ledgers. The ConfigMap's ca.crt is the nodes' authority.
 gateway: {enabled: false, parentRefs: [], hostname: "", caConfigMap: stele-ca, ledgers: []}

@@ -23,11 +23,16 @@ automountServiceAccountToken: false
 {{- end }}
 {{- end }}
 
-{{- /* The environment of a client, which mounts the volumes `files` and `token`. */}}
-{{- define "stele.client" -}}
+{{- /* The environment that reaches the nodes, with the volume `files`. */}}
+{{- define "stele.cluster" -}}
 - name: STELE_ENDPOINTS
   value: {{ range $index, $node := .Values.nodes }}{{ if $index }},{{ end }}https://{{ $.Release.Name }}-{{ $node.name }}.{{ $.Release.Namespace }}.svc:7400{{ end }}
 - {name: STELE_CA_FILE, value: /etc/stele/ca.pem}
+{{- end }}
+
+{{- /* The environment of a client, which mounts the volumes `files` and `token`. */}}
+{{- define "stele.client" -}}
+{{ include "stele.cluster" . }}
 - {name: STELE_TOKEN_FILE, value: /run/token/token}
 {{- end }}
 
@@ -37,7 +42,7 @@ defaultMode: 0440
 items: [{key: ca.pem, path: ca.pem}]
 {{- end }}
 
-{{- /* Not those of nodes, whose disruption budget and anti-affinity must not count sinks and sources. */}}
+{{- /* Not those of nodes, whose disruption budget and anti-affinity must not count sinks, sources and gateways. */}}
 {{- define "stele.runnerLabels" -}}
 app.kubernetes.io/name: stele-{{ .kind }}
 app.kubernetes.io/instance: {{ .release }}-{{ .kind }}s
