@@ -25,6 +25,7 @@ from bench import (
     disk,
     etcd,
     flights,
+    gateway,
     instructions,
     large_table,
     limits,
@@ -371,6 +372,24 @@ def source_command(*, rows: Documents = limits.SOURCE_ROWS, data: Path | None = 
     if rows < limits.SOURCE_ROWS_MIN:
         raise BenchmarkError(f"--rows must be at least {limits.SOURCE_ROWS_MIN}")
     _with_stele(lambda stele: source.run(stele, rows, _show), data)
+
+
+@app.command(name="gateway")
+def gateway_command(
+    *,
+    rows: Documents = limits.GATEWAY_ROWS,
+    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
+    data: Path | None = None,
+) -> None:
+    """Measure SELECT by key through `stele gateway postgres` beside HTTP, and its memory for a large result.
+
+    Parameters
+    ----------
+    rows: number of rows to load and stream
+    seconds: duration of each measurement of SELECT by key
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_stele(lambda stele: gateway.run(stele, rows, seconds, _show), data)
 
 
 @app.command(name="cost")
