@@ -1,0 +1,106 @@
+"""Real clients each run the same transfers, and print the same lines as they do with PostgreSQL.
+
+A client moves 0.10 seven times, because some drivers prepare a statement after five runs. It then prints the
+SQLSTATEs of an overdraft and of a repeated transfer, the accounts, and the last transfer.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import psycopg
+import pytest
+from psycopg.conninfo import conninfo_to_dict
+
+from tests.gateway.conftest import database, gateway  # noqa: F401
+from tests.postgres_server import postgres, postgres_server  # noqa: F401
+from tests.required import lacking
+
+pytestmark = pytest.mark.system
+
+CLIENTS = Path(__file__).with_name("clients")
+JDBC = Path("/usr/share/java/postgresql.jar")
+GO_PACKAGES = Path("/usr/share/gocode")
+DEBIAN_PYTHON = "/usr/bin/python3"
+TABLES = (
+    """CREATE TABLE accounts (
+        id int PRIMARY KEY, owner text NOT NULL, balance numeric(20, 2) NOT NULL CHECK (balance >= 0))""",
+    """CREATE TABLE transfers (id bigint PRIMARY KEY, source int REFERENCES accounts,
+        target int REFERENCES accounts, amount numeric(20, 2), booked timestamptz, due date)""",
+    "INSERT INTO accounts VALUES (1, 'Ada', 123456789012345678.91), (2, 'Zoë', 0.10)",
+)
+PRINTED = """\
+23514
+23505
+1|Ada|123456789012345678.21
+2|Zoë|0.80
+0.10|2026-03-29 01:30:00.123456+00|2026-04-01
+"""
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+def needs(found, packages):
+    if not found:
+        lacking(f"needs Debian's {packages}")
+
+
+def psql(_folder):
+    needs(shutil.which("psql"), "postgresql-client")
+    return "psql", "-XAtq", "-f", CLIENTS / "transfer.psql"
+
+
+def psycopg3(_folder):
+    return sys.executable, CLIENTS / "with_psycopg.py"
+
+
+def asyncpg(_folder):
+    return sys.executable, CLIENTS / "with_asyncpg.py"
+
+
+def node_postgres(folder):
+    needs(shutil.which("npm"), "npm")
+    package = shutil.copytree(CLIENTS, folder / "clients")
+    run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", cwd=package)
+    return "node", package / "transfer.mjs"
+
+
+def jdbc(_folder):
+    needs(shutil.which("javac") and JDBC.exists(), "default-jdk-headless and libpostgresql-jdbc-java")
+    # The driver makes this zone the session's.
+    options = "-ea", "-XX:TieredStopAtLevel=1", "-Duser.timezone=Europe/Berlin"
+    return "java", *options, "-cp", JDBC, CLIENTS / "Transfer.java"
+
+
+def odbc(_folder):
+    libraries = Path("/usr/lib")
+    found = [*libraries.glob("*/odbc/psqlodbcw.so")] and [*libraries.glob("python3/dist-packages/pyodbc*")]
+    needs(found, "odbc-postgresql and python3-pyodbc")
+    return DEBIAN_PYTHON, "-I", CLIENTS / "with_odbc.py"
+
+
+def pgx(folder):
+    found = shutil.which("go") and (GO_PACKAGES / "src/github.com/jackc/pgx/v4").exists()
+    needs(found, "golang-go and golang-github-jackc-pgx-v4-dev")
+    settings = {"GOPATH": str(GO_PACKAGES), "GO111MODULE": "off", "GOFLAGS": ""}
+    run("go", "build", "-o", folder / "transfer", CLIENTS / "transfer.go", env=os.environ | settings)
+    return (folder / "transfer",)
+
+
+@pytest.mark.parametrize("client", [psql, psycopg3, asyncpg, node_postgres, jdbc, odbc, pgx])
+@pytest.mark.parametrize("server", ["database", pytest.param("postgres", marks=pytest.mark.slow)])
+def test_a_client_transfers_and_reads_exact_values(client, server, request, tmp_path):
+    command, dsn = client(tmp_path), request.getfixturevalue(server).dsn
+    with psycopg.connect(dsn, autocommit=True) as connection:
+        for statement in TABLES:
+            connection.execute(statement)
+    names = {"host": "PGHOST", "port": "PGPORT", "user": "PGUSER", "dbname": "PGDATABASE"}
+    environment = {names[name]: value for name, value in conninfo_to_dict(dsn).items()}
+    done = run(*command, env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "TZ": "UTC", **environment})
+    assert done.stdout == PRINTED, done.stderr
