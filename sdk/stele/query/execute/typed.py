@@ -1,0 +1,50 @@
+"""Compile a tree whose names and types are all resolved, as in PostgreSQL's dialect."""
+
+from __future__ import annotations
+
+from stele.query.bind.scope import Scope
+from stele.query.errors import SeveralRows
+from stele.query.execute.compiler import Compiler
+from stele.query.execute.run import UNBOUND, Evaluate, Row, Unbound
+from stele.query.syntax.tree import Call, Field, Path, Select, SetOperation
+from stele.query.values.model import MISSING, Value
+
+ARRAY_OF_QUERY = "COLL_ARRAY"
+"""The function that makes an array of a query with one column."""
+
+
+class TypedCompiler(Compiler):
+    def path(self, node: Path, scope: Scope) -> Evaluate:
+        """A column. It is null if the document lacks it."""
+        variable = scope.variable(node.root)
+        if variable is None or len(node.steps) > 1 or not isinstance(node.steps[0], Field):
+            found = super().path(node, scope)
+            return lambda row: None if (value := found(row)) is MISSING else value
+        slot, name = variable.slot, node.steps[0].name.text
+        self._slot(slot)
+
+        def column(row: Row) -> Value:
+            document = row[slot]
+            if type(document) is dict:
+                return document.get(name)
+            if document is UNBOUND:
+                raise Unbound
+            return None
+
+        return column
+
+    def one_value(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+        found = self.collection(node, scope)
+
+        def only(row: Row) -> Value:
+            rows = found(row)
+            if len(rows) > 1:
+                raise SeveralRows
+            return next(iter(rows[0].values()), None) if rows else None
+
+        return only
+
+    def call(self, node: Call, scope: Scope) -> Evaluate:
+        if node.function == ARRAY_OF_QUERY:
+            return self.candidates(node.arguments[0], scope)
+        return super().call(node, scope)

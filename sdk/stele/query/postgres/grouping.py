@@ -1,0 +1,52 @@
+"""Check that a query with groups reads columns only in its keys and aggregates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import fields
+
+from stele.query.postgres.scopes import Namespace, Range, variables_in
+from stele.query.postgres.sqlstates import Invalid
+from stele.query.syntax import tree
+
+
+def group_keys(given: Sequence[tree.Node], uses: object, own: Namespace, at: int) -> tuple[tree.GroupKey, ...]:
+    """The keys of GROUP BY, and the columns in `uses` that depend on a primary key among them.
+
+    Raises Invalid for any other column of `own` outside keys and aggregates.
+    """
+    keys, variables = dict.fromkeys(given), own.variables
+    for node in _ungrouped(uses, set(given), variables, is_nested=False):
+        (variable,) = variables_in(node)
+        holder = variables[variable]
+        if not holder.key or not all(each in keys for each in holder.key):
+            name = next((each.name for each in holder.columns if _reads(each.value.node, node)), "?column?")
+            message = (
+                f'column "{holder.name}.{name}" must appear in the GROUP BY clause or be used in an aggregate '
+                "function"
+            )
+            raise Invalid("42803", message, at)
+        keys[node] = None
+    # The engine takes a number for the place of a column.
+    nodes = [tree.Literal_(None) if isinstance(each, tree.Literal_) else each for each in keys]
+    return tuple(map(tree.GroupKey, nodes))
+
+
+def _reads(value: tree.Node, column: tree.Node) -> bool:
+    return column in tree.own_references(value)
+
+
+def _ungrouped(
+    node: object, keys: set[tree.Node], variables: dict[str, Range], *, is_nested: bool
+) -> Iterator[tree.Node]:
+    """The reads of `variables` outside keys and aggregates. In a subquery, a key must be a single column."""
+    if isinstance(node, tree.Name | tree.Path):
+        if node not in keys and not variables_in(node).isdisjoint(variables):
+            yield node
+    elif isinstance(node, tuple):
+        for each in node:
+            yield from _ungrouped(each, keys, variables, is_nested=is_nested)
+    elif isinstance(node, tree.Node) and (is_nested or not (isinstance(node, tree.Aggregate) or node in keys)):
+        parts = tuple([getattr(node, each.name) for each in fields(node)])
+        is_query = isinstance(node, tree.Select | tree.SetOperation)
+        yield from _ungrouped(parts, keys, variables, is_nested=is_nested or is_query)

@@ -1,0 +1,280 @@
+"""Analyze queries: SELECT with its clauses, VALUES, set operators and WITH."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from stele.query.errors import QueryInvalid
+from stele.query.execute.sorting import ROWS_MAX
+from stele.query.postgres import casts, syntax
+from stele.query.postgres.expressions import shared, sort_by, with_base
+from stele.query.postgres.grouping import group_keys
+from stele.query.postgres.scopes import (
+    Column,
+    NamedQuery,
+    Namespace,
+    Relation,
+    Scope,
+    column_key,
+    exact,
+
+    renamed,
+    result_columns,
+    variables_in,
+)
+from stele.query.postgres.sources import SourceAnalyzer
+from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, Invalid, unsupported
+from stele.query.postgres.types import INT8, Typed
+from stele.query.syntax import tree
+from stele.query.syntax.recursion import Recursion
+from stele.query.values.routines import Routine
+
+COLUMNS_MAX = 1664
+"""Of a select list, as in PostgreSQL."""
+
+_POSITION_DIGITS_MAX = 9
+_STAR = (syntax.Target(syntax.ColumnName(None, None)),)
+
+
+class QueryAnalyzer(SourceAnalyzer):
+    def query(self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False) -> Relation:
+        """With `keeps_unknown`, the caller decides the types of columns that are bare texts or parameters."""
+        scope, body = self.with_queries(node.named, scope), node.body
+        if isinstance(body, syntax.Select):
+            source, own = self.from_list(body.sources, scope) if body.sources else (None, Namespace())
+            return self._select(node, body, source, scope.nested(own), keeps_unknown=keeps_unknown)
+        if node.is_locking:
+            raise unsupported("FOR UPDATE with VALUES or a set operator", node.at)
+        if isinstance(body, syntax.Values):
+            source, own = self._values(body, scope)
+        else:
+            found = self._combined(body, self.query(body.left, scope, keeps_unknown=True), scope)
+            if not (node.order or node.limit or node.offset):
+                return found
+            for each in node.order:
+                if not isinstance(each.expression, syntax.Number) and _bare_name(each.expression) is None:
+                    raise unsupported("an expression in ORDER BY of UNION, INTERSECT or EXCEPT", each.at)
+            source, own = self.derived(found, syntax.Alias("row"))
+        return self._select(node, syntax.Select(_STAR, at=node.at), source, scope.nested(own))
+
+    # SELECT.
+
+    def targets(self, nodes: Sequence[syntax.Target], scope: Scope) -> list[Column]:
+        """The columns of a select list. Their types may still be unknown."""
+        found: list[Column] = []
+        for each in nodes:
+            if isinstance(each.expression, syntax.ColumnName) and each.expression.name is None:
+                found += scope.star(each.expression)
+            else:
+                value = self.expression(each.expression, scope)
+                found.append(Column(each.name or self.label(each.expression), value))
+            if len(found) > COLUMNS_MAX:
+                raise Invalid("54011", f"target lists can have at most {COLUMNS_MAX} entries", each.at)
+        return found
+
+    def _select(
+        self,
+        query: syntax.Query,
+        node: syntax.Select,
+        source: tree.Source | tree.Join | None,
+        scope: Scope,
+        *,
+        keeps_unknown: bool = False,
+    ) -> Relation:
+        """Analyze the clauses in PostgreSQL's order, which decides the types of parameters."""
+        scope = self._with_windows(node, scope).within("", allows_aggregates=True)
+        columns = self.targets(node.targets, scope)
+        where = node.where and self.condition(node.where, scope.within("WHERE"), "WHERE")
+        of_groups = scope.within("HAVING", allows_aggregates=True)
+        having = node.having and self.condition(node.having, of_groups, "HAVING")
+        sorted_by = [self._key(each.expression, columns, scope, "ORDER BY") for each in query.order]
+        grouped_by = [self._key(each, columns, scope.within("GROUP BY"), "GROUP BY") for each in node.group or ()]
+        distinct_on = [self._key(each, columns, scope, "DISTINCT ON").node for each in node.distinct_on]
+        offset, limit = self._count(query.offset, "OFFSET", scope), self._count(query.limit, "LIMIT", scope)
+        if node.distinct or not keeps_unknown:
+            columns = [each._replace(value=casts.settled(each.value)) for each in columns]
+        values = [each.value.node for each in columns]
+        _check_distinct(node, values, [each.node for each in sorted_by], distinct_on)
+        order = tuple(map(sort_by, sorted_by, query.order))
+        uses = (*values, *distinct_on, having, order)
+        has_aggregates, group = any(tree.own_parts(uses, tree.Aggregate)), None
+        is_grouped = has_aggregates or having is not None or node.group is not None
+        if is_grouped:
+            keys = [self.reads.get(each.node, each.node) for each in grouped_by]
+            group = group_keys(keys, uses, scope.own, node.at)
+        distinct = node.distinct or bool(distinct_on)
+        if query.is_locking and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
+            raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
+        found = tree.Select(
+            result_columns([*values, *distinct_on]),
+            source,
+            distinct,
+            where,
+            None if has_aggregates and not group else group,
+            having=having,
+            # The engine takes a number for the place of a column.
+            order=tuple([each for each in order if not isinstance(each.expression, tree.Literal_)]),
+            limit=limit,
+            offset=offset,
+            distinct_on=tuple([column_key(len(values) + place) for place in range(len(distinct_on))]),
+            at=node.at,
+        )
+        if distinct_on:
+            wider, shown = self.opened(Relation(found, tuple(columns)))
+            found = tree.Select(result_columns([each.node for each in shown]), wider, at=node.at)
+        return Relation(found, tuple(columns))
+
+    def _with_windows(self, node: syntax.Select, scope: Scope) -> Scope:
+        for name, window in node.windows:
+            if name.text in scope.windows:
+                raise Invalid("42P20", f'window "{name.text}" is already defined', name.at)
+            self.window(window, scope.within("a window", allows_aggregates=True))
+            scope = replace(scope, windows={**scope.windows, name.text: with_base(window, scope)})
+        return scope
+
+    def _key(self, node: syntax.Node, columns: list[Column], scope: Scope, clause: str) -> Typed:
+        """A key of `clause`. If it names one of the `columns`, that gets a known type."""
+        place = _place(node, columns, scope, clause)
+        if place is None:
+            return casts.settled(self.expression(node, scope))
+        found = casts.settled(columns[place].value)
+        columns[place] = columns[place]._replace(value=found)
+        if clause == "GROUP BY" and any(tree.own_parts(found.node, tree.Aggregate)):
+            raise Invalid("42803", "aggregate functions are not allowed in GROUP BY", node.at)
+        if clause == "GROUP BY" and any(tree.own_parts(found.node, tree.Window)):
+            raise Invalid("42P20", "window functions are not allowed in GROUP BY", node.at)
+        return found
+
+    def _count(self, node: syntax.Node | None, clause: str, scope: Scope) -> tree.Node | None:
+        """The number of LIMIT or OFFSET."""
+        if node is None:
+            return None
+        given = self.expression(node, scope.within(clause))
+        if not variables_in(given.node).isdisjoint(scope.own.variables):
+            raise Invalid("42P10", f"argument of {clause} must not contain variables", node.at)
+        found = casts.coerce(given, INT8, "assignment").node
+        if isinstance(found, tree.Literal_) and found.value is not None and found.value >= 0:
+            return found
+        return tree.Call(Routine(clause, partial(_checked_count, clause)), (found,), at=node.at)
+
+    # VALUES and set operators.
+
+    def _values(self, node: syntax.Values, scope: Scope) -> tuple[tree.Source, Namespace]:
+        if len({*map(len, node.rows)}) > 1:
+            raise Invalid("42601", "VALUES lists must all be the same length", node.at)
+        inner = scope.nested(Namespace()).within("VALUES")
+        given = [self.each(row, inner) for row in node.rows]
+        by_column = [casts.unified(each, "VALUES") for each in zip(*given, strict=True)]
+        keys = [tree.Literal_(column_key(place)) for place in range(len(by_column))]
+        rows = [
+            tree.Object(tuple(zip(keys, [each.node for each in row], strict=True)))
+            for row in zip(*by_column, strict=True)
+        ]
+        columns = [
+            Column(f"column{place + 1}", Typed(each[0].node, shared(each))) for place, each in enumerate(by_column)
+        ]
+        return self.derived(Relation(tree.Collection(tuple(rows)), tuple(columns)), syntax.Alias("*VALUES*"))
+
+    def _combined(self, node: syntax.SetOperation, left: Relation, scope: Scope) -> Relation:
+        right, word = self.query(node.right, scope, keeps_unknown=True), node.operator.upper()
+        if len(left.columns) != len(right.columns):
+            raise Invalid("42601", f"each {word} query must have the same number of columns", node.right.at)
+        (first, lefts), (second, rights) = self.opened(left), self.opened(right)
+        pairs = [casts.unified(each, word) for each in zip(lefts, rights, strict=True)]
+        found = tree.SetOperation(
+            node.operator,
+            self.projected(first, [each for each, _ in pairs]),
+            self.projected(second, [each for _, each in pairs]),
+            node.keep_all,
+            at=node.at,
+        )
+        columns = [
+            Column(each.name, Typed(pair[0].node, shared(pair)))
+            for each, pair in zip(left.columns, pairs, strict=True)
+        ]
+        return Relation(found, tuple(columns))
+
+    # WITH.
+
+    def with_queries(self, node: syntax.With | None, scope: Scope) -> Scope:
+        """The scope in which the queries of a WITH have their names."""
+        if node is None:
+            return scope
+        names = [each.name.text for each in node.queries]
+        if len({*names}) < len(names):
+            raise Invalid("42712", "a name of WITH is specified more than once", node.at)
+        if node.is_recursive:
+            scope = replace(scope, queries={**scope.queries, **dict.fromkeys(names)})
+        for each in node.queries:
+            before = self.size
+            found, columns = self._recursive(each, scope) if node.is_recursive else self.query(each.query, scope)
+            named = NamedQuery(Relation(found, renamed(columns, each.columns)), self.size - before)
+            scope = replace(scope, queries={**scope.queries, each.name.text: named})
+        return scope
+
+    def _recursive(self, node: syntax.NamedQuery, scope: Scope) -> Relation:
+        """A query that may name itself."""
+        query, body, name = node.query, node.query.body, node.name.text
+        if not isinstance(body, syntax.SetOperation) or query != syntax.Query(body, query.named):
+            return self.query(query, scope)
+        scope = self.with_queries(query.named, scope)
+        first = self.query(body.left, scope)
+        recursion = Recursion(exact(name, node.at), self.text, lambda query, names: query)
+        level = NamedQuery(Relation(recursion.working_table, renamed(first.columns, node.columns)))
+        found, columns = self._combined(body, first, replace(scope, queries={**scope.queries, name: level}))
+        try:
+            found = recursion.of(found, ())
+        except QueryInvalid as error:
+            raise Invalid("42P19", str(error).partition(": ")[2], node.at) from None
+        if isinstance(found, tree.SetOperation) and found.recursion is not None:
+            for place, (own, whole) in enumerate(zip(first.columns, columns, strict=True), start=1):
+                if own.value.type != whole.value.type:
+                    message = (
+                        f'recursive query "{name}" column {place} has type {own.value.type} in non-recursive '
+                        f"term but type {whole.value.type} overall"
+                    )
+                    raise Invalid(WRONG_TYPE, message, node.at)
+        return Relation(found, columns)
+
+
+def _bare_name(node: syntax.Node) -> str | None:
+    is_bare = isinstance(node, syntax.ColumnName) and node.table is None and not node.members
+    return node.name if is_bare and isinstance(node, syntax.ColumnName) else None
+
+
+def _place(node: syntax.Node, columns: Sequence[Column], scope: Scope, clause: str) -> int | None:
+    """The result column that a key names by its number or name. GROUP BY prefers the columns of FROM."""
+    if isinstance(node, syntax.Number | syntax.Constant):
+        text = node.text if isinstance(node, syntax.Number) else ""
+        if not text.removeprefix("-").isdigit() or len(text) > _POSITION_DIGITS_MAX:
+            raise Invalid("42601", f"non-integer constant in {clause}", node.at)
+        if not 0 < int(text) <= len(columns):
+            raise Invalid("42P10", f"{clause} position {text} is not in select list", node.at)
+        return int(text) - 1
+    name = _bare_name(node)
+    if clause == "GROUP BY" and any(each.name == name for each in scope.own.columns):
+        return None
+    places = [place for place, each in enumerate(columns) if each.name == name]
+    if len({columns[each].value.node for each in places}) > 1:
+        raise Invalid("42702", f'{clause} "{name}" is ambiguous', node.at)
+    return places[0] if places else None
+
+
+def _check_distinct(
+    node: syntax.Select, values: Sequence[tree.Node], order: Sequence[tree.Node], on: Sequence[tree.Node]
+) -> None:
+    if node.distinct and not {*order} <= {*values}:
+        raise Invalid("42P10", "for SELECT DISTINCT, ORDER BY expressions must appear in select list", node.at)
+    if on and not {*[*dict.fromkeys(order)][: len({*on})]} <= {*on}:
+        raise Invalid("42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions", node.at)
+
+
+def _checked_count(clause: str, count: int | None) -> int:
+    """Null means no LIMIT or OFFSET."""
+    if count is None:
+        return ROWS_MAX if clause == "LIMIT" else 0
+    if count < 0:
+        raise Failed("2201W" if clause == "LIMIT" else "2201X", f"{clause} must not be negative")
+    return count

@@ -1,0 +1,251 @@
+"""Analyze FROM: tables, their past, subqueries, functions and joins."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from stele.query.errors import suggestion
+from stele.query.postgres import casts, functions, operators, syntax
+from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
+from stele.query.postgres.scopes import Column, Namespace, Range, Relation, Scope, exact, only, read, renamed
+from stele.query.postgres.sqlstates import INVALID_ARGUMENT, LIMIT_EXCEEDED, WRONG_TYPE, Failed, Invalid, unsupported
+from stele.query.postgres.types import INT8, INTEGERS, JSONB, TEXT, TIMESTAMPTZ, UNKNOWN, Type, Typed, of_field
+from stele.query.syntax import tree
+from stele.query.values.decimals import DeclaredDecimal
+from stele.query.values.model import Value
+from stele.query.values.names import fold
+from stele.query.values.routines import Routine
+from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Declaration, Field
+
+SERIES_LENGTH_MAX = 1_000_000
+
+From = tree.Source | tree.Join
+
+_METADATA = {"id": TEXT, "version": INT8, "txTime": TIMESTAMPTZ, "txId": TEXT}
+_HELD: dict[str, tuple[type, ...]] = {
+    "STRING": (str,),
+    "INT": (int,),
+    "FLOAT": (int, float),
+    "BOOL": (bool,),
+    "DECIMAL": (DeclaredDecimal,),
+    "DATE": (Timestamp,),
+    "TIMESTAMP": (Timestamp,),
+}
+
+
+class SourceAnalyzer(ExpressionAnalyzer):
+    def __init__(
+        self,
+        text: str,
+        parameter_types: Sequence[str | None],
+        tables: Collection[str],
+        declarations: Mapping[str, Declaration | None],
+        *,
+        writable: Collection[str] = (),
+        dropped: Collection[str] = (),
+    ) -> None:
+        """`tables` may be read. `declarations` also has those of past tables, by their names in the plan."""
+        super().__init__(text, parameter_types)
+        self.tables = tables
+        self.writable = writable
+        self.dropped = dropped
+        self.declarations = declarations
+        self.past_tables: dict[str, tree.PastTable] = {}
+        self.reads: dict[tree.Node, tree.Node] = {}
+        """By the value of a table's column, the field that it is converted from."""
+
+    def from_list(self, nodes: Sequence[syntax.Node], scope: Scope) -> tuple[From, Namespace]:
+        """`scope` is that around the query."""
+        left, names = self._from(nodes[0], scope, Namespace())
+        for each in nodes[1:]:
+            right, others = self._from(each, scope, names)
+            left, names = tree.Join("inner", left, right, at=each.at), names + others
+        return left, names
+
+    def _from(self, node: syntax.Node, scope: Scope, earlier: Namespace) -> tuple[From, Namespace]:
+        self.grow(1, node)
+        match node:
+            case syntax.Join():
+                return self._join(node, scope, earlier)
+            case syntax.Derived():
+                relation = self.query(node.query, scope.nested(earlier) if node.is_lateral else scope)
+                return self.derived(relation, node.alias)
+            case syntax.FunctionTable():
+                return self._function(node, scope.nested(earlier).within("functions in FROM"))
+            case syntax.PastTable():
+                return self._past(node)
+            case syntax.Table(name=name) if name.text in scope.queries and not node.is_qualified:
+                named = scope.queries[name.text]
+                if named is None:
+                    message = f'"{name.text}" can be named only after its own last UNION, or in later queries'
+                    raise Invalid("42P19", message, node.at)
+                self.grow(named.size, node)
+                return self.derived(named.relation, node.alias or syntax.Alias(name.text))
+            case syntax.Table():
+                self._check_readable(node.name, self.tables)
+                return self.table(node.name, node.alias)
+        raise TypeError(f"FROM cannot have {type(node).__name__}")
+
+    def derived(self, relation: Relation, alias: syntax.Alias) -> tuple[tree.Source, Namespace]:
+        source, values = self.opened(relation, alias.name)
+        columns = [Column(each.name, value) for each, value in zip(relation.columns, values, strict=True)]
+        return source, _entry(source, alias, columns)
+
+    # Tables.
+
+    def _check_readable(self, name: syntax.Identifier, tables: Collection[str]) -> None:
+        if name.text in tables:
+            return
+        if name.text in self.writable:
+            raise Invalid("42501", f"permission denied for table {name.text}", name.at)
+        others = [f'; write "{each}" in double quotes' for each in tables if fold(each) == name.text]
+        hint = others[0] if others else suggestion(name.text, tables)
+        raise Invalid("42P01", f'relation "{name.text}" does not exist{hint}', name.at)
+
+    def table(self, name: syntax.Identifier, alias: syntax.Alias | None) -> tuple[tree.Source, Namespace]:
+        """A table that exists. Without declared fields, its columns are `key` and `data`."""
+        alias = alias or syntax.Alias(name.text)
+        declaration = self.declarations.get(name.text) or Declaration()
+        source = self.source(exact(name.text, name.at), alias.name, has_key=not declaration.fields)
+        if source.key is not None:
+            key = replace(source.key, scoped=True)
+            columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
+            return source, _entry(source, alias, columns, (key,))
+        columns = [
+            Column(each.name, self._column(read(source, each.name), of_field(each)))
+            for each in declaration.fields
+        ]
+        return source, _entry(source, alias, columns, [read(source, each) for each in declaration.primary_key])
+
+    def _column(self, field: tree.Node, type_: Type) -> Typed:
+        found = casts.column(field, type_)
+        self.reads[found.node] = field
+        return found
+
+    # The past.
+
+    def note_past(self, node: syntax.PastTable) -> None:
+        """Add an entry to `past_tables`."""
+        self._check_readable(node.name, (*self.tables, *self.dropped))
+        moments = []
+        for each in self.each(node.moments, Scope().within("a moment")):
+            is_seq = node.kind == "SEQ" or (node.kind == "HISTORY" and each.type.name in INTEGERS)
+            type_ = INT8 if is_seq else TIMESTAMPTZ
+            moments.append(casts.coerce(each, type_, "implicit" if is_seq else "explicit").node)
+        if any(map(tree.has_query, moments)):
+            raise unsupported("a subquery in a moment", node.at)
+        name, is_history = exact(node.name.text, node.at), node.kind == "HISTORY"
+        self.past_tables[node.text] = tree.PastTable(name, tuple(moments), is_history=is_history, at=node.at)
+
+    def _past(self, node: syntax.PastTable) -> tuple[From, Namespace]:
+        self.note_past(node)
+        alias = node.alias or syntax.Alias(node.name.text)
+        if node.kind != "HISTORY":
+            return self.table(syntax.Identifier(node.text, at=node.at), alias)
+        source = self.source(exact(node.text, node.at), alias.name)
+        fields = (self.declarations.get(node.text) or Declaration()).fields
+        members = {
+            "blockAddress": {},
+            "hash": {},
+            "metadata": {
+                fold(name): Typed(read(source, "metadata", name), type_) for name, type_ in _METADATA.items()
+            },
+            "data": {fold(each.name): _of_revision(source, each) for each in fields},
+        }
+        columns = [
+            Column(name, self._column(read(source, name), TEXT if name == "hash" else JSONB), parts)
+            for name, parts in members.items()
+        ]
+        return source, _entry(source, alias, columns)
+
+    # Functions.
+
+    def _function(self, node: syntax.FunctionTable, scope: Scope) -> tuple[From, Namespace]:
+        name, given = node.call.name, self.each(node.call.arguments, scope)
+        types = {each.type.name for each in given} - {UNKNOWN.name}
+        if name == "unnest" and len(given) == 1 and given[0].type.is_array:
+            type_, rows = given[0].type.element.bare, Routine("unnest", lambda array: array or [])
+        elif name == "generate_series" and len(given) in (2, 3) and types - {"int2"} and types <= {*INTEGERS}:
+            type_, rows = Type(max(types)), Routine("generate_series", _series)
+            given = [casts.coerce(each, type_, "implicit") for each in given]
+        else:
+            raise unsupported("a function in FROM other than unnest, or generate_series of integers,", node.at)
+        alias = node.alias or syntax.Alias(name)
+        source = self.source(tree.Call(rows, tuple([each.node for each in given]), at=node.at), alias.name)
+        return source, _entry(source, alias, [Column(alias.name, Typed(read(source), type_))])
+
+    # Joins.
+
+    def _join(self, node: syntax.Join, scope: Scope, earlier: Namespace) -> tuple[From, Namespace]:
+        left, lefts = self._from(node.left, scope, earlier)
+        right, rights = self._from(node.right, scope, earlier + lefts)
+        both, using = lefts + rights, [each.text for each in node.using]
+        if node.is_natural:
+            others = {each.name for each in rights.columns}
+            using = [each.name for each in lefts.columns if each.name in others]
+        if len({*using}) < len(using):
+            raise Invalid("42701", "a column appears more than once in USING", node.at)
+        on = scope.nested(both).within("JOIN conditions")
+        conditions = [] if node.condition is None else [self.condition(node.condition, on, "JOIN/ON")]
+        merged = []
+        for name in using:
+            sides = [_used(each, name, node.at) for each in (lefts, rights)]
+            merged.append(Column(name, _merged(node, sides)))
+            conditions.append(operators.operator("=", sides, node.at).node)
+        columns = (*merged, *[each for each in both.columns if each.name not in using])
+        condition = joined("AND", conditions) if conditions else None
+        return tree.Join(node.kind, left, right, condition, at=node.at), Namespace(both.ranges, columns)
+
+
+def _entry(
+    source: tree.Source, alias: syntax.Alias, columns: Sequence[Column], key: Sequence[tree.Node] = ()
+) -> Namespace:
+    variables = tuple([each.text for each in (source.name, source.key) if each is not None])
+    named = renamed(columns, alias.columns)
+    return Namespace((Range(alias.name, named, variables, tuple(key)),), named)
+
+
+def _used(side: Namespace, name: str, at: int) -> Typed:
+    found = only(side.columns, name, at)
+    if found is None:
+        raise Invalid("42703", f'column "{name}" specified in USING clause does not exist in both tables', at)
+    return found.value
+
+
+def _merged(node: syntax.Join, sides: Sequence[Typed]) -> Typed:
+    """The value of a column of USING."""
+    left, right = casts.unified(sides, "JOIN/USING")
+    type_ = shared([left, right])
+    if node.kind == "full":
+        return Typed(functions.call("coalesce", [left, right], node.at).node, type_)
+    is_right = node.kind == "right" or (node.kind == "inner" and sides[0].type != type_ == sides[1].type)
+    return Typed((right if is_right else left).node, type_)
+
+
+def _of_revision(source: tree.Source, field: Field) -> Typed:
+    """A declared field of a revision, which may be older than the declaration."""
+    fitting = Routine(f"{field.name} of a revision", partial(_fitting, field))
+    return casts.column(tree.Call(fitting, (read(source, "data", field.name),)), of_field(field))
+
+
+def _fitting(field: Field, value: Value) -> Value:
+    if value is None or of_field(field) == JSONB:
+        return value
+    if field.items is not None and type(value) is list:
+        return [_fitting(field.items, each) for each in value]
+    if type(value) not in _HELD.get(field.type, ()):
+        raise Failed(WRONG_TYPE, f"a revision has a value that is not of type {of_field(field)}: read it with ->>")
+    return value
+
+
+def _series(start: int | None, stop: int | None, step: int | None = 1) -> list[int]:
+    if start is None or stop is None or step is None:
+        return []
+    if not step:
+        raise Failed(INVALID_ARGUMENT, "step size cannot equal zero")
+    if (stop - start) // step >= SERIES_LENGTH_MAX:
+        raise Failed(LIMIT_EXCEEDED, f"a series has at most {SERIES_LENGTH_MAX} rows")
+    return [*range(start, stop + (1 if step > 0 else -1), step)]

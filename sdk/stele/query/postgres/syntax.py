@@ -1,0 +1,286 @@
+"""A statement of PostgreSQL's dialect as it is written, before names and types are resolved."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node:
+    """`at` is the node's position in the text."""
+
+    at: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Identifier(Node):
+    """A name, in lower case unless it was quoted."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class TypeName(Node):
+    """`name` is as in pg_type: int4 for INTEGER."""
+
+    name: str
+    modifiers: tuple[int, ...] = ()
+    is_array: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Constant(Node):
+    """NULL, a boolean, or a quoted text, whose type depends on its use."""
+
+    value: str | bool | None
+
+
+@dataclass(frozen=True, slots=True)
+class Number(Node):
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter(Node):
+    """`$1` has the index 0."""
+
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
+class ColumnName(Node):
+    """`[table.]name`. The name of `*` is None."""
+
+    table: str | None
+    name: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Operator(Node):
+    """An operator with one or two operands. LIKE is `~~`, and ILIKE `~~*`."""
+
+    name: str
+    operands: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Logic(Node):
+    """AND, OR or NOT."""
+
+    name: str
+    operands: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Is(Node):
+    """`operand IS [NOT] what`, which is NULL, TRUE, FALSE or UNKNOWN."""
+
+    operand: Node
+    what: str
+    is_negated: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class IsDistinct(Node):
+    left: Node
+    right: Node
+
+
+@dataclass(frozen=True, slots=True)
+class InList(Node):
+    operand: Node
+    items: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Quantified(Node):
+    """`operand operator ANY (among)`, or ALL. `among` is an array or a Query."""
+
+    operator: str
+    operand: Node
+    among: Node
+    is_all: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Subquery(Node):
+    query: Query
+    kind: Literal["value", "exists", "array"] = "value"
+
+
+@dataclass(frozen=True, slots=True)
+class Case(Node):
+    subject: Node | None
+    branches: tuple[tuple[Node, Node], ...]
+    otherwise: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Cast(Node):
+    operand: Node
+    type: TypeName
+
+
+@dataclass(frozen=True, slots=True)
+class Array(Node):
+    items: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Row(Node):
+    items: tuple[Node, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Subscript(Node):
+    operand: Node
+    index: Node
+
+
+@dataclass(frozen=True, slots=True)
+class Sort(Node):
+    expression: Node
+    descending: bool = False
+    nulls_first: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FrameBound(Node):
+    """`side` is -1 for PRECEDING, 0 for CURRENT ROW, and 1 for FOLLOWING. No distance is UNBOUNDED."""
+
+    side: int
+    distance: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Window(Node):
+    """What follows OVER. `base` is a window of the WINDOW clause. A frame is a unit and two bounds."""
+
+    base: str | None = None
+    partition: tuple[Node, ...] = ()
+    order: tuple[Sort, ...] = ()
+    frame: tuple[str, FrameBound, FrameBound] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Call(Node):
+    """A function, aggregate or window function. `label` names its column, if `name` does not."""
+
+    name: str
+    arguments: tuple[Node, ...] = ()
+    has_star: bool = False
+    distinct: bool = False
+    order: tuple[Sort, ...] = ()
+    filter: Node | None = None
+    over: Window | None = None
+    label: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Target(Node):
+    """An entry of a select list."""
+
+    expression: Node
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Alias(Node):
+    name: str
+    columns: tuple[Identifier, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Table(Node):
+    """A table or a query of WITH. `is_qualified`: with its schema, so that it is a table."""
+
+    name: Identifier
+    alias: Alias | None = None
+    is_qualified: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PastTable(Node):
+    """`history(table, moments)`, or `table AS OF SEQ moment` or TIME. `text` is its name in the plan."""
+
+    name: Identifier
+    kind: Literal["HISTORY", "SEQ", "TIME"]
+    moments: tuple[Node, ...]
+    text: str
+    alias: Alias | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Derived(Node):
+    """A subquery in FROM."""
+
+    query: Query
+    alias: Alias
+    is_lateral: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionTable(Node):
+    call: Call
+    alias: Alias | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Join(Node):
+    kind: Literal["inner", "left", "right", "full"]
+    left: Node
+    right: Node
+    condition: Node | None = None
+    using: tuple[Identifier, ...] = ()
+    is_natural: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Select(Node):
+    targets: tuple[Target, ...]
+    sources: tuple[Node, ...] = ()
+    where: Node | None = None
+    group: tuple[Node, ...] | None = None
+    having: Node | None = None
+    distinct: bool = False
+    distinct_on: tuple[Node, ...] = ()
+    windows: tuple[tuple[Identifier, Window], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Values(Node):
+    rows: tuple[tuple[Node, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SetOperation(Node):
+    operator: Literal["union", "intersect", "except"]
+    left: Query
+    right: Query
+    keep_all: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class NamedQuery(Node):
+    name: Identifier
+    columns: tuple[Identifier, ...]
+    query: Query
+
+
+@dataclass(frozen=True, slots=True)
+class With(Node):
+    queries: tuple[NamedQuery, ...]
+    is_recursive: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Query(Node):
+    """`is_locking`: FOR UPDATE or FOR SHARE, which serializable transactions need not act on."""
+
+    body: Select | Values | SetOperation
+    named: With | None = None
+    order: tuple[Sort, ...] = ()
+    limit: Node | None = None
+    offset: Node | None = None
+    is_locking: bool = False
