@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 
 from stele.query.syntax.expressions import JSON_LITERALS
@@ -41,6 +41,12 @@ class Dialect:
     Names and types are decided with each document, products keep all digits, and only indexes order a join.
     """
 
+    is_postgres: bool = False
+    """The tree comes from stele.query.postgres, which has resolved all names and types.
+
+    Texts are only texts, and an absent field is null.
+    """
+
     @classmethod
     def of(
         cls,
@@ -71,7 +77,7 @@ class Dialect:
     @property
     def sort_key(self) -> Key:
         """The order of `<`, ORDER BY, MIN and MAX."""
-        return order_key if self.is_ion else sort_key
+        return order_key if self.is_ion or self.is_postgres else sort_key
 
     def dividend(self, value: Value) -> Value:
         """A number to average. In Ion, the average of integers is a decimal."""
@@ -79,7 +85,7 @@ class Dialect:
 
     def members(self, elements: list[Value]) -> Members:
         """The right side of IN."""
-        return Members(elements, have_texts=not self.is_ion)
+        return Members(elements, have_texts=not (self.is_ion or self.is_postgres))
 
     def numeric(self, compute: Callable[..., Value]) -> Callable[..., Value]:
         """Wrap arithmetic, so that a number stored as text is an error also where wrong types are none."""
@@ -112,3 +118,6 @@ class Dialect:
     def equality(self) -> Binary:
         """`=` for the values of rows and of CASE."""
         return self.comparing(self.operators["="])
+
+
+POSTGRES = replace(Dialect.of(), operators=BINARY, is_postgres=True)

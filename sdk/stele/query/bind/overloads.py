@@ -89,7 +89,7 @@ def unary(binder: Binder, node: Operation) -> Callable[[Value], Value]:
 def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value]:
     """An operator with two operands."""
     operator = node.operator
-    if binder.dialect.is_ion:
+    if binder.dialect.is_ion or binder.dialect.is_postgres:
         return _operator(binder, operators.BINARY[operator], node)
     if operator in _ORDERING and any(map(is_row, node.operands)):
         return _operator(binder, rows.comparison(operator, binder.dialect.equality()), node)

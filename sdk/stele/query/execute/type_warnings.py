@@ -42,7 +42,8 @@ _COMPARISONS = _ORDERINGS | {"=", "<>"}
 
 def doubt_of(binder: Binder, node: Node, operands: Sequence[Node], scope: Scope) -> Doubt | None:
     """How to report the use of these operands in `node`. None if there will be nothing to report."""
-    if binder.dialect.is_ion or any(_is_text(binder, each, scope) for each in operands):
+    dialect = binder.dialect
+    if dialect.is_ion or dialect.is_postgres or any(_is_text(binder, each, scope) for each in operands):
         return None
     places: dict[str, str] = {}
 

@@ -16,7 +16,7 @@ from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
 from stele.query.values.indexed import IndexField
 from stele.query.values.model import Value
-from stele.query.values.order import order_key
+from stele.query.values.order import Key, order_key, sort_key
 from stele.query.values.ranges import Range
 
 RANGES_MAX = 1_000
@@ -38,6 +38,7 @@ class Ordered(NamedTuple):
     descending: bool
     steps: Steps = ()
     place: int = 0
+    key: Key = sort_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,7 @@ def order_of(terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: boo
         field = terms.field(sort.expression, scope)
         if field is None or not field.is_exact or sort.nulls_first not in (None, sort.descending):
             return None
-        found.append(Ordered(field.names, sort.descending, field.steps))
+        found.append(Ordered(field.names, sort.descending, field.steps, key=terms.sort_key))
         known += [terms.known(field)] if sort.is_implied else []
     return Order(tuple(found), may_stop, tuple(known)) if found else None
 

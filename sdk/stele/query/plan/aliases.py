@@ -45,7 +45,7 @@ class AliasCheck:
         """
         dialect, holders = self._binder.dialect, with_fields(scope.levels[0])
         # Applications of QLDB run unchanged, and in strict mode a missing field is an error already.
-        if dialect.is_ion or dialect.refuses_missing:
+        if dialect.is_ion or dialect.refuses_missing or dialect.is_postgres:
             return rows
         names = [
             (name, has_field(name, in_any_case=True))

@@ -166,6 +166,8 @@ class _InOrder:
         if field.path == KEY or _is_by_value(field, self._fields):
             return _PLAIN
         held = self._fields[field.place]
+        if field.key is not sort_key and not held.declared:  # Texts sort by their characters, as the index.
+            return _PLAIN
         if held.declared in ("number", "time"):
             return Contents(has_other_case=held.contents(True).has_other_case)
         found = held.contents(False)
@@ -209,7 +211,7 @@ class _InOrder:
         return found.instant_ns if type(found) is Timestamp else None
 
     def _with_sorted_ties(self, documents: Iterator[_Pair]) -> Iterator[_Pair]:
-        for _, tied in groupby(documents, key=lambda each: sort_key(_at(each[1], self._first.steps))):
+        for _, tied in groupby(documents, key=lambda each: self._first.key(_at(each[1], self._first.steps))):
             yield from self._sorted([*tied])
 
     def _sorted(self, documents: list[_Pair]) -> Iterator[_Pair]:
@@ -219,7 +221,7 @@ class _InOrder:
 def place_in_order(access: Access, pair: _Pair) -> list[Any]:
     """The sort key of a document for the order of an access."""
     key, document = pair
-    return [key if each.path == KEY else sort_key(_at(document, each.steps)) for each in access.order]
+    return [key if each.path == KEY else each.key(_at(document, each.steps)) for each in access.order]
 
 
 def _misplaces(contents: Contents) -> bool:

@@ -19,6 +19,7 @@ from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_r
 from stele.query.execute.sets import Grouping, alike_rows, combine, row_key
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
 from stele.query.execute.type_warnings import clearing_suspects
+from stele.query.execute.typed import TypedCompiler
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
@@ -89,7 +90,7 @@ class QueryPlanner:
         self.binder = binder
         self.dialect = binder.dialect
         self.steps = steps
-        self.compiler = Compiler(binder, self.subquery)
+        self.compiler = (TypedCompiler if self.dialect.is_postgres else Compiler)(binder, self.subquery)
         self.sources = SourcePlanner(
             self.compiler, steps, indexes if reads_former_indexes else present, past_tables, self._streamed
         )
@@ -241,6 +242,8 @@ class QueryPlanner:
 
     def _row_key(self, node: Select | SetOperation) -> Key:
         """What equal rows have in common, for DISTINCT and set operators."""
+        if isinstance(node, Select) and (names := node.distinct_on):
+            return lambda row: order_key([row[each] for each in names])
         is_typed = self.binder.declarations and not self.dialect.is_ion
         return row_key(node.inferred.items or ANY) if is_typed else order_key
 

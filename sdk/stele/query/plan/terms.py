@@ -109,6 +109,7 @@ class Terms:
         self._is_ion = compiler.dialect.is_ion
         self._finds_others = compiler.dialect.refuses_mixed_types
         self._key = key
+        self.sort_key = compiler.dialect.sort_key
         self._of_revisions = of_revisions
 
     def of(self, conditions: Sequence[Condition]) -> list[Term]:
@@ -216,6 +217,8 @@ class Terms:
 
         def spans(row: Row, held: IndexField) -> list[Span]:
             value = held.taken(evaluate(row))
+            if self._compiler.dialect.is_postgres and type(value) is str:
+                return [ranges.compared(operator, value)]
             found = held.compared(operator, value)
             if not self._finds_others:
                 return found

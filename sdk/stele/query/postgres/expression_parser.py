@@ -226,6 +226,8 @@ class ExpressionParser(TokenReader):
         return self._typed_constant() or self._named()
 
     def _subscripted(self, operand: Node) -> Node:
+        while isinstance(operand, syntax.ColumnName) and self.take("."):
+            operand = replace(operand, members=(*operand.members, self.label().text))
         while (token := self.take("[")) is not None:
             index = None if self.next_is(":") else self.expression()
             if index is None or self.next_is(":") or isinstance(operand, syntax.Subscript):

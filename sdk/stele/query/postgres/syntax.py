@@ -50,10 +50,11 @@ class Parameter(Node):
 
 @dataclass(frozen=True, slots=True)
 class ColumnName(Node):
-    """`[table.]name`. The name of `*` is None."""
+    """`[table.]name`. The name of `*` is None. `members` follow with dots, as in `h.metadata.id`."""
 
     table: str | None
     name: str | None
+    members: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +166,7 @@ class Window(Node):
 
 @dataclass(frozen=True, slots=True)
 class Call(Node):
-    """A function, aggregate or window function. `label` names its column, if `name` does not."""
+    """A function, aggregate or window function."""
 
     name: str
     arguments: tuple[Node, ...] = ()
@@ -174,7 +175,6 @@ class Call(Node):
     order: tuple[Sort, ...] = ()
     filter: Node | None = None
     over: Window | None = None
-    label: str = ""
 
 
 @dataclass(frozen=True, slots=True)

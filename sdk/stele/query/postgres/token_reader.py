@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.errors import invalid
+from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.syntax import Identifier, TypeName
 from stele.query.postgres.tokens import FUNCTION_WORDS, RESERVED, tokenize
 from stele.query.syntax.tokens import Token
@@ -93,7 +93,7 @@ class TokenReader:
             raise self.error("54001", f"a statement is nested at most {DEPTH_MAX} deep")
 
     def error(self, sqlstate: str, message: str, at: int | None = None) -> QueryInvalid:
-        return invalid(sqlstate, message, self.text, self.token.at if at is None else at)
+        return Invalid(sqlstate, message, self.token.at if at is None else at)
 
     def wrong(self) -> QueryInvalid:
         """A syntax error at the next token."""

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from stele.query.errors import QueryInvalid
-from stele.query.postgres.errors import invalid
+from stele.query.postgres.sqlstates import Invalid
 from stele.query.syntax.tokens import DEFINING, TEXT_SIZE_MAX, Token, behind_with
 from stele.query.values.names import fold, words
 
@@ -93,7 +92,7 @@ def tokenize(text: str) -> list[Token]:
     The `value` of an unquoted name is in lower case. A parameter is an operator that begins with `$`.
     """
     if len(text) > TEXT_SIZE_MAX:
-        raise invalid("54000", f"a statement has at most {TEXT_SIZE_MAX} characters", text, 0)
+        raise Invalid("54000", f"a statement has at most {TEXT_SIZE_MAX} characters")
     tokens: list[Token] = []
     for kind, value, at, _ in _spans(text):
         match kind:
@@ -108,18 +107,18 @@ def tokenize(text: str) -> list[Token]:
             case "dollar":
                 tokens.append(Token("text", value, at))
             case "escaped":
-                tokens.append(Token("text", _unescaped(value, text, at), at))
+                tokens.append(Token("text", _unescaped(value, at), at))
             case "quoted" if value:
                 tokens.append(Token("quoted", value.replace('""', '"'), at))
             case "prefixed":
-                raise invalid("0A000", f"a constant that begins with {value} is not supported", text, at)
+                raise Invalid("0A000", f"a constant that begins with {value} is not supported", at)
             case "wrong" | "quoted":
-                raise invalid("42601", "syntax error: this token is invalid or does not end", text, at)
+                raise Invalid("42601", "syntax error: this token is invalid or does not end", at)
     tokens.append(Token("end", "", len(text)))
     return tokens
 
 
-def _unescaped(value: str, text: str, at: int) -> str:
+def _unescaped(value: str, at: int) -> str:
     """The content of `E'…'`. Octal and hexadecimal escapes are bytes of UTF-8."""
 
     def replaced(found: re.Match[bytes]) -> bytes:
@@ -132,8 +131,8 @@ def _unescaped(value: str, text: str, at: int) -> str:
             return chr(int(digits, 16)).encode(errors="surrogatepass")
         return bytes([int(digits, 16)]) if digits else _CONTROLS.get(kind, kind)
 
-    def wrong() -> QueryInvalid:
-        return invalid("22021", 'invalid escape or byte sequence for encoding "UTF8"', text, at)
+    def wrong() -> Invalid:
+        return Invalid("22021", 'invalid escape or byte sequence for encoding "UTF8"', at)
 
     try:
         halves = _ESCAPE.sub(replaced, value.encode()).decode(errors="surrogatepass")

@@ -345,6 +345,8 @@ class Select(Node):
     let: tuple[Binding, ...] = ()
     exclude: tuple[Path, ...] = ()
     """Paths from variables of FROM that the columns do not see."""
+    distinct_on: tuple[str, ...] = ()
+    """The columns that `distinct` compares, if not all."""
 
 
 @dataclass(frozen=True, slots=True)
