@@ -113,7 +113,9 @@ class ExpressionAnalyzer:
         """A query as a source, and its columns."""
         source = self.source(relation.node, name)
         return source, [
-            each.value if each.value.type == UNKNOWN else Typed(read(source, column_key(place)), each.value.type)
+            each.value
+            if each.value.type == UNKNOWN
+            else Typed(read(source, column_key(place)), each.value.type)
             for place, each in enumerate(relation.columns)
         ]
 
@@ -142,7 +144,9 @@ class ExpressionAnalyzer:
     def _cast(self, node: syntax.Cast, scope: Scope) -> Typed:
         type_ = self.type_of(node.type)
         if isinstance(node.operand, syntax.Array) and type_.is_array:
-            items = [casts.coerce(each, type_.element, "explicit") for each in self.each(node.operand.items, scope)]
+            items = [
+                casts.coerce(each, type_.element, "explicit") for each in self.each(node.operand.items, scope)
+            ]
             return Typed(operators.array_of(items, node.at, type_).node, type_)
         return casts.coerce(self.expression(node.operand, scope), type_, "explicit")
 
@@ -169,7 +173,10 @@ class ExpressionAnalyzer:
         match node.name, node.operands:
             case name, (syntax.Row() as left, syntax.Row() as right):
                 return self.expression(_compared_rows(name, left, right), scope)
-            case "~~" | "~~*" | "!~~" | "!~~*", (text, syntax.Call(name="like_escape", arguments=(given, mark))):
+            case "~~" | "~~*" | "!~~" | "!~~*", (
+                text,
+                syntax.Call(name="like_escape", arguments=(given, mark)),
+            ):
                 value, pattern, escape = self.each((text, given, mark), scope)
                 found = operators.like(value, pattern, escape, is_insensitive="*" in node.name, at=node.at)
                 return Typed(_not(found.node), BOOL) if "!" in node.name else found
@@ -228,11 +235,15 @@ class ExpressionAnalyzer:
         if len(given) != len(columns):
             how = "many" if len(columns) > len(given) else "few"
             raise Invalid("42601", f"subquery has too {how} columns", query.at)
-        pairs = [operators.comparable(left, right, query.at) for left, right in zip(given, columns, strict=True)]
+        pairs = [
+            operators.comparable(left, right, query.at) for left, right in zip(given, columns, strict=True)
+        ]
         lefts, rights = zip(*pairs, strict=True)
         if len(pairs) == 1:
             return tree.In(lefts[0].node, self.projected(source, rights), at=query.at)
-        row, other = (tree.Collection(tuple([each.node for each in side]), is_row=True) for side in (lefts, rights))
+        row, other = (
+            tree.Collection(tuple([each.node for each in side]), is_row=True) for side in (lefts, rights)
+        )
         return tree.In(row, tree.Select(tree.OnlyValue(other), source), at=query.at)
 
     def _subquery(self, node: syntax.Subquery, scope: Scope) -> Typed:

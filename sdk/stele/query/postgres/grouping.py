@@ -10,7 +10,9 @@ from stele.query.postgres.sqlstates import Invalid
 from stele.query.syntax import tree
 
 
-def group_keys(given: Sequence[tree.Node], uses: object, own: Namespace, at: int) -> tuple[tree.GroupKey, ...]:
+def group_keys(
+    given: Sequence[tree.Node], uses: object, own: Namespace, at: int
+) -> tuple[tree.GroupKey, ...]:
     """The keys of GROUP BY, and the columns in `uses` that depend on a primary key among them.
 
     Raises Invalid for any other column of `own` outside keys and aggregates.
@@ -46,7 +48,9 @@ def _ungrouped(
     elif isinstance(node, tuple):
         for each in node:
             yield from _ungrouped(each, keys, variables, is_nested=is_nested)
-    elif isinstance(node, tree.Node) and (is_nested or not (isinstance(node, tree.Aggregate) or node in keys)):
+    elif isinstance(node, tree.Node) and (
+        is_nested or not (isinstance(node, tree.Aggregate) or node in keys)
+    ):
         parts = tuple([getattr(node, each.name) for each in fields(node)])
         is_query = isinstance(node, tree.Select | tree.SetOperation)
         yield from _ungrouped(parts, keys, variables, is_nested=is_nested or is_query)

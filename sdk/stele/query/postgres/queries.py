@@ -19,7 +19,6 @@ from stele.query.postgres.scopes import (
     Scope,
     column_key,
     exact,
-
     renamed,
     result_columns,
     variables_in,
@@ -90,7 +89,9 @@ class QueryAnalyzer(SourceAnalyzer):
         of_groups = scope.within("HAVING", allows_aggregates=True)
         having = node.having and self.condition(node.having, of_groups, "HAVING")
         sorted_by = [self._key(each.expression, columns, scope, "ORDER BY") for each in query.order]
-        grouped_by = [self._key(each, columns, scope.within("GROUP BY"), "GROUP BY") for each in node.group or ()]
+        grouped_by = [
+            self._key(each, columns, scope.within("GROUP BY"), "GROUP BY") for each in node.group or ()
+        ]
         distinct_on = [self._key(each, columns, scope, "DISTINCT ON").node for each in node.distinct_on]
         offset, limit = self._count(query.offset, "OFFSET", scope), self._count(query.limit, "LIMIT", scope)
         if node.distinct or not keeps_unknown:
@@ -173,7 +174,8 @@ class QueryAnalyzer(SourceAnalyzer):
             for row in zip(*by_column, strict=True)
         ]
         columns = [
-            Column(f"column{place + 1}", Typed(each[0].node, shared(each))) for place, each in enumerate(by_column)
+            Column(f"column{place + 1}", Typed(each[0].node, shared(each)))
+            for place, each in enumerate(by_column)
         ]
         return self.derived(Relation(tree.Collection(tuple(rows)), tuple(columns)), syntax.Alias("*VALUES*"))
 
@@ -209,7 +211,9 @@ class QueryAnalyzer(SourceAnalyzer):
             scope = replace(scope, queries={**scope.queries, **dict.fromkeys(names)})
         for each in node.queries:
             before = self.size
-            found, columns = self._recursive(each, scope) if node.is_recursive else self.query(each.query, scope)
+            found, columns = (
+                self._recursive(each, scope) if node.is_recursive else self.query(each.query, scope)
+            )
             named = NamedQuery(Relation(found, renamed(columns, each.columns)), self.size - before)
             scope = replace(scope, queries={**scope.queries, each.name.text: named})
         return scope
@@ -266,9 +270,13 @@ def _check_distinct(
     node: syntax.Select, values: Sequence[tree.Node], order: Sequence[tree.Node], on: Sequence[tree.Node]
 ) -> None:
     if node.distinct and not {*order} <= {*values}:
-        raise Invalid("42P10", "for SELECT DISTINCT, ORDER BY expressions must appear in select list", node.at)
+        raise Invalid(
+            "42P10", "for SELECT DISTINCT, ORDER BY expressions must appear in select list", node.at
+        )
     if on and not {*[*dict.fromkeys(order)][: len({*on})]} <= {*on}:
-        raise Invalid("42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions", node.at)
+        raise Invalid(
+            "42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions", node.at
+        )
 
 
 def _checked_count(clause: str, count: int | None) -> int:

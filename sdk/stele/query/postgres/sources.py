@@ -10,8 +10,25 @@ from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, operators, syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
 from stele.query.postgres.scopes import Column, Namespace, Range, Relation, Scope, exact, only, read, renamed
-from stele.query.postgres.sqlstates import INVALID_ARGUMENT, LIMIT_EXCEEDED, WRONG_TYPE, Failed, Invalid, unsupported
-from stele.query.postgres.types import INT8, INTEGERS, JSONB, TEXT, TIMESTAMPTZ, UNKNOWN, Type, Typed, of_field
+from stele.query.postgres.sqlstates import (
+    INVALID_ARGUMENT,
+    LIMIT_EXCEEDED,
+    WRONG_TYPE,
+    Failed,
+    Invalid,
+    unsupported,
+)
+from stele.query.postgres.types import (
+    INT8,
+    INTEGERS,
+    JSONB,
+    TEXT,
+    TIMESTAMPTZ,
+    UNKNOWN,
+    Type,
+    Typed,
+    of_field,
+)
 from stele.query.syntax import tree
 from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.model import Value
@@ -118,7 +135,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
             Column(each.name, self._column(read(source, each.name), of_field(each)))
             for each in declaration.fields
         ]
-        return source, _entry(source, alias, columns, [read(source, each) for each in declaration.primary_key])
+        return source, _entry(
+            source, alias, columns, [read(source, each) for each in declaration.primary_key]
+        )
 
     def _column(self, field: tree.Node, type_: Type) -> Typed:
         found = casts.column(field, type_)
@@ -172,7 +191,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
             type_, rows = Type(max(types)), Routine("generate_series", _series)
             given = [casts.coerce(each, type_, "implicit") for each in given]
         else:
-            raise unsupported("a function in FROM other than unnest, or generate_series of integers,", node.at)
+            raise unsupported(
+                "a function in FROM other than unnest, or generate_series of integers,", node.at
+            )
         alias = node.alias or syntax.Alias(name)
         source = self.source(tree.Call(rows, tuple([each.node for each in given]), at=node.at), alias.name)
         return source, _entry(source, alias, [Column(alias.name, Typed(read(source), type_))])
@@ -237,7 +258,9 @@ def _fitting(field: Field, value: Value) -> Value:
     if field.items is not None and type(value) is list:
         return [_fitting(field.items, each) for each in value]
     if type(value) not in _HELD.get(field.type, ()):
-        raise Failed(WRONG_TYPE, f"a revision has a value that is not of type {of_field(field)}: read it with ->>")
+        raise Failed(
+            WRONG_TYPE, f"a revision has a value that is not of type {of_field(field)}: read it with ->>"
+        )
     return value
 
 

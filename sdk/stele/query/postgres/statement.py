@@ -1,0 +1,191 @@
+"""Plan a statement in PostgreSQL's dialect: the entry point of the package.
+
+Parameters and the values of rows are texts in PostgreSQL's format, or None.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import NamedTuple, cast
+
+from stele.query.bind.binder import Binder
+from stele.query.bind.dialect import POSTGRES
+from stele.query.bind.scope import Scope as EngineScope
+from stele.query.execute.run import Row, Run, RunContext
+from stele.query.plan.changes import Change
+from stele.query.plan.explain import Steps
+from stele.query.plan.past import Past, past_of, with_committed
+from stele.query.plan.selection import QueryPlanner, collected
+from stele.query.plan.statement import Plan, Tables
+from stele.query.postgres import text_forms
+from stele.query.postgres.queries import QueryAnalyzer
+from stele.query.postgres.query_parser import QueryParser
+from stele.query.postgres.scopes import Column, Scope, column_key
+from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.types import UNKNOWN
+from stele.query.syntax import tree
+from stele.query.syntax.schema import Index
+from stele.query.values.model import Value
+from stele.query.values.names import words
+from stele.rules.declaration import Declaration
+
+Texts = Sequence[str | None]
+_Readers = Sequence[Callable[[str], Value]]
+
+_OTHER_COMMANDS = words(
+    "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMENT COMMIT COPY DEALLOCATE DECLARE DISCARD DO END "
+    "EXECUTE EXPLAIN FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
+    "RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SET SHOW START TRUNCATE UNLISTEN VACUUM"
+)
+
+
+class ResultColumn(NamedTuple):
+    """`type` is a name in pg_type, and `modifier` as in pg_attribute."""
+
+    name: str
+    type: str
+    modifier: int
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresPlan(Plan):
+    command: str = "SELECT"
+    parameter_names: tuple[str, ...] = ()
+    """The names of the parameters' types."""
+
+    columns: tuple[ResultColumn, ...] = ()
+    readers: _Readers = ()
+    texts: Callable[[Value], Texts] = lambda row: []
+    """Converts a row of the engine."""
+
+    moments: tuple[tree.Node, ...] = ()
+    """The expressions that choose the `past_tables`."""
+
+    def check_parameters(self, count: int) -> None:
+        _check_count(self.readers, count)
+
+    def rows(
+        self, tables: Tables, parameters: Texts = (), context: RunContext | None = None
+    ) -> Iterable[Texts]:
+        return map(self.texts, Plan.rows(self, tables, parameters, context))
+
+    def changed(
+        self, tables: Tables, parameters: Texts = (), context: RunContext | None = None
+    ) -> Iterator[Change]:
+        for each in Plan.changed(self, tables, parameters, context):
+            yield each._replace(returned=tuple(map(self.texts, each.returned)))
+
+    def _begin(self, tables: Tables, parameters: Texts, context: RunContext | None = None) -> Row:
+        values = _values(self.readers, parameters)
+        (run,) = Plan._begin(self, tables, parameters, context)
+        run.parameters = values
+        return (run,)
+
+
+def plan(
+    text: str,
+    tables: Iterable[str],
+    writable: Iterable[str] | None = None,
+    indexes: Mapping[str, Sequence[Index]] | None = None,
+    *,
+    parameter_types: Sequence[str | None] = (),
+    dropped: Iterable[str] = (),
+    declarations: Mapping[str, Declaration | None] | None = None,
+) -> PostgresPlan:
+    """As stele.query.plan.statement.plan. `parameter_types` has None for a type to infer."""
+    tables, declarations = tuple(tables), declarations or {}
+    writable = tables if writable is None else tuple(writable)
+    analyzer = QueryAnalyzer(
+        text, parameter_types, tables, declarations, writable=writable, dropped=[*dropped]
+    )
+    parser = _parser(text)
+    query = parser.query()
+    parser.finish()
+    node, columns = analyzer.query(query, Scope())
+    planner = _planner(analyzer, indexes or {})
+    found = planner.query(
+        cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
+    )
+    return _described(PostgresPlan(0, collected(found), found, tree=node), columns, analyzer, planner)
+
+
+def past_sources(
+    text: str,
+    tables: Iterable[str],
+    *,
+    parameter_types: Sequence[str | None] = (),
+    dropped: Iterable[str] = (),
+) -> Mapping[str, Callable[[Row], Past]]:
+    """The past states that a statement reads, whose declarations `plan` needs. Raises QueryInvalid."""
+    parser = _parser(text)
+    parser.query()
+    analyzer = QueryAnalyzer(text, parameter_types, [*tables], {}, dropped=[*dropped])
+    for each in parser.past_tables.values():
+        analyzer.note_past(each)
+    return _past(analyzer)
+
+
+def _parser(text: str) -> QueryParser:
+    parser = QueryParser(text)
+    if parser.next_is(*_OTHER_COMMANDS):
+        raise parser.unsupported(parser.token.word)
+    return parser
+
+
+def _planner(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> QueryPlanner:
+    declared = {name: each for name, each in analyzer.declarations.items() if each is not None}
+    unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
+    past, scope = analyzer.past_tables, EngineScope(tuple(analyzer.tables))
+    binder = Binder(analyzer.text, POSTGRES, unreadable, declared)
+    return QueryPlanner(binder, Steps(), with_committed(indexes, past, scope), past)
+
+
+def _described(
+    made: PostgresPlan, columns: Sequence[Column], analyzer: QueryAnalyzer, planner: QueryPlanner
+) -> PostgresPlan:
+    """The plan with its parameters, its columns, and the tables that it reads."""
+    types = analyzer.parameter_types()
+    writers = [(column_key(place), text_forms.writer(each.value.type)) for place, each in enumerate(columns)]
+    return replace(
+        made,
+        parameters=len(types),
+        parameter_names=tuple([each.name for each in types]),
+        readers=[*map(text_forms.reader, types)],
+        columns=tuple([ResultColumn(each.name, *each.value.type) for each in columns]),
+        texts=lambda row: [write(row.get(key)) for key, write in writers],
+        past_tables=_past(analyzer),
+        moments=tuple([moment for each in analyzer.past_tables.values() for moment in each.moments]),
+        readings=planner.steps.readings,
+        collection_tables=frozenset(planner.binder.collection_tables),
+        from_tables=frozenset(planner.sources.used_tables),
+    )
+
+
+def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
+    """Each takes a run whose parameters are texts."""
+    if not analyzer.past_tables:
+        return {}
+    compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))
+    known = {index: text_forms.reader(each) for index, each in analyzer.parameters.items() if each != UNKNOWN}
+
+    def past(source: Callable[[Row], Past], row: Row) -> Past:
+        given = row[0].parameters
+        values = [each if each is None else known.get(index, str)(each) for index, each in enumerate(given)]
+        return source((Run({}, values, row[0].context),))
+
+    return {
+        name: partial(past, past_of(each, compiler, scope, analyzer.dropped))
+        for name, each in analyzer.past_tables.items()
+    }
+
+
+def _check_count(readers: _Readers, count: int) -> None:
+    if count != len(readers):
+        raise Failed("08P01", f"the statement requires {len(readers)} parameters, and got {count}")
+
+
+def _values(readers: _Readers, texts: Texts) -> list[Value]:
+    _check_count(readers, len(texts))
+    return [None if text is None else read(text) for read, text in zip(readers, texts, strict=True)]
