@@ -7,16 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
-
-RELATIONS = frozenset(
-    """pg_am pg_attrdef pg_attribute pg_auth_members pg_class pg_collation pg_constraint pg_database pg_depend
-    pg_description pg_enum pg_event_trigger pg_extension pg_foreign_server pg_foreign_table pg_index pg_indexes
-    pg_inherits pg_language pg_matviews pg_namespace pg_opclass pg_partitioned_table pg_policy pg_proc
-    pg_publication pg_publication_namespace pg_publication_rel pg_range pg_rewrite pg_roles pg_sequence
-    pg_settings pg_shdescription pg_statistic_ext pg_tables pg_tablespace pg_trigger pg_type pg_user pg_views
-    """.split()
-)
-"""As in PostgreSQL, these hide a table of the same name, which `public.name` still reaches."""
+from stele.gateway.catalogue.relations import RELATIONS
 
 _OWN_VIEWS = frozenset({"user_tables"})
 """The part of information_schema that the nodes serve."""
@@ -80,7 +71,8 @@ def is_catalogue_query(statement: str) -> bool:
 
 def _is_system(name: tuple[str, ...]) -> bool:
     if len(name) == 1:
-        return name[0] in RELATIONS
+        # As in PostgreSQL, these hide a table of the same name, which `public.name` still reaches.
+        return name[0] in RELATIONS and RELATIONS[name[0]].schema == "pg_catalog"
     return name[-2] == "pg_catalog" or (name[-2] == "information_schema" and name[-1] not in _OWN_VIEWS)
 
 

@@ -9,8 +9,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec.structs import replace
 
 from stele.child_process import module_command, module_environment
+from stele.client.errors import Forbidden
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
 from stele.wire.ledgers import TableInfo
 
@@ -22,6 +24,7 @@ QUERY_TIMEOUT_S = 10.0
 WAIT_TIMEOUT_S = 60.0
 """For the queries of other connections."""
 STATEMENT_LENGTH_MAX = 65_536
+_READABLE = "SELECT VALUE t.tableId FROM information_schema.user_tables AS t WHERE t.status = 'ACTIVE'"
 
 
 @dataclass(frozen=True)
@@ -117,4 +120,9 @@ async def _received(worker: asyncio.subprocess.Process) -> bytes:
 
 
 async def _readable(ledger: Ledger) -> list[TableInfo]:
-    return [each for each in await ledger.tables() if each.state == "active"]
+    """The list of tables also has those in which the principal only writes; the node's view does not."""
+    try:
+        ids = set(await ledger.query(_READABLE))
+    except Forbidden:
+        return []
+    return [replace(each, read_seq=-1) for each in await ledger.tables() if each.id in ids]

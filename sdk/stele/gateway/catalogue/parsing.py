@@ -1,0 +1,67 @@
+"""Parses a catalogue query with sqlglot, without its translations between dialects."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sqlglot import exp
+from sqlglot.dialects.postgres import Postgres
+from sqlglot.errors import ParseError, SqlglotError
+from sqlglot.parsers.postgres import PostgresParser
+from sqlglot.tokens import Token, TokenType
+
+from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
+
+
+class _Dialect(Postgres):
+    INDEX_OFFSET = 0
+    """Subscripts stay as written."""
+
+
+class _Parser(PostgresParser):
+    """Leaves calls as `Anonymous`, and the names of types as written."""
+
+    FUNCTIONS: Any = {}  # noqa: RUF012
+    FUNCTION_PARSERS: Any = {  # noqa: RUF012
+        name: PostgresParser.FUNCTION_PARSERS[name] for name in ("CAST", "SUBSTRING", "TRIM")
+    }
+
+    def _parse_types(self, *_: Any, **__: Any) -> exp.Expr | None:
+        if not self._prev or not self._curr or self._prev.token_type not in (TokenType.DCOLON, TokenType.ALIAS):
+            return None
+        is_quoted = self._curr.token_type == TokenType.IDENTIFIER
+        name = f'"{self._curr.text}"' if is_quoted else self._curr.text.lower()
+        self._advance()
+        if self._match_pair(TokenType.L_BRACKET, TokenType.R_BRACKET):
+            name += "[]"
+        return exp.DataType(this=exp.DataType.Type.USERDEFINED, kind=name)
+
+
+def parsed(statement: str) -> exp.Expr:
+    """The tree of one statement. Raises CatalogueError."""
+    dialect = _Dialect()
+    try:
+        trees = _Parser(dialect=dialect).parse(_unqualified(dialect.tokenize(statement)), statement)
+    except SqlglotError as error:
+        near = f" near {error.errors[0]['highlight']!r}" if isinstance(error, ParseError) and error.errors else ""
+        raise CatalogueError(NOT_SUPPORTED, f"a catalogue query has wrong or unsupported syntax{near}") from error
+    found = [each for each in trees if each is not None and not isinstance(each, exp.Semicolon)]
+    if len(found) != 1:
+        raise CatalogueError("42601", "send one catalogue query at a time")
+    return found[0]
+
+
+def _unqualified(tokens: list[Token]) -> list[Token]:
+    """Without `pg_catalog.`, which is first in the search path, and with `OPERATOR(~)` as `~`."""
+    found: list[Token] = []
+    for token in tokens:
+        if token.token_type == TokenType.DOT and found and found[-1].text.lower() == "pg_catalog":
+            found.pop()
+        elif token.token_type == TokenType.R_PAREN and [each.token_type for each in found[-3:-1]] == [
+            TokenType.OPERATOR,
+            TokenType.L_PAREN,
+        ]:
+            del found[-3:-1]
+        else:
+            found.append(token)
+    return found

@@ -1,0 +1,256 @@
+"""Resolves the relations and columns of a catalogue query, and writes it in DuckDB's SQL."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import count
+
+from sqlglot import exp
+
+from stele.gateway.catalogue.expressions import Expressions, Names, Query, Visible, heading, name_of, only
+from stele.gateway.catalogue.functions import SETS
+from stele.gateway.catalogue.messages import CatalogueError
+from stele.gateway.catalogue.relations import RELATIONS
+from stele.gateway.catalogue.rows import Rows
+from stele.gateway.catalogue.values import UNKNOWN, Value, common_type, converted, unsupported
+
+COLUMNS = {name: each.columns for name, each in RELATIONS.items()}
+COLUMNS["pg_get_keywords"] = {"word": "text", "catcode": "char"}
+_ENDING = ("with_", "order", "limit", "offset")
+
+Outputs = list[tuple[str, Value]]
+
+
+class Queries(Expressions):
+    """Translates one statement. Afterwards `relations` has those that it reads."""
+
+    def __init__(self, rows: Rows, parameter_types: Sequence[str], parameters: Sequence[str | None]) -> None:
+        super().__init__(rows, parameter_types, parameters)
+        self.relations: set[str] = set()
+        self._aliases = (f"t{number}" for number in count())
+
+    def query(self, node: exp.Expr, outer: Names, kinds: Sequence[str] = ()) -> Query:
+        """`kinds` are the types for constants without one, from the other side of a UNION."""
+        names = outer.nested()
+        start = self._with(node.args.get("with_"), names)
+        match node:
+            case exp.Subquery() | exp.Paren():
+                only(node, "this", "alias", "joins")
+                return self.query(node.this, outer, kinds)
+            case exp.Select():
+                sql, outputs = self._select(node, names, kinds)
+            case exp.SetOperation():
+                only(node, "this", "expression", "distinct", *_ENDING)
+                left = self.query(node.this, names)
+                sql, outputs = self._combined(node, left, names)
+                sql += self._order_by(node, outputs, Names())
+            case exp.Values():
+                sql, outputs = self._values(node, names)
+            case _:
+                raise unsupported(node.key.upper())
+        for clause in ("limit", "offset"):
+            if part := node.args.get(clause):
+                only(part, "expression")
+                sql += f" {clause} {self.typed(part.expression, outer, 'int8')}"
+        return Query(start + sql, [(name, value.type) for name, value in outputs])
+
+    def _with(self, node: exp.Expr | None, names: Names) -> str:
+        if node is None:
+            return ""
+        only(node, "expressions", "recursive")
+        parts = []
+        for each in node.expressions:
+            alias, body = next(self._aliases), each.this
+            is_recursive = node.args.get("recursive") and isinstance(body, exp.Union)
+            query = self.query(body.this if is_recursive else body, names)
+            name, columns = _renamed(each, "", query.columns)
+            names.common_tables[name] = Query(alias, columns)
+            if is_recursive:
+                only(body, "this", "expression", "distinct")
+                query = query._replace(sql=self._combined(body, query, names)[0])
+            parts.append(f"{alias} AS ({query.sql})")
+        return f"WITH RECURSIVE {', '.join(parts)} "
+
+    def _combined(self, node: exp.Expr, left: Query, names: Names) -> tuple[str, Outputs]:
+        right = self.query(node.expression, names, [kind for _, kind in left.columns])
+        if len(left.columns) != len(right.columns):
+            raise CatalogueError("42601", f"each {node.key.upper()} query must have the same number of columns")
+        # sqlglot gives INTERSECT the precedence of UNION.
+        if isinstance(node, exp.Intersect) and isinstance(node.this, exp.Union | exp.Except):
+            raise unsupported("INTERSECT after UNION or EXCEPT without parentheses")
+        outputs = [
+            (name, Value("", common_type([Value("", kind), Value("", other)])))
+            for (name, kind), (_, other) in zip(left.columns, right.columns, strict=True)
+        ]
+        return f"({left.sql}) {node.key} {'' if node.args.get('distinct') else 'ALL '}({right.sql})", outputs
+
+    def _values(self, node: exp.Values, names: Names) -> tuple[str, Outputs]:
+        only(node, "expressions", "alias", "joins")
+        rows = [[self.value(each, names) for each in row.expressions] for row in node.expressions]
+        if len({len(row) for row in rows}) != 1:
+            raise CatalogueError("42601", "VALUES lists must all be the same length")
+        kinds = [common_type(column) for column in zip(*rows, strict=True)]
+        selects = [
+            _projection([converted(self.rows, each, kind) for each, kind in zip(row, kinds, strict=True)])
+            for row in rows
+        ]
+        outputs = [(f"column{number}", Value("", kind)) for number, kind in enumerate(kinds, 1)]
+        return " UNION ALL ".join(f"SELECT {each}" for each in selects), outputs
+
+    def _select(self, node: exp.Select, names: Names, kinds: Sequence[str]) -> tuple[str, Outputs]:
+        only(node, "expressions", "distinct", "from_", "joins", "where", "group", "having", *_ENDING)
+        rest = ""
+        if source := node.args.get("from_"):
+            rest = f" FROM {self._source(source.this, names)}{self._joins(node, names, 0)}"
+        outputs = [output for each in node.expressions for output in self._outputs(each, names)]
+        if where := node.args.get("where"):
+            rest += f" WHERE {self.typed(where.this, names, 'bool')}"
+        if group := node.args.get("group"):
+            only(group, "expressions")
+            rest += f" GROUP BY {', '.join(self._group_key(each, outputs, names) for each in group.expressions)}"
+        if having := node.args.get("having"):
+            rest += f" HAVING {self.typed(having.this, names, 'bool')}"
+        for place, (name, value) in enumerate(outputs):
+            if value.type == UNKNOWN:
+                outputs[place] = name, converted(self.rows, value, kinds[place] if kinds[place:] else "text")
+        if distinct := node.args.get("distinct"):
+            only(distinct)
+        columns = _projection([value for _, value in outputs])
+        return f"SELECT {'DISTINCT ' * bool(distinct)}{columns}{rest}{self._order_by(node, outputs, names)}", outputs
+
+    def _outputs(self, node: exp.Expr, names: Names) -> Outputs:
+        if isinstance(node, exp.Alias):
+            return [(name_of(node.args["alias"]), self.value(node.this, names))]
+        if isinstance(star := node.this if isinstance(node, exp.Column) else node, exp.Star):
+            only(star)
+            source = name_of(node.args.get("table"))
+            found = [each for each in names.columns if not source or each.source == source]
+            if not found or (not source and any(each.is_hidden for each in found)):
+                raise unsupported("* without a relation, or with USING,")
+            return [(each.name, each.value) for each in found]
+        value, bare = self.value(node, names), node.unnest()
+        default = value.type.lstrip("_") if isinstance(bare, exp.Cast) else "?column?"
+        return [(heading(node) or ("case" if isinstance(bare, exp.Case) else default), value)]
+
+    def _order_by(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
+        if (order := node.args.get("order")) is None:
+            return ""
+        keys = [self.ordering(each, self._key(each.this, outputs, names)) for each in order.expressions]
+        return f" ORDER BY {', '.join(keys)}"
+
+    def _group_key(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
+        """Unlike ORDER BY, this prefers the input's column to an output of the same name."""
+        if isinstance(node, exp.Column) and any(each.name == name_of(node.this) for each in names.columns):
+            return self.value(node, names).sql
+        return self._key(node, outputs, names)
+
+    def _key(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
+        """The position of an output, or an expression."""
+        if isinstance(node, exp.Literal):
+            if not node.is_int or node.name not in map(str, range(1, len(outputs) + 1)):
+                raise CatalogueError("42P10", f"position {node.name} is not in the select list")
+            return node.name
+        if isinstance(node, exp.Column) and not node.table:
+            named = {value: place for place, (name, value) in enumerate(outputs, 1) if name == name_of(node.this)}
+            if len(named) > 1:
+                raise CatalogueError("42702", f'"{node.name}" is ambiguous')
+            if named:
+                return str(*named.values())
+        return self.value(node, names).sql
+
+    def _joins(self, node: exp.Expr, names: Names, start: int) -> str:
+        """The joins that follow a source, whose columns begin at `start`."""
+        sql = ""
+        for join in node.args.get("joins") or ():
+            only(join, "this", "on", "using", "side", "kind")
+            middle = len(names.columns)
+            source = self._source(join.this, names)
+            if join.kind not in ("", "INNER", "OUTER", "CROSS"):
+                raise unsupported(f"{join.kind} JOIN")
+            if join.args.get("on"):
+                sql += f" {join.side} JOIN {source} ON {self.typed(join.args['on'], names, 'bool')}"
+            elif join.args.get("using") and join.side in ("", "LEFT"):
+                tests = [self._using(name_of(each), names, start, middle) for each in join.args["using"]]
+                sql += f" {join.side} JOIN {source} ON {' AND '.join(tests)}"
+            elif join.side:
+                raise unsupported(f"{join.side} JOIN without ON")
+            elif join.kind == "CROSS":
+                sql += f" CROSS JOIN {source}"
+            else:
+                sql, start = f"{sql}, {source}", middle
+        return sql
+
+    def _using(self, name: str, names: Names, start: int, middle: int) -> str:
+        left, right = names.columns[start:middle], names.columns[middle:]
+        test = self.compared("=", Names(None, left).column("", name), Names(None, right).column("", name))
+        names.columns[middle:] = [each._replace(is_hidden=True) if each.name == name else each for each in right]
+        return test
+
+    def _source(self, node: exp.Expr, names: Names) -> str:
+        """One item of FROM, whose columns are added to the names."""
+        start = len(names.columns)
+        if isinstance(node, exp.Subquery) and not node.alias:
+            only(node, "this", "joins")
+            sql = self._source(node.this, names)
+            sql = f"({sql})" if node.this.args.get("joins") else sql
+        else:
+            name, query = self._relation(node, names)
+            name, columns = _renamed(node, name, query.columns)
+            alias = next(self._aliases)
+            names.columns += [
+                Visible(name, column, Value(f"{alias}.c{place}", kind))
+                for place, (column, kind) in enumerate(columns)
+            ]
+            sql = f"{query.sql} AS {alias}"
+        return sql + self._joins(node, names, start)
+
+    def _relation(self, node: exp.Expr, names: Names) -> tuple[str, Query]:
+        if isinstance(node, exp.Unnest) or isinstance(node.this, exp.Anonymous | exp.Unnest):
+            return self._function(node, names)
+        if not isinstance(node, exp.Table):
+            is_lateral = isinstance(node, exp.Lateral)
+            visible = names if is_lateral else Names(names.outer, [], names.common_tables)
+            query = self.query(node.this if is_lateral else node, visible)
+            return "", query._replace(sql=f"({query.sql})")
+        only(node, "this", "db", "alias", "joins", "only")
+        name, schema = name_of(node.this), name_of(node.args.get("db"))
+        if not schema and name in names.common_tables:
+            return name, names.common_tables[name]
+        if name not in RELATIONS or RELATIONS[name].schema != (schema or "pg_catalog"):
+            raise CatalogueError("42P01", f'relation "{name}" does not exist in the system catalogue')
+        return name, self._stored(name)
+
+    def _stored(self, name: str) -> Query:
+        self.relations.add(name)
+        return Query(f'"{name}"', list(COLUMNS[name].items()))
+
+    def _function(self, node: exp.Expr, names: Names) -> tuple[str, Query]:
+        function = node if isinstance(node, exp.Unnest) else node.this
+        name = heading(function)
+        if name == "pg_get_keywords":
+            return name, self._stored(name)
+        value = self.value(function, names)
+        alias = node.args.get("alias")
+        sql, columns = f"(SELECT {value.sql} AS c0)", [(name_of(alias and alias.this) or name, value.type)]
+        if counter := function.args.get("offset") or node.args.get("ordinality"):
+            if name not in SETS:
+                raise unsupported(f"{name} WITH ORDINALITY")
+            items = value.sql.removeprefix("unnest")
+            sql = f"(SELECT {value.sql} AS c0, unnest(range(1, len{items} + 1)) AS c1)"
+            columns.append(("ordinality" if counter is True else name_of(counter), "int8"))
+        return name, Query(sql, columns)
+
+
+def _projection(values: Sequence[Value]) -> str:
+    return ", ".join(f"{each.sql} AS c{place}" for place, each in enumerate(values))
+
+
+def _renamed(node: exp.Expr, name: str, columns: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
+    """The name and columns of a source, after its alias."""
+    if (alias := node.args.get("alias")) is None:
+        return name, columns
+    given = [name_of(each) for each in alias.columns]
+    if len(given) > len(columns):
+        raise CatalogueError("42P10", f'"{alias.name}" has only {len(columns)} columns')
+    renamed = [(new, kind) for new, (_, kind) in zip(given, columns, strict=False)]
+    return name_of(alias.this), renamed + columns[len(given) :]

@@ -1,0 +1,307 @@
+"""The rows of the catalogue for the tables of one ledger."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from stele.gateway.catalogue.messages import Contents
+from stele.gateway.catalogue.names import KEYWORDS, quote_ident
+from stele.gateway.catalogue.relations import RELATIONS
+from stele.gateway.catalogue.system_types import TYPES, element_of, format_type
+from stele.query.postgres.types import JSONB, TEXT, Type, of_field
+from stele.rules.conditions import condition_text
+from stele.rules.declaration import Condition, Declaration
+from stele.rules.index_layout import parse_field
+from stele.wire.ledgers import TableInfo
+
+SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
+NO_MODIFIER = -2
+"""In `Rows.texts`, for a null argument of format_type."""
+
+_PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
+_OIDS = range(16_384, 1 << 31)
+"""JDBC reads an OID as a signed integer."""
+_COLLATIONS = {"text": 100, "varchar": 100, "bpchar": 100, "name": 950}
+_BITS = {"int2": 16, "int4": 32, "int8": 64, "float4": 24, "float8": 53}
+_SETTINGS = {"default_table_access_method": "heap", "max_identifier_length": "63", "max_index_keys": "32"}
+_CONSTRAINTS = {"p": "PRIMARY KEY", "f": "FOREIGN KEY", "c": "CHECK"}
+
+Row = dict[str, Any]
+"""An omitted column is false, 0, an empty "char", or null."""
+
+
+class _Column(NamedTuple):
+    name: str
+    type: Type
+    not_null: bool = False
+    default: str = ""
+
+
+class _Table(NamedTuple):
+    info: TableInfo
+    oid: int
+    columns: list[_Column]
+    key: Sequence[str]
+    key_oid: int
+
+    def numbers(self, names: Sequence[str]) -> list[int]:
+        """The positions of columns; 0 for a field that is not a column."""
+        places = {each.name: place for place, each in enumerate(self.columns, 1)}
+        return [places.get(name, 0) for name in names]
+
+
+class Rows:
+    """`of` has the rows by relation. `texts` has the results of functions, by function, OID and number."""
+
+    def __init__(self, contents: Contents) -> None:
+        self.contents = contents
+        self.of: defaultdict[str, list[Row]] = defaultdict(list)
+        self.texts: dict[tuple[str, int, int], str] = {}
+        self.relations: dict[tuple[str, str], int] = {}
+        """OIDs by schema and name."""
+        self._taken: set[int] = set()
+        self._add_system()
+        self._add_types()
+        oldest_first = sorted(contents.tables, key=lambda each: each.created_seq)
+        self._tables = {each.name: self._table(each) for each in oldest_first}
+        for table in self._tables.values():
+            self._add_table(table)
+        for table in self._tables.values():
+            self._add_indexes(table)
+            self._add_constraints(table)
+
+    def _add(self, relation: str, /, **row: Any) -> None:
+        self.of[relation].append(row)
+
+    def _oid(self, *identity: str) -> int:
+        """The same at every gateway and after other tables change, unless two hashes collide."""
+        place = int.from_bytes(hashlib.sha256(repr(identity).encode()).digest()[:8])
+        while (oid := _OIDS[place % len(_OIDS)]) in self._taken:
+            place += 1
+        self._taken.add(oid)
+        return oid
+
+    def _add_system(self) -> None:
+        database, user = self.contents.database, self.contents.user
+        for name, oid in SCHEMAS.items():
+            self._add("pg_namespace", oid=oid, nspname=name, nspowner=_OWNER)
+            self._add("schemata", catalog_name=database, schema_name=name, schema_owner=user)
+            self.texts["regnamespace", oid, 0] = name
+        self.texts["regrole", _OWNER, 0] = quote_ident(user)
+        self._add("pg_roles", oid=_OWNER, rolname=user, rolinherit=True, rolcanlogin=True, rolconnlimit=-1)
+        self._add("pg_user", usesysid=_OWNER, usename=user)
+        self._add(
+            "pg_database", oid=self._oid(database), datname=database, datdba=_OWNER, encoding=6,
+            datlocprovider="c", datallowconn=True, datconnlimit=-1, dattablespace=1663, datcollate="C",
+            datctype="C",
+        )  # fmt: skip
+        self._add("pg_tablespace", oid=1663, spcname="pg_default", spcowner=_OWNER)
+        self._add("pg_am", oid=_HEAP, amname="heap", amtype="t")
+        self._add("pg_am", oid=_BTREE, amname="btree", amtype="i")
+        for oid, name in ((100, "default"), (950, "C")):
+            self._add("pg_collation", oid=oid, collname=name, collnamespace=11, collencoding=-1)
+        for name, setting in (_SETTINGS | self.contents.settings).items():
+            self._add("pg_settings", name=name, setting=setting)
+        self.of["pg_get_keywords"] = [{"word": word, "catcode": code} for word, code in sorted(KEYWORDS.items())]
+        for name, (schema, oid, types) in RELATIONS.items():
+            columns = [_Column(column, Type(kind)) for column, kind in types.items()]
+            self._add_class(schema, name, oid, columns, relkind="r" if oid < 10_000 else "v")
+
+    def _add_types(self) -> None:
+        for name, each in TYPES.items():
+            element = element_of(name)
+            self._add(
+                "pg_type", oid=each.oid, typname=name, typnamespace=11, typowner=_OWNER, typlen=each.length,
+                typbyval=0 < each.length <= 8, typtype="p" if name == "unknown" else "b",
+                typcategory=each.category, typisdefined=True, typdelim=",", typarray=each.array_oid,
+                typelem=TYPES[element].oid if element else 0, typtypmod=-1, typstorage=_storage(name),
+                typinput="array_in" if name[0] == "_" else f"{name}in", typcollation=_collation(name),
+            )  # fmt: skip
+            self.texts["regtype", each.oid, 0] = format_type(name)
+            self.texts["format_type", each.oid, NO_MODIFIER] = format_type(name)
+            self.texts["format_type", each.oid, -1] = format_type(name, -1)
+
+    def _add_class(self, schema: str, name: str, oid: int, columns: Sequence[_Column], **more: Any) -> None:
+        is_visible = schema != "information_schema" and ("pg_catalog", name) not in self.relations
+        self.relations.setdefault((schema, name), oid)
+        self.texts["regclass", oid, 0] = ("" if is_visible else f"{schema}.") + quote_ident(name)
+        self.texts["visible", oid, 0] = str(is_visible)
+        self._add(
+            "pg_class", oid=oid, relname=name, relnamespace=SCHEMAS[schema], relowner=_OWNER,
+            relpersistence="p", relnatts=len(columns), relispopulated=True,
+            relreplident="d" if oid in _OIDS and more["relkind"] == "r" else "n", **more,
+        )  # fmt: skip
+        for number, (column, (kind, modifier), not_null, default) in enumerate(columns, 1):
+            found = TYPES[kind]
+            self.texts["format_type", found.oid, modifier] = format_type(kind, modifier)
+            self._add(
+                "pg_attribute", attrelid=oid, attname=column, atttypid=found.oid, attstattarget=-1,
+                attlen=found.length, attnum=number, attndims=int(kind[0] == "_"), attcacheoff=-1,
+                atttypmod=modifier, attbyval=0 < found.length <= 8, attstorage=_storage(kind),
+                attnotnull=not_null, atthasdef=bool(default), attislocal=True, attcollation=_collation(kind),
+            )  # fmt: skip
+            if default:
+                self._add("pg_attrdef", oid=self._oid(name, column), adrelid=oid, adnum=number, adbin=default)
+
+    def _table(self, info: TableInfo) -> _Table:
+        declaration = info.declaration or Declaration()
+        key = declaration.primary_key
+        columns = [
+            _Column(each.name, of_field(each), each.not_null or each.name in key, each.default)
+            for each in declaration.fields
+        ]
+        if not columns:
+            columns, key = [_Column("key", TEXT, not_null=True), _Column("data", JSONB)], ("key",)
+        return _Table(info, self._oid(info.id), columns, key, self._oid(info.id, "key"))
+
+    def _place(self, table: _Table) -> Row:
+        return {"table_catalog": self.contents.database, "table_schema": "public", "table_name": table.info.name}
+
+    def _add_table(self, table: _Table) -> None:
+        name, declaration = table.info.name, table.info.declaration or Declaration()
+        has_index = bool(table.key or table.info.indexes)
+        # psql looks for foreign keys only if a table has triggers, with which PostgreSQL enforces them.
+        has_triggers = bool(declaration.references) or any(
+            reference.table == name
+            for other in self.contents.tables
+            for reference in (other.declaration.references if other.declaration else ())
+        )
+        self._add_class(
+            "public", name, table.oid, table.columns, relkind="r", relam=_HEAP, reltuples=-1,
+            relhasindex=has_index, relchecks=len(declaration.checks), relhastriggers=has_triggers,
+        )  # fmt: skip
+        self._add(
+            "pg_tables", schemaname="public", tablename=name, tableowner=self.contents.user,
+            hasindexes=has_index, hastriggers=has_triggers,
+        )  # fmt: skip
+        place = self._place(table)
+        self._add("tables", **place, table_type="BASE TABLE", is_insertable_into="YES", is_typed="NO")
+        for number, column in enumerate(table.columns, 1):
+            self._add(
+                "columns", **place, **_type_columns(column.type), column_name=column.name,
+                ordinal_position=number, column_default=column.default or None,
+                is_nullable="NO" if column.not_null else "YES", udt_catalog=self.contents.database,
+                udt_schema="pg_catalog", dtd_identifier=str(number), is_self_referencing="NO",
+                is_identity="NO", identity_cycle="NO", is_generated="NEVER", is_updatable="YES",
+            )  # fmt: skip
+
+    def _add_indexes(self, table: _Table) -> None:
+        if table.key:
+            paths: list[tuple[str, ...]] = [(each,) for each in table.key]
+            self._add_index(table, f"{table.info.name}_pkey", table.key_oid, paths, unique=True, valid=True)
+        for each in table.info.indexes:
+            oid, paths = self._oid(table.info.id, "index", each.name), [*map(parse_field, each.fields)]
+            self._add_index(table, each.name, oid, paths, unique=each.unique, valid=each.state == "ready")
+
+    def _add_index(
+        self, table: _Table, name: str, oid: int, paths: list[tuple[str, ...]], *, unique: bool, valid: bool
+    ) -> None:
+        declaration = table.info.declaration
+        if declaration is None or not declaration.fields:
+            paths = paths if oid == table.key_oid else [("data", *each) for each in paths]
+        numbers = table.numbers([each[0] if len(each) == 1 else "" for each in paths])
+        parts = [_path_text(each) for each in paths]
+        columns = [table.columns[each - 1] if each else _Column("expr", JSONB) for each in numbers]
+        self._add_class("public", name, oid, [_Column(*each[:2]) for each in columns], relkind="i", relam=_BTREE)
+        self._add(
+            "pg_index", indexrelid=oid, indrelid=table.oid, indnatts=len(paths), indnkeyatts=len(paths),
+            indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
+            indisready=True, indislive=True, indkey=numbers, indclass=[0] * len(paths),
+            indcollation=[_collation(each.type.name) for each in columns], indoption=[0] * len(paths),
+            indexprs=", ".join(part for part, each in zip(parts, numbers, strict=True) if not each) or None,
+        )  # fmt: skip
+        start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
+        end = f"USING btree ({', '.join(parts)})"
+        definition = f"{start} public.{quote_ident(table.info.name)} {end}"
+        self.texts["index", oid, 0] = definition
+        self.texts["index", oid, -1] = f"{start} {self.texts['regclass', table.oid, 0]} {end}"
+        self.texts |= {("index", oid, number): part for number, part in enumerate(parts, 1)}
+        self._add(
+            "pg_indexes", schemaname="public", tablename=table.info.name, indexname=name, indexdef=definition
+        )
+
+    def _add_constraints(self, table: _Table) -> None:
+        declaration = table.info.declaration or Declaration()
+        if table.key:
+            name, text = f"{table.info.name}_pkey", f"({_listed(table.key)})"
+            self._add_constraint(table, name, "p", text, table.key, conindid=table.key_oid)
+        for check in declaration.checks:
+            text = f"({condition_text(check.condition, declaration.fields, quote_ident)})"
+            self._add_constraint(table, check.name, "c", text, [*dict.fromkeys(_columns_in(check.condition))])
+        for reference in declaration.references:
+            target, names = self._tables.get(reference.table), [each[0] for each in reference.fields]
+            # A foreign key needs whole columns, and a target with as many that the principal may read.
+            if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
+                continue
+            text = f"({_listed(names)}) REFERENCES {self.texts['regclass', target.oid, 0]}({_listed(target.key)})"
+            self._add_constraint(
+                table, reference.name, "f", text, names, conindid=target.key_oid, confrelid=target.oid,
+                confkey=target.numbers(target.key), confupdtype="a", confdeltype="a", confmatchtype="s",
+            )  # fmt: skip
+
+    def _add_constraint(
+        self, table: _Table, name: str, kind: str, text: str, columns: Sequence[str], **more: Any
+    ) -> None:
+        oid = self._oid(table.info.id, kind, name)
+        self.texts["constraint", oid, 0] = f"{_CONSTRAINTS[kind]} {text}"
+        self._add(
+            "pg_constraint", oid=oid, conname=name, connamespace=_PUBLIC, contype=kind, convalidated=True,
+            conrelid=table.oid, conislocal=True, connoinherit=kind != "c", conkey=table.numbers(columns),
+            conbin=text if kind == "c" else None, **more,
+        )  # fmt: skip
+        place = self._place(table) | {
+            "constraint_catalog": self.contents.database,
+            "constraint_schema": "public",
+            "constraint_name": name,
+        }
+        self._add(
+            "table_constraints", **place, constraint_type=_CONSTRAINTS[kind], is_deferrable="NO",
+            initially_deferred="NO", enforced="YES",
+        )  # fmt: skip
+        for number, column in enumerate(columns if kind != "c" else (), 1):
+            self._add(
+                "key_column_usage", **place, column_name=column, ordinal_position=number,
+                position_in_unique_constraint=number if kind == "f" else None,
+            )  # fmt: skip
+
+
+def _listed(names: Sequence[str]) -> str:
+    return ", ".join(map(quote_ident, names))
+
+
+def _path_text(path: tuple[str, ...]) -> str:
+    text = quote_ident(path[0])
+    for step in path[1:]:
+        text = "({} -> '{}'::text)".format(text, step.replace("'", "''"))
+    return text
+
+
+def _columns_in(condition: Condition) -> list[str]:
+    return [*condition.path[:1], *(name for each in condition.operands for name in _columns_in(each))]
+
+
+def _collation(kind: str) -> int:
+    return _COLLATIONS.get(kind.removeprefix("_"), 0)
+
+
+def _storage(kind: str) -> str:
+    return "m" if kind == "numeric" else "x" if TYPES[kind].length == -1 else "p"
+
+
+def _type_columns(kind: Type) -> Row:
+    """What information_schema.columns says about a type."""
+    found: Row = {"data_type": "ARRAY" if kind.is_array else format_type(kind.name), "udt_name": kind.name}
+    first, second, *_ = *kind.arguments, None, None
+    if kind.name in _BITS:
+        scale = 0 if kind.name.startswith("int") else None
+        found |= {"numeric_precision": _BITS[kind.name], "numeric_precision_radix": 2, "numeric_scale": scale}
+    elif kind.name == "numeric":
+        found |= {"numeric_precision": first, "numeric_precision_radix": 10, "numeric_scale": second}
+    elif kind.category == "S":
+        found |= {"character_maximum_length": first, "character_octet_length": first * 4 if first else 1 << 30}
+    elif kind.category == "D":
+        found["datetime_precision"] = 0 if kind.name == "date" else 6 if first is None else first
+    return found

@@ -1,0 +1,78 @@
+"""The types in pg_type, and how DuckDB holds the values of the catalogue."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from stele.query.postgres.types import OIDS, Type
+
+
+class SystemType(NamedTuple):
+    oid: int
+    array_oid: int
+    category: str
+    length: int = -1
+
+
+_LENGTHS = {"bool": 1, "int2": 2, "int4": 4, "float4": 4, "date": 4, "interval": 16, "uuid": 16, "unknown": -2}
+_LENGTHS |= dict.fromkeys(("int8", "float8", "timestamp", "timestamptz"), 8)
+_OF_CATALOGUE = {
+    "bytea": SystemType(17, 1001, "U"),
+    "char": SystemType(18, 1002, "Z", 1),
+    "name": SystemType(19, 1003, "S", 64),
+    "int2vector": SystemType(22, 1006, "A"),
+    "regproc": SystemType(24, 1008, "N", 4),
+    "oid": SystemType(26, 1028, "N", 4),
+    "xid": SystemType(28, 1011, "U", 4),
+    "oidvector": SystemType(30, 1013, "A"),
+    "json": SystemType(114, 199, "U"),
+    "pg_node_tree": SystemType(194, 0, "Z"),
+    "aclitem": SystemType(1033, 1034, "U", 12),
+    "regclass": SystemType(2205, 2210, "N", 4),
+    "regtype": SystemType(2206, 2211, "N", 4),
+    "regnamespace": SystemType(4089, 4090, "N", 4),
+    "regrole": SystemType(4096, 4097, "N", 4),
+}
+TYPES = _OF_CATALOGUE | {
+    name: SystemType(oid, OIDS.get(f"_{name}", 0), Type(name).category, _LENGTHS.get(name, -1))
+    for name, oid in OIDS.items()
+    if name[0] != "_"
+}
+TYPES |= {f"_{name}": SystemType(each.array_oid, 0, "A") for name, each in TYPES.items() if each.array_oid}
+
+REFERENCES = ("regclass", "regtype", "regnamespace", "regrole")
+"""OIDs that are written as names."""
+INTEGERS = ("int2", "int4", "int8", "xid", "oid", *REFERENCES)
+"""Two of these have the later one as their common type."""
+NUMBERS = (*INTEGERS, "float4", "float8")
+STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "name", "varchar", "text")
+VECTORS = {"int2vector": "int2", "oidvector": "oid"}
+"""Arrays whose subscripts start at 0."""
+RECORD = "record of "
+"""With a type after it: the pairs of `_pg_expandarray`."""
+
+_STORED = (
+    {"bool": "BOOLEAN", "int2": "SMALLINT", "int4": "INTEGER", "float4": "FLOAT", "float8": "DOUBLE"}
+    | dict.fromkeys(INTEGERS[2:], "BIGINT")
+    | dict.fromkeys((*STRINGS, "json", "timestamptz", "unknown"), "VARCHAR")
+)
+
+
+def element_of(kind: str) -> str | None:
+    """The type of an array's elements."""
+    return kind[1:] if kind[0] == "_" else VECTORS.get(kind)
+
+
+def stored_as(kind: str) -> str | None:
+    """DuckDB's type, if catalogue queries can have such values."""
+    if (element := element_of(kind)) is not None:
+        return f"{_STORED[element]}[]" if element in _STORED else None
+    return _STORED.get(kind)
+
+
+def format_type(kind: str, modifier: int | None = None) -> str:
+    if kind[0] == "_":
+        return f"{format_type(kind[1:], modifier)}[]"
+    if kind in _OF_CATALOGUE or (kind, modifier) == ("bpchar", -1):
+        return '"char"' if kind == "char" else kind
+    return str(Type(kind, -1 if modifier is None else modifier))

@@ -1,0 +1,174 @@
+"""Typed expressions in DuckDB's SQL: constants, casts and text forms."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
+from stele.gateway.catalogue.names import name_parts
+from stele.gateway.catalogue.rows import SCHEMAS, Rows
+from stele.gateway.catalogue.system_types import (
+    INTEGERS,
+    NUMBERS,
+    REFERENCES,
+    STRINGS,
+    TYPES,
+    VECTORS,
+    element_of,
+    format_type,
+    stored_as,
+)
+
+UNKNOWN = "unknown"
+_BOOLEANS = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), "true")
+_BOOLEANS |= dict.fromkeys(("f", "false", "n", "no", "off", "0"), "false")
+_TYPE_NAMES = {name: name for name in TYPES} | {format_type(name): name for name in TYPES}
+_TYPE_NAMES |= {f"{name}[]": f"_{name}" for name in TYPES if f"_{name}" in TYPES}
+_TYPE_NAMES |= {"int": "int4", "int[]": "_int4", "decimal": "numeric", "char": "bpchar"}
+_ELEMENT = r'\s*(?:"((?:[^"\\]|\\.)*)"|([^\s",{}\\](?:[^",{}\\]*[^\s",{}\\])?))\s*'
+
+
+class Value(NamedTuple):
+    """An expression. A constant string keeps its `text`, and a parameter is told its type through `settle`."""
+
+    sql: str
+    type: str
+    text: str | None = None
+    settle: Callable[[str], None] | None = None
+
+    @property
+    def is_constant(self) -> bool:
+        return self.text is not None or self.type == UNKNOWN
+
+
+def unsupported(what: str) -> CatalogueError:
+    return CatalogueError(NOT_SUPPORTED, f"{what} is not supported in a query of the system catalogue")
+
+
+def quoted(text: str) -> str:
+    if "\0" in text:
+        raise CatalogueError("22021", "a text cannot contain the character 0x00")
+    return "'" + text.replace("'", "''") + "'"
+
+
+def untyped(text: str | None) -> Value:
+    return Value("NULL" if text is None else quoted(text), UNKNOWN, text)
+
+
+def lookup(function: str, oid: str, number: str = "0") -> str:
+    """An entry of `Rows.texts`, or null."""
+    return f"(SELECT text FROM texts WHERE function = '{function}' AND oid = {oid} AND number = {number})"
+
+
+def type_named(text: str) -> str | None:
+    text = text.strip().removeprefix("pg_catalog.")
+    return _TYPE_NAMES.get(text.lower()) or (text[1:-1] if text[1:-1] in TYPES and text[0] == '"' else None)
+
+
+def oid_named(rows: Rows, kind: str, text: str) -> int | None:
+    """The OID of a relation, type, schema or role."""
+    if kind == "regtype":
+        found = type_named(re.sub(r"\([\d, ]+\)", "", text))
+        return None if found is None else TYPES[found].oid
+    match kind, name_parts(text):
+        case "regclass", (name,):
+            return rows.relations.get(("pg_catalog", name)) or rows.relations.get(("public", name))
+        case "regclass", (schema, name):
+            return rows.relations.get((schema, name))
+        case "regnamespace", (name,):
+            return SCHEMAS.get(name)
+        case "regrole", (rows.contents.user,):
+            return int(rows.of["pg_roles"][0]["oid"])
+    return None
+
+
+def common_type(values: Sequence[Value]) -> str:
+    """The type to which all values are converted, as in a comparison, CASE or UNION."""
+    kinds = list(dict.fromkeys(each.type for each in values if each.type != UNKNOWN))
+    if len(kinds) < 2:
+        return kinds[0] if kinds else "text"
+    if all(each in NUMBERS for each in kinds):
+        return max(kinds, key=NUMBERS.index)
+    if all(each in STRINGS for each in kinds):
+        return next((each for each in kinds if TYPES[each].category == "S"), "text")
+    raise CatalogueError("42804", f"the types {' and '.join(kinds)} cannot be matched")
+
+
+def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) -> Value:
+    """The value as another type. Raises CatalogueError."""
+    source, sql, stored = value.type, value.sql, stored_as(kind)
+    if source == kind:
+        return value
+    if stored is None:
+        raise unsupported(f"the type {kind}")
+    if source == UNKNOWN or (explicit and value.text is not None):
+        if value.settle is not None:
+            value.settle(kind)
+        sql = "NULL" if value.text is None else _constant(rows, value.text, kind)
+        return Value(f"CAST({sql} AS {stored})", kind, value.text if kind in STRINGS[-3:] else None)
+    if source in STRINGS and kind in STRINGS:
+        return Value(f"left({sql}, 1)", kind) if explicit and kind == "char" else Value(sql, kind, value.text)
+    if explicit and source in REFERENCES and kind in STRINGS:
+        return Value(f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind)
+    if explicit and source in STRINGS and kind in REFERENCES:
+        found = f"(SELECT min(oid) FROM texts WHERE function = '{kind}' AND text = {sql})"
+        return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
+    is_plain = (source in INTEGERS and kind in NUMBERS) or (source, kind) == ("float4", "float8")
+    is_plain |= explicit and source in (*INTEGERS, "bool") and kind in (*STRINGS, "int4")
+    is_plain |= explicit and (source, kind) == ("float4", "int8")
+    if is_plain:
+        return Value(f"CAST({sql} AS {stored})", kind)
+    if explicit and source in VECTORS and kind == f"_{VECTORS[source]}":
+        return value  # Its subscripts still start at 0.
+    if explicit and source[0] == kind[0] == "_" and stored_as(source) == stored and source[1:] not in REFERENCES:
+        return Value(sql, kind)
+    raise unsupported(f"a conversion from {source} to {kind}")
+
+
+def _constant(rows: Rows, text: str, kind: str) -> str:
+    element, bare = element_of(kind), text.strip()
+    if kind in STRINGS:
+        return quoted(text[:1] if kind == "char" else bare.removeprefix("pg_catalog.") if kind == "regproc" else text)
+    if kind in INTEGERS and re.fullmatch(r"[+-]?[0-9]{1,19}", bare):
+        return bare
+    if kind in REFERENCES:
+        if (oid := oid_named(rows, kind, text)) is not None:
+            return str(oid)
+        if kind == "regclass":
+            raise CatalogueError("42P01", f'relation "{text}" does not exist')
+        raise CatalogueError("42704", f'{kind[3:]} "{text}" does not exist')
+    if kind == "bool" and bare.lower() in _BOOLEANS:
+        return _BOOLEANS[bare.lower()]
+    if kind in VECTORS:
+        return f"[{', '.join(_constant(rows, each, VECTORS[kind]) for each in text.split())}]"
+    if element is not None and re.fullmatch(rf"\{{(?:{_ELEMENT}(?:,{_ELEMENT})*)?\}}", bare):
+        items = [
+            "NULL" if plain.upper() == "NULL" else _constant(rows, plain or re.sub(r"\\(.)", r"\1", inner), element)
+            for inner, plain in re.findall(_ELEMENT, bare[1:-1])
+        ]
+        return f"[{', '.join(items)}]"
+    if element is None and kind not in (*INTEGERS, "bool"):
+        raise unsupported(f"a constant of type {kind}")
+    raise CatalogueError("22P02", f'invalid input syntax for type {format_type(kind)}: "{text}"')
+
+
+def text_form(rows: Rows, value: Any, kind: str) -> str:
+    """PostgreSQL's output for a result of DuckDB that is not null."""
+    if kind in VECTORS:
+        return " ".join(map(str, value))
+    if kind[0] == "_":
+        items = ["NULL" if each is None else _as_element(text_form(rows, each, kind[1:])) for each in value]
+        return f"{{{','.join(items)}}}"
+    if kind in REFERENCES:
+        return rows.texts.get((kind, value, 0), str(value or "-"))
+    if kind == "bool":
+        return "t" if value else "f"
+    return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+def _as_element(text: str) -> str:
+    if text and text.upper() != "NULL" and not re.search(r'[\s",{}\\]', text, re.ASCII):
+        return text
+    return '"' + re.sub(r'["\\]', r"\\\g<0>", text) + '"'

@@ -1,0 +1,142 @@
+"""The process that runs catalogue queries in DuckDB.
+
+It reads a request from each line of its input, and writes each reply after its length. An empty reply says
+that it is ready.
+"""
+
+from __future__ import annotations
+
+import json
+import resource
+import sys
+from typing import Any
+
+import duckdb
+import msgspec
+
+from stele.gateway.catalogue.expressions import Names, Query
+from stele.gateway.catalogue.messages import NOT_SUPPORTED, Answer, CatalogueError, Column, Reply, Request
+from stele.gateway.catalogue.parsing import parsed
+from stele.gateway.catalogue.queries import COLUMNS, Queries
+from stele.gateway.catalogue.rows import Row, Rows
+from stele.gateway.catalogue.system_types import NUMBERS, TYPES, stored_as
+from stele.gateway.catalogue.values import UNKNOWN, quoted, text_form, unsupported
+
+MEMORY_BYTES = 1 << 30
+"""Of the process. DuckDB's own limit does not cover all that it allocates."""
+RESULT_LENGTH_MAX = 32 << 20
+"""Characters in all rows, with one more for each value."""
+_FETCH_ROWS = 2048
+_CONFIG: dict[str, Any] = {
+    "threads": 1,
+    "memory_limit": "256MB",
+    "temp_directory": "",
+    "enable_external_access": False,
+    "autoinstall_known_extensions": False,
+    "autoload_known_extensions": False,
+    "python_enable_replacements": False,
+    "lock_configuration": True,
+}
+_TYPES_BY_OID = {each.oid: name for name, each in TYPES.items()}
+_DEFAULTS: Row = {"bool": False, "char": "", "regproc": "-"} | dict.fromkeys(NUMBERS, 0)
+
+
+class Database:
+    """The catalogue of one principal. A relation is loaded when a query first reads it."""
+
+    def __init__(self, rows: Rows) -> None:
+        self.rows = rows
+        self.connection = duckdb.connect(":memory:", config=_CONFIG)
+        self._loaded: set[str] = set()
+        columns = {"function": "text", "oid": "oid", "number": "int4", "text": "text"}
+        self._load("texts", columns, [[*key, text] for key, text in rows.texts.items()])
+
+    def answer(self, request: Request) -> Answer:
+        """Raises CatalogueError and DuckDB's errors."""
+        given = [_parameter_type(each) for each in request.parameter_types]
+        translation = Queries(self.rows, given, request.parameters or ())
+        query = translation.query(parsed(request.statement), Names())
+        if other := {kind for _, kind in query.columns} - TYPES.keys():
+            raise unsupported(f"a result of the type {min(other)}")
+        columns = [Column(name, kind, TYPES[kind].oid) for name, kind in query.columns]
+        types = ["text" if each == UNKNOWN else each for each in translation.parameter_types]
+        oids = [TYPES[each].oid for each in types]
+        if request.parameters is None:
+            return Answer(types, oids, columns)
+        if len(request.parameters) != len(types):
+            raise CatalogueError("08P01", f"the query has {len(types)} parameters, not {len(request.parameters)}")
+        for name in translation.relations - self._loaded:
+            is_system = name.startswith("pg_")
+            defaults = {each: _DEFAULTS.get(kind) if is_system else None for each, kind in COLUMNS[name].items()}
+            filled = [[row.get(*each) for each in defaults.items()] for row in self.rows.of[name]]
+            self._load(name, {f"c{place}": kind for place, kind in enumerate(COLUMNS[name].values())}, filled)
+        return Answer(types, oids, columns, self._fetch(query))
+
+    def _load(self, name: str, columns: dict[str, str], rows: list[list[Any]]) -> None:
+        shape = quoted(json.dumps([{column: stored_as(kind) for column, kind in columns.items()}]))
+        data = quoted(msgspec.json.encode([dict(zip(columns, row, strict=True)) for row in rows]).decode())
+        self.connection.execute(
+            f'CREATE TABLE "{name}" AS SELECT unnest(from_json_strict({data}, {shape}), max_depth := 2)'
+        )
+        self._loaded.add(name)
+
+    def _fetch(self, query: Query) -> list[list[str | None]]:
+        result = self.connection.execute(query.sql)
+        found: list[list[str | None]] = []
+        length = 0
+        while batch := result.fetchmany(_FETCH_ROWS):
+            for row in batch:
+                pairs = zip(row, query.columns, strict=True)
+                found.append([None if each is None else text_form(self.rows, each, kind) for each, (_, kind) in pairs])
+                length += sum(len(each or "") + 1 for each in found[-1])
+            if length > RESULT_LENGTH_MAX:
+                raise CatalogueError("54000", f"a catalogue query returns at most {RESULT_LENGTH_MAX} characters")
+        return found
+
+
+def _parameter_type(given: str | int | None) -> str:
+    found = _TYPES_BY_OID.get(given) if isinstance(given, int) and given else given or UNKNOWN
+    if not isinstance(found, str) or found not in TYPES:
+        raise unsupported(f"a parameter of the type {given}")
+    return found
+
+
+class Worker:
+    """Keeps the last database for as long as requests have the same contents."""
+
+    def __init__(self) -> None:
+        self._database: Database | None = None
+
+    def reply(self, request: Request) -> Reply:
+        try:
+            if self._database is None or self._database.rows.contents != request.contents:
+                self._database = None
+                self._database = Database(Rows(request.contents))
+            return Reply(self._database.answer(request))
+        except CatalogueError as error:
+            return Reply(None, error.sqlstate, error.message)
+        except RecursionError:
+            return Reply(None, "54001", "the catalogue query is nested too deeply")
+        except (MemoryError, duckdb.OutOfMemoryException):
+            self._database = None
+            return Reply(None, "53200", "the catalogue query needs too much memory")
+        except duckdb.Error as error:
+            self._database = None  # An internal error leaves it unusable.
+            return Reply(None, NOT_SUPPORTED, f"the catalogue cannot run this query: {str(error).splitlines()[0]}")
+
+
+def _send(reply: bytes) -> None:
+    sys.stdout.buffer.write(len(reply).to_bytes(4) + reply)
+    sys.stdout.buffer.flush()
+
+
+def main() -> None:
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+    worker = Worker()
+    _send(b"")
+    for line in sys.stdin.buffer:
+        _send(msgspec.json.encode(worker.reply(msgspec.json.decode(line, type=Request))))
+
+
+if __name__ == "__main__":
+    main()
