@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
+import socket
 import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -51,7 +53,8 @@ def postgres(
     Parameters
     ----------
     listen
-        HOST:PORT for clients. An address beyond the loopback needs --tls-certificate-file.
+        HOST:PORT for clients, or fd://N for an inherited socket. An address
+        beyond the loopback needs --tls-certificate-file.
     tls_certificate_file
         PEM file of the gateway's certificate.
     tls_key_file
@@ -73,13 +76,14 @@ def postgres(
     """
     with needing_extra("gateway"):
         from stele.gateway.server import Gateway
-    host, port = host_and_port("--listen", listen, "127.0.0.1:5432")
     if connections_max < 1:
         raise UsageError("--connections-max must be at least 1")
     if tls_key_file is not None and tls_certificate_file is None:
         raise UsageError("--tls-key-file needs --tls-certificate-file")
     connection = Connection(policy=policy, verifier_key=verifier_key, ca_file=ca_file)
-    trust, cluster_tls, memory = connection.trust(first_use=True), connection.tls(), InProcessMemory()
+    trust, cluster_tls = connection.trust(first_use=True), connection.tls()
+    # A key that is trusted on first use must not outlive its ledger.
+    memory = InProcessMemory() if connection.trusts else None
 
     def client_of(token: str | None) -> Client:
         return Client(
@@ -90,20 +94,24 @@ def postgres(
     tls = None if tls_certificate_file is None else _server_tls(tls_certificate_file, tls_key_file)
     gateway = Gateway(client_of, tls, has_policy=policy is not None, connections_max=connections_max)
     logging.basicConfig(format="stele: %(message)s")
-    asyncio.run(run_until_stopped(_serve(gateway, host, port), gateway.metrics, metrics_listen, once=False))
+    asyncio.run(run_until_stopped(_serve(gateway, listen), gateway.metrics, metrics_listen, once=False))
 
 
-async def _serve(gateway: Gateway, host: str, port: int) -> None:
+async def _serve(gateway: Gateway, listen: str) -> None:
     from stele.gateway.server import TlsMissing
 
     try:
-        port = await gateway.listen(host, port)
+        if inherited := re.fullmatch("fd://([0-9]{1,6})", listen):
+            server = await gateway.listen(socket.socket(fileno=int(inherited[1])))
+        else:
+            server = await gateway.listen(host_and_port("--listen", listen, "127.0.0.1:5432"))
     except TlsMissing as error:
         raise UsageError(f"{error}: give --tls-certificate-file and --tls-key-file") from error
-    except OSError as error:
-        raise InputError(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
+    except (OSError, ValueError) as error:
+        raise InputError(f"cannot listen on {listen}: {error}") from error
+    host, port = server.sockets[0].getsockname()[:2]
     complain(f"listening on {f'[{host}]' if ':' in host else host}:{port}")
-    await gateway.serve()
+    await gateway.serve(server)
 
 
 def _server_tls(certificate_file: Path, key_file: Path | None) -> ssl.SSLContext:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 CONNECTIONS_MAX_DEFAULT = 200
 LOGINS_MAX = 128
-"""Connections that have not logged in. A further one closes the oldest."""
+"""Connections beyond the limit, to be refused or to cancel. A further one closes the oldest log-in."""
 
 LOGIN_TIMEOUT_S = 10.0
 """For the client's part of logging in, including the TLS handshake."""
@@ -15,6 +15,8 @@ MESSAGE_SIZE_BYTES_MAX = 4 << 20
 STALL_TIMEOUT_S = 30.0
 """For the rest of a message that has begun, and for a client to accept more of a result."""
 
+QUERY_STATEMENTS_MAX = 10_000
+PARAMETERS_MAX = 65_535
 STATEMENTS_MAX = 1_000
 PORTALS_MAX = 64
 SAVEPOINTS_MAX = 1_000

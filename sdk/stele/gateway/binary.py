@@ -1,0 +1,229 @@
+"""Converts between the text format of values, which nodes use, and PostgreSQL's binary format."""
+
+from __future__ import annotations
+
+import re
+import struct
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from datetime import date, datetime, timedelta
+from functools import partial
+from typing import NamedTuple
+
+from stele.gateway.errors import LIMIT_EXCEEDED, Refusal, unsupported
+from stele.gateway.limits import MESSAGE_SIZE_BYTES_MAX
+from stele.gateway.messages import Fields, text_of
+from stele.query.postgres.types import OIDS as _ENGINE_OIDS
+
+OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114}
+OIDS |= {"_char": 1002, "_name": 1003, "_oid": 1028, "_json": 199}
+TYPE_NAMES = {oid: name for name, oid in OIDS.items()}
+
+_INVALID = "22P03"
+_EPOCH = datetime(2000, 1, 1)
+_MICROSECOND = timedelta(microseconds=1)
+_NEGATIVE = 0x4000
+_NUMERIC_WORDS = {"NaN": 0xC000, "Infinity": 0xD000, "-Infinity": 0xF000}
+_NUMERIC_SCALE_MAX = 0x3FFF
+_FLOAT_WORDS = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+_INTERVAL = re.compile(
+    r"(?:([+-]?\d+) years? ?)?(?:([+-]?\d+) mons? ?)?(?:([+-]?\d+) days? ?)?"
+    r"(?:([+-]?)(\d+):(\d+):(\d+)(?:\.(\d+))?)?"
+)
+_ELEMENT = re.compile(r'"((?:[^"\\]++|\\.)*+)"|([^,]++)', re.DOTALL)
+_ESCAPED = re.compile(r"\\(.)", re.DOTALL)
+
+
+class Codec(NamedTuple):
+    encode: Callable[[str], bytes]
+    decode: Callable[[bytes], str]
+    size_bytes: int = -1
+
+
+def _integer(size_bytes: int, *, signed: bool = True) -> Codec:
+    return Codec(
+        lambda text: int(text).to_bytes(size_bytes, signed=signed),
+        lambda content: str(int.from_bytes(content, signed=signed)),
+        size_bytes,
+    )
+
+
+def _float(layout: struct.Struct) -> Codec:
+    def decode(content: bytes) -> str:
+        text = repr(layout.unpack(content)[0])
+        return _FLOAT_WORDS.get(text, text)
+
+    return Codec(lambda text: layout.pack(float(text)), decode, layout.size)
+
+
+def _encode_numeric(text: str) -> bytes:
+    if text in _NUMERIC_WORDS:
+        return struct.pack("!hhHH", 0, 0, _NUMERIC_WORDS[text], 0)
+    whole, _, fraction = text.removeprefix("-").partition(".")
+    padded = "0" * (-len(whole) % 4) + whole + fraction + "0" * (-len(fraction) % 4)
+    first, last = (len(padded) - len(padded.lstrip("0"))) // 4, (len(padded.rstrip("0")) + 3) // 4
+    digits = [int(padded[4 * place : 4 * place + 4]) for place in range(first, last)]
+    weight = (len(whole) + 3) // 4 - 1 - first if digits else 0
+    sign = _NEGATIVE if text[0] == "-" and digits else 0
+    return struct.pack(f"!HhHH{len(digits)}H", len(digits), weight, sign, len(fraction), *digits)
+
+
+def _decode_numeric(content: bytes) -> str:
+    fields = Fields(content, _INVALID)
+    count, weight = fields.integer(2), fields.integer(2, signed=True)
+    sign, scale = fields.integer(2), fields.integer(2)
+    digits = [fields.integer(2) for _ in range(count)]
+    fields.end()
+    for word, code in _NUMERIC_WORDS.items():
+        if sign == code:
+            return word
+    if sign not in (0, _NEGATIVE) or scale > _NUMERIC_SCALE_MAX or any(each > 9999 for each in digits):
+        raise Refusal(_INVALID, 'invalid external "numeric" value')
+    text, point = "".join([f"{each:04}" for each in digits]), 4 * (weight + 1)
+    whole = text[: max(point, 0)].ljust(point, "0").lstrip("0") or "0"
+    fraction = ("0" * min(-point, scale) + text[max(point, 0) :]).ljust(scale, "0")[:scale]
+    return ("-" if sign else "") + whole + ("." + fraction if scale else "")
+
+
+def _moment(size_bytes: int, count_of: Callable[[str], int], text_at: Callable[[int], str]) -> Codec:
+    largest = (1 << 8 * size_bytes - 1) - 1
+    counts = {"infinity": largest, "-infinity": -largest - 1}
+    words = {count: word for word, count in counts.items()}
+
+    def decode(content: bytes) -> str:
+        count = int.from_bytes(content, signed=True)
+        try:
+            return words.get(count) or text_at(count)
+        except OverflowError:
+            raise unsupported("a date outside the years 1 to 9999") from None
+
+    return Codec(
+        lambda text: (counts.get(text) or count_of(text)).to_bytes(size_bytes, signed=True), decode, size_bytes
+    )
+
+
+def _timestamp(zone: str) -> Codec:
+    return _moment(
+        8,
+        lambda text: (datetime.fromisoformat(text.removesuffix(zone)) - _EPOCH) // _MICROSECOND,
+        lambda count: (_EPOCH + count * _MICROSECOND).isoformat(" ") + zone,
+    )
+
+
+def _encode_interval(text: str) -> bytes:
+    found = _INTERVAL.fullmatch(text)
+    if found is None:
+        raise unsupported(f"the binary format of the interval {text}")
+    years, months, days, sign, hours, minutes, seconds, fraction = found.groups("0")
+    time_us = ((int(hours) * 60 + int(minutes)) * 60 + int(seconds)) * 10**6 + int(fraction.ljust(6, "0"))
+    return struct.pack("!qii", -time_us if sign == "-" else time_us, int(days), int(years) * 12 + int(months))
+
+
+def _decode_interval(content: bytes) -> str:
+    time_us, days, months = struct.unpack("!qii", content)
+    seconds, fraction = divmod(abs(time_us), 10**6)
+    clock = f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
+    return f"{months} mons {days:+} days {'-' if time_us < 0 else '+'}{clock}"
+
+
+def _decode_jsonb(content: bytes) -> str:
+    if content[:1] != b"\1":
+        raise Refusal(_INVALID, "unsupported jsonb version number")
+    return text_of(content[1:])
+
+
+def _encode_array(element: Codec, oid: int, text: str) -> bytes:
+    if text == "{}":
+        return struct.pack("!iiI", 0, 0, oid)
+    if not text.startswith("{") or text.startswith("{{"):
+        raise unsupported("the binary format of an array with bounds or several dimensions")
+    values = [
+        None if bare == "NULL" else element.encode(bare or _ESCAPED.sub(r"\1", quoted))
+        for quoted, bare in _ELEMENT.findall(text, 1, len(text) - 1)
+    ]
+    return struct.pack("!iiIii", 1, None in values, oid, len(values), 1) + with_sizes(values)
+
+
+def _decode_array(element: str, content: bytes) -> str:
+    fields = Fields(content, _INVALID)
+    dimensions, _, oid = fields.integer(4), fields.integer(4), fields.integer(4)
+    if oid != OIDS[element]:
+        raise Refusal("42804", f"binary data has array element type {oid} instead of {OIDS[element]}")
+    count, first = (fields.integer(4), fields.integer(4)) if dimensions else (0, 1)
+    if dimensions > 1 or (count and first != 1):
+        raise unsupported("an array with bounds or several dimensions")
+    texts = bounded(None if (each := fields.value()) is None else decode(element, each) for _ in range(count))
+    quoted = [
+        "NULL" if each is None else '"' + each.replace("\\", "\\\\").replace('"', '\\"') + '"' for each in texts
+    ]
+    fields.end()
+    return "{" + ",".join(quoted) + "}"
+
+
+_TEXT = Codec(str.encode, text_of)
+_CODECS = {
+    "bool": Codec(lambda text: bytes([text == "t"]), lambda content: "t" if content[0] else "f", 1),
+    "int2": _integer(2),
+    "int4": _integer(4),
+    "int8": _integer(8),
+    "oid": _integer(4, signed=False),
+    "float4": _float(struct.Struct("!f")),
+    "float8": _float(struct.Struct("!d")),
+    "numeric": Codec(_encode_numeric, _decode_numeric),
+    "date": _moment(
+        4,
+        lambda text: (date.fromisoformat(text) - _EPOCH.date()).days,
+        lambda days: str(_EPOCH.date() + timedelta(days)),
+    ),
+    "timestamp": _timestamp(""),
+    "timestamptz": _timestamp("+00"),
+    "interval": Codec(_encode_interval, _decode_interval, 16),
+    "jsonb": Codec(lambda text: b"\1" + text.encode(), _decode_jsonb),
+    "uuid": Codec(lambda text: uuid.UUID(text).bytes, lambda content: str(uuid.UUID(bytes=content)), 16),
+    "char": Codec(lambda text: text.encode() or b"\0", lambda content: text_of(content.strip(b"\0")), 1),
+    **dict.fromkeys(("text", "varchar", "bpchar", "name", "json"), _TEXT),
+}
+_CODECS |= {
+    f"_{name}": Codec(partial(_encode_array, each, OIDS[name]), partial(_decode_array, name))
+    for name, each in _CODECS.items()
+}
+_CODECS["unknown"] = _CODECS["void"] = _CODECS["pg_node_tree"] = _TEXT
+
+
+def _codec(type_name: str) -> Codec:
+    if type_name not in _CODECS:
+        raise unsupported(f"the binary format of type {type_name}")
+    return _CODECS[type_name]
+
+
+def encoder(type_name: str) -> Callable[[str], bytes]:
+    """Raises Refusal for a type without a binary format."""
+    return _codec(type_name).encode
+
+
+def decode(type_name: str, content: bytes) -> str:
+    """The text of a binary value. Raises Refusal."""
+    codec = _codec(type_name)
+    if codec.size_bytes not in (-1, len(content)):
+        raise Refusal(_INVALID, f"incorrect binary data format for type {type_name}")
+    return codec.decode(content)
+
+
+def size_bytes_of(type_name: str) -> int:
+    """As pg_type.typlen."""
+    return {"name": 64, "void": 4}.get(type_name) or _CODECS.get(type_name, _TEXT).size_bytes
+
+
+def bounded(texts: Iterable[str | None]) -> Iterator[str | None]:
+    """Raises Refusal when the texts exceed a message: ten bytes of a numeric can mean 131,072 digits."""
+    length = 0
+    for each in texts:
+        length += len(each or "")
+        if length > MESSAGE_SIZE_BYTES_MAX:
+            raise Refusal(LIMIT_EXCEEDED, f"parameters may have {MESSAGE_SIZE_BYTES_MAX} characters as text")
+        yield each
+
+
+def with_sizes(values: Iterable[bytes | None]) -> bytes:
+    """The values of a row or array."""
+    return b"".join([b"\xff\xff\xff\xff" if each is None else len(each).to_bytes(4) + each for each in values])

@@ -1,0 +1,130 @@
+"""The framing of one connection's messages, with limits of size and time, and back-pressure."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+
+from pygwire.messages import BackendMessage, ErrorResponse, NoticeResponse
+
+from stele.gateway import limits
+from stele.gateway.errors import LIMIT_EXCEEDED, PROTOCOL_VIOLATION, Fatal, Refusal
+
+_HEADER_SIZE_BYTES = 5
+_READ_SIZE_BYTES = 64 << 10
+_ERROR_LENGTH_MAX = 4_096
+
+
+class Disconnected(Exception):
+    """The client has gone, or accepts no more output."""
+
+
+class Channel:
+    """Methods that wait raise Disconnected and Fatal."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader, self._writer = reader, writer
+        self._input, self._output = bytearray(), bytearray()
+        self.is_encrypted = False
+
+    async def _fill(self, size_bytes: int) -> None:
+        if len(self._input) >= size_bytes:
+            return
+        if not self._input:
+            await self._read()
+        if len(self._input) < size_bytes:
+            try:
+                async with asyncio.timeout(limits.STALL_TIMEOUT_S):
+                    while len(self._input) < size_bytes:
+                        await self._read()
+            except TimeoutError:
+                detail = f"a message was not complete after {limits.STALL_TIMEOUT_S:g} seconds"
+                raise Fatal(PROTOCOL_VIOLATION, detail) from None
+
+    async def _read(self) -> None:
+        try:
+            piece = await self._reader.read(_READ_SIZE_BYTES)
+        except OSError as error:
+            raise Disconnected from error
+        if not piece:
+            raise Disconnected
+        self._input += piece
+
+    async def _content(self, header_size_bytes: int, size_bytes_max: int) -> bytes:
+        await self._fill(header_size_bytes)
+        size_bytes = int.from_bytes(self._input[header_size_bytes - 4 : header_size_bytes]) - 4
+        if size_bytes < 0:
+            raise Fatal(PROTOCOL_VIOLATION, "invalid message length")
+        if size_bytes > size_bytes_max:
+            raise Fatal(LIMIT_EXCEEDED, f"a message may have {size_bytes_max} bytes, not {size_bytes}")
+        end = header_size_bytes + size_bytes
+        await self._fill(end)
+        content = bytes(self._input[header_size_bytes:end])
+        del self._input[:end]
+        return content
+
+    async def receive_startup(self) -> bytes:
+        """A message that has no kind."""
+        return await self._content(4, limits.LOGIN_MESSAGE_SIZE_BYTES_MAX)
+
+    async def next_kind(self) -> str:
+        """The kind of the next message, which stays unread."""
+        await self._fill(1)
+        return chr(self._input[0])
+
+    async def receive(self, size_bytes_max: int = limits.MESSAGE_SIZE_BYTES_MAX) -> tuple[str, bytes]:
+        """The kind and content of a message."""
+        return await self.next_kind(), await self._content(_HEADER_SIZE_BYTES, size_bytes_max)
+
+    async def encrypt(self, context: ssl.SSLContext) -> None:
+        """Accept an SSLRequest."""
+        # Bytes from before the handshake would count as encrypted (CVE-2021-23214). Nothing is read between
+        # this check and the handshake, because `start_tls` does not wait while the output is empty.
+        if self._input or self._reader._buffer:  # type: ignore[attr-defined]
+            raise Fatal(PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
+        self._writer.write(b"S")
+        try:
+            await self._writer.start_tls(context)
+        except OSError as error:
+            raise Disconnected from error
+        self.is_encrypted = True
+
+    def send(self, message: BackendMessage) -> None:
+        self._output += message.to_wire()
+
+    def send_bytes(self, encoded: bytes) -> None:
+        self._output += encoded
+
+    def send_error(self, error: Refusal, severity: str = "ERROR") -> None:
+        fields = {"S": severity, "V": severity, "C": error.sqlstate, "M": str(error), **error.fields}
+        fields = {
+            code: text[:_ERROR_LENGTH_MAX].replace("\0", "").encode(errors="replace").decode()
+            for code, text in fields.items()
+        }
+        self.send(ErrorResponse(fields) if severity in ("ERROR", "FATAL") else NoticeResponse(fields))
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._output) >= limits.SEND_SIZE_BYTES
+
+    async def flush(self) -> None:
+        """Send the output, and wait while the client is behind."""
+        transport = self._writer.transport
+        if transport.is_closing():
+            raise Disconnected
+        self._writer.write(bytes(self._output))
+        self._output.clear()
+        while waiting_bytes := transport.get_write_buffer_size():
+            try:
+                async with asyncio.timeout(limits.STALL_TIMEOUT_S):
+                    return await self._writer.drain()
+            except OSError as error:  # Also TimeoutError.
+                if transport.is_closing() or transport.get_write_buffer_size() >= waiting_bytes:
+                    raise Disconnected from error
+
+    def close(self) -> None:
+        """Send as much of the output as the socket takes at once."""
+        transport = self._writer.transport
+        if not transport.is_closing():
+            transport.write(bytes(self._output))
+        transport.abort()

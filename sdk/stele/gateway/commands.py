@@ -1,0 +1,235 @@
+"""The statements about the session and its transactions, which the gateway answers itself."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from stele.gateway.binary import OIDS
+from stele.gateway.catalogue import Column
+from stele.gateway.errors import Refusal, unsupported
+from stele.gateway.functions import selection_of
+from stele.gateway.prepared import Batch, Command, Row
+from stele.gateway.settings import ISOLATION_LEVELS, spelling
+from stele.gateway.transactions import IN_TRANSACTION, NO_TRANSACTION
+from stele.gateway.words import Words
+
+if TYPE_CHECKING:
+    from stele.gateway.session import Session
+
+_first_word = re.compile(r"[A-Za-z]+\b").match
+_PHRASES = {
+    "time zone": "TimeZone",
+    "transaction isolation level": "transaction_isolation",
+    "session authorization": "session_authorization",
+}
+_SET_PHRASES = {"time zone": "TimeZone", "names": "client_encoding", "schema": "search_path"}
+
+
+def command_of(statement: str) -> Command | None:
+    """None for a statement of the ledger or the catalogue. Raises Refusal."""
+    first = found[0].lower() if (found := _first_word(statement)) else ""
+    if first == "select":
+        return selection_of(statement)
+    if first not in _PARSERS:
+        return None
+    words = Words(statement)
+    words.expect(first)
+    command = _PARSERS[first](words)
+    words.end()
+    return command
+
+
+def _doing(tag: str, act: Callable[[Session], object] | None = None, *, ends_failure: bool = False) -> Command:
+    async def run(session: Session, _: Row) -> Batch:
+        if act is not None:
+            act(session)
+        return Batch(tag=tag)
+
+    return Command(run, ends_failure=ends_failure)
+
+
+def _modes(words: Words, prefix: str = "") -> dict[str, str]:
+    modes = {}
+    while not words.is_at_end:
+        mode = words.expect("isolation level", "read only", "read write", "deferrable", "not deferrable")
+        if mode == "isolation level":
+            modes[prefix + "transaction_isolation"] = words.expect(*ISOLATION_LEVELS)
+        else:
+            name = "transaction_read_only" if mode.startswith("read") else "transaction_deferrable"
+            modes[prefix + name] = "on" if mode in ("read only", "deferrable") else "off"
+        words.accept(",")
+    return modes
+
+
+def _begin(tag: str, words: Words) -> Command:
+    if tag == "BEGIN":
+        words.accept("work", "transaction")
+    else:
+        words.expect("transaction")
+    modes = _modes(words)
+
+    def begin(session: Session) -> None:
+        if session.transactions.in_block:
+            session.notify("WARNING", IN_TRANSACTION, "there is already a transaction in progress")
+        session.transactions.begin()
+        session.transactions.set_modes(modes)
+
+    return _doing(tag, begin)
+
+
+def _end(tag: str, words: Words) -> Command:
+    if words.accept("prepared"):
+        raise unsupported(f"{tag} PREPARED")
+    words.accept("work", "transaction")
+    if tag == "ROLLBACK" and words.accept("to"):
+        words.accept("savepoint")
+        name = words.name()
+        return _doing(tag, lambda session: session.transactions.roll_back_to(name), ends_failure=True)
+    chain = words.accept("and chain", "and no chain") == "and chain"
+
+    async def run(session: Session, _: Row) -> Batch:
+        if chain:
+            session.transactions.check_in_block(f"{tag} AND CHAIN")
+        elif not session.transactions.in_block:
+            session.notify("WARNING", NO_TRANSACTION, "there is no transaction in progress")
+        has_committed = await session.transactions.end(commit=tag == "COMMIT", chain=chain)
+        return Batch(tag="COMMIT" if has_committed else "ROLLBACK")
+
+    return Command(run, ends_failure=True)
+
+
+def _savepoint(words: Words) -> Command:
+    name = words.name()
+    return _doing("SAVEPOINT", lambda session: session.transactions.save(name))
+
+
+def _release(words: Words) -> Command:
+    words.accept("savepoint")
+    name = words.name()
+    return _doing("RELEASE", lambda session: session.transactions.release(name))
+
+
+def _setting(words: Words) -> str:
+    if phrase := words.accept(*_PHRASES):
+        return _PHRASES[phrase]
+    parts = [words.name()]
+    while words.accept("."):
+        parts.append(words.name())
+    return spelling(".".join(parts))
+
+
+def _set(words: Words) -> Command:
+    if phrase := words.accept("session characteristics as transaction", "transaction"):
+        if words.accept("snapshot"):
+            raise unsupported("SET TRANSACTION SNAPSHOT")
+        modes = _modes(words, "" if phrase == "transaction" else "default_")
+        return _doing("SET", lambda session: session.transactions.set_modes(modes))
+    if words.accept("session authorization default"):
+        return _doing("SET")
+    is_local = words.accept("session", "local") == "local"
+    if phrase := words.accept("role", "authorization", "session authorization", "constraints"):
+        raise unsupported(f"SET {phrase.upper()}")
+    if phrase := words.accept(*_SET_PHRASES):
+        name = _SET_PHRASES[phrase]
+    else:
+        name = _setting(words)
+        words.expect("to", "=")
+    items: list[str] = []
+    if not (words.accept("default") or (phrase and words.accept("local"))):
+        while not items or words.accept(","):
+            items.append(words.accept("-", "+") + words.take("word", "name", "text", "number"))
+    text = ", ".join(items) if items else None
+    return _doing("SET", lambda session: session.transactions.set(name, text, is_local=is_local))
+
+
+def _reset(words: Words) -> Command:
+    if words.accept("all"):
+        return _doing("RESET", lambda session: session.settings.reset_all())
+    if words.accept("role", "session authorization"):
+        return _doing("RESET")
+    name = _setting(words)
+    return _doing("RESET", lambda session: session.transactions.set(name, None))
+
+
+def _show(words: Words) -> Command:
+    name = "" if words.accept("all") else _setting(words)
+    names = [name] if name else ["name", "setting", "description"]
+    columns = tuple([Column(each, "text", OIDS["text"]) for each in names])
+
+    async def run(session: Session, _: Row) -> Batch:
+        if name:
+            return Batch(columns, [[session.settings.show(name)]], "SHOW")
+        return Batch(columns, [[*each, ""] for each in session.settings.values.current.items()], "SHOW")
+
+    return Command(run, columns)
+
+
+def _discard(words: Words) -> Command:
+    what = words.expect("all", "plans", "sequences", "temporary", "temp")
+    if what != "all":
+        return _doing(f"DISCARD {what.upper().removesuffix('ORARY')}")
+
+    async def run(session: Session, _: Row) -> Batch:
+        if session.transactions.in_block or session.transactions.has_begun:
+            raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
+        session.settings.reset_all()
+        session.held.close_statements()
+        await session.transactions.end(commit=True)
+        return Batch(tag="DISCARD ALL")
+
+    return Command(run)
+
+
+def _deallocate(words: Words) -> Command:
+    words.accept("prepare")
+    if words.accept("all"):
+        return _doing("DEALLOCATE ALL", lambda session: session.held.close_statements())
+    name = words.name()
+
+    def deallocate(session: Session) -> None:
+        session.held.statement(name)
+        session.held.close_statement(name)
+
+    return _doing("DEALLOCATE", deallocate)
+
+
+def _close(words: Words) -> Command:
+    name = None if words.accept("all") else words.name()
+
+    async def run(session: Session, _: Row) -> Batch:
+        if name is None:
+            await session.held.close_portals()
+            return Batch(tag="CLOSE CURSOR ALL")
+        session.held.portal(name)
+        await session.held.close_portal(name)
+        return Batch(tag="CLOSE CURSOR")
+
+    return Command(run)
+
+
+def _unlisten(words: Words) -> Command:
+    if not words.accept("*"):
+        words.name()
+    return _doing("UNLISTEN")
+
+
+_PARSERS: dict[str, Callable[[Words], Command]] = {
+    "begin": partial(_begin, "BEGIN"),
+    "start": partial(_begin, "START TRANSACTION"),
+    "commit": partial(_end, "COMMIT"),
+    "end": partial(_end, "COMMIT"),
+    "rollback": partial(_end, "ROLLBACK"),
+    "abort": partial(_end, "ROLLBACK"),
+    "savepoint": _savepoint,
+    "release": _release,
+    "set": _set,
+    "reset": _reset,
+    "show": _show,
+    "discard": _discard,
+    "deallocate": _deallocate,
+    "close": _close,
+    "unlisten": _unlisten,
+}

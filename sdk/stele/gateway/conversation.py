@@ -1,0 +1,300 @@
+"""The simple and the extended query protocol, after the log-in."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+
+from pygwire import messages as pg
+
+from stele.client import Unauthenticated
+from stele.gateway import binary
+from stele.gateway.channel import Channel
+from stele.gateway.errors import (
+    EXPECTED,
+    INVALID_VALUE,
+    PROTOCOL_VIOLATION,
+    SYNTAX_ERROR,
+    Fatal,
+    Refusal,
+    refusal_of,
+)
+from stele.gateway.messages import decode, text_of
+from stele.gateway.metrics import Metrics
+from stele.gateway.prepared import Columns, Portal
+from stele.gateway.scanning import split
+from stele.gateway.session import Session
+from stele.wire.postgres import OUTCOME_UNKNOWN
+
+_COPYING = "dcf"
+"""PostgreSQL ignores these messages outside COPY, because they can follow a refused one."""
+
+
+class Conversation:
+    """Answers a client's messages in order.
+
+    A client sees output only after Sync or Flush, so a message may wait for the next. This shows whether an
+    Execute is a transaction of its own, and saves the request to describe a statement that runs at once.
+    """
+
+    def __init__(self, channel: Channel, session: Session, metrics: Metrics) -> None:
+        self._channel, self._session, self._held, self._metrics = channel, session, session.held, metrics
+        self._offset = 0
+        self._described: Portal | None = None
+        """A portal whose Describe waits for the following Execute."""
+
+    async def run(self) -> None:
+        """Serve until Terminate. Raises Fatal and Disconnected."""
+        channel, skips = self._channel, False
+        await self._ready()
+        while True:
+            kind, content = await self._receive()
+            if kind == "X":
+                return
+            if kind in _COPYING or (skips and kind != "S"):
+                continue
+            skips = False
+            try:
+                await self._answer(kind, content)
+            except Fatal:
+                raise
+            except EXPECTED as error:
+                refusal = refusal_of(error, self._offset)
+                if isinstance(error, Unauthenticated):  # A pool must replace the connection.
+                    raise Fatal(refusal.sqlstate, str(refusal)) from error
+                self._metrics.count_error(refusal.sqlstate)
+                self._described, skips = None, kind not in "QSF"
+                channel.send_error(refusal)
+                await self._session.transactions.fail()
+                if skips:
+                    await channel.flush()
+            if kind in "QSF":
+                await self._ready()
+            elif channel.is_full:
+                await channel.flush()
+
+    async def _receive(self) -> tuple[str, bytes]:
+        session = self._session
+        if not session.transactions.in_block:
+            return await self._channel.receive()
+        try:
+            async with asyncio.timeout(session.settings.duration_s("idle_in_transaction_session_timeout")):
+                return await self._channel.receive()
+        except TimeoutError:
+            raise Fatal("25P03", "terminating connection due to idle-in-transaction timeout") from None
+
+    async def _ready(self) -> None:
+        session = self._session
+        for name, value in session.settings.unreported():
+            self._channel.send(pg.ParameterStatus(name, value))
+        self._channel.send(pg.ReadyForQuery(session.transactions.status))
+        await self._channel.flush()
+        session.cancellation.is_committing = False
+
+    async def _answer(self, kind: str, content: bytes) -> None:
+        match decode(kind, content):
+            case pg.Query(text):
+                await self._query(text)
+            case pg.Parse() as message:
+                await self._parse(message)
+            case pg.Bind() as message:
+                await self._bind(message)
+            case pg.Describe("S", name):
+                await self._describe_statement(name)
+            case pg.Describe(_, name):
+                await self._describe_portal(name)
+            case pg.Execute(name, rows_max):
+                await self._execute(name, rows_max)
+            case pg.Close(target, name):
+                if target == "S":
+                    self._held.close_statement(name)
+                else:
+                    await self._held.close_portal(name)
+                self._channel.send(pg.CloseComplete())
+            case pg.Sync():
+                await self._end_implicit()
+            case pg.Flush():
+                await self._channel.flush()
+
+    async def _end_implicit(self) -> None:
+        if not self._session.transactions.in_block:
+            await self._session.transactions.end(commit=True)
+
+    def _interruptible(self) -> AbstractAsyncContextManager[None]:
+        return self._session.cancellation.statement(self._session.settings.duration_s("statement_timeout"))
+
+    async def _query(self, text: str) -> None:
+        self._held.close_statement("")
+        await self._held.close_portal("")
+        statements = split(text)
+        if not statements:
+            await self._end_implicit()
+            self._channel.send(pg.EmptyQueryResponse())
+        for number, (self._offset, each) in enumerate(statements, 1):
+            prepared = self._session.prepare(each, self._offset)
+            if prepared.parameter_oids:
+                raise Refusal("42P02", f"there is no parameter ${len(prepared.parameter_oids)}")
+            portal, is_last = Portal(prepared), number == len(statements)
+            try:
+                tag = await self._send_rows(portal, 0, is_last=is_last, is_simple=True)
+            finally:
+                await portal.close()
+            if is_last:  # A failed commit replaces the tag.
+                await self._end_implicit()
+            self._channel.send(pg.CommandComplete(tag or ""))
+
+    async def _parse(self, message: pg.Parse) -> None:
+        if not message.statement:
+            self._held.close_statement("")
+        statements = split(message.query)
+        if len(statements) > 1:
+            raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
+        self._offset, text = statements[0] if statements else (0, "")
+        prepared = self._session.prepare(text, self._offset, message.param_types)
+        if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
+            async with self._interruptible():
+                await self._session.describe(prepared)
+        self._held.add_statement(message.statement, prepared)
+        self._channel.send(pg.ParseComplete())
+
+    async def _bind(self, message: pg.Bind) -> None:
+        prepared = self._held.statement(message.statement)
+        self._offset, oids, values = prepared.offset, prepared.parameter_oids, message.param_values
+        self._session.check_runnable(prepared)
+        if len(values) != len(oids):
+            raise Refusal(
+                PROTOCOL_VIOLATION,
+                f"bind message supplies {len(values)} parameters, but prepared statement "
+                f'"{message.statement}" requires {len(oids)}',
+            )
+        formats = _formats(message.param_formats, len(values), "parameters")
+        is_untyped = any(code and not oid for code, oid in zip(formats, oids, strict=True))
+        if prepared.columns is None and (is_untyped or message.result_formats not in ([], [0], [1])):
+            async with self._interruptible():
+                await self._session.describe(prepared)
+        if prepared.columns:
+            _encoders(prepared.columns, message.result_formats)
+        texts = binary.bounded(map(_parameter, values, formats, oids))
+        portal = Portal(prepared, [*texts], message.result_formats)
+        if not message.portal:
+            await self._held.close_portal("")
+        self._held.add_portal(message.portal, portal)
+        self._channel.send(pg.BindComplete())
+
+    async def _describe_statement(self, name: str) -> None:
+        prepared = self._held.statement(name)
+        self._offset = prepared.offset
+        if prepared.columns is None:
+            async with self._interruptible():
+                await self._session.describe(prepared)
+        self._channel.send(pg.ParameterDescription(prepared.parameter_oids))
+        self._send_description(prepared.columns or (), ())
+
+    async def _describe_portal(self, name: str) -> None:
+        portal = self._held.portal(name)
+        is_known = portal.columns is not None or portal.statement.columns is not None
+        if not is_known and await self._channel.next_kind() == "E":
+            self._described = portal
+        else:
+            await self._send_portal_description(portal)
+
+    async def _send_portal_description(self, portal: Portal) -> None:
+        columns = portal.statement.columns if portal.columns is None else portal.columns
+        if columns is None:
+            self._offset = portal.statement.offset
+            async with self._interruptible():
+                columns = await self._session.describe(portal.statement)
+        self._send_description(columns, portal.formats)
+
+    def _send_description(self, columns: Columns, formats: Sequence[int]) -> None:
+        fields = [
+            pg.FieldDescription(each.name, 0, 0, each.oid, binary.size_bytes_of(each.type), each.modifier, code)
+            for each, code in zip(columns, _formats(formats, len(columns), "columns"), strict=True)
+        ] if columns else []  # fmt: skip
+        self._channel.send(pg.RowDescription(fields) if fields else pg.NoData())
+
+    async def _execute(self, name: str, rows_max: int) -> None:
+        described, self._described = self._described, None
+        portal = self._held.portal(name)
+        portal.owes_description = described is portal
+        if described is not None and described is not portal:
+            await self._send_portal_description(described)
+        if not portal.statement.text:
+            self._channel.send(pg.EmptyQueryResponse())
+            return
+        self._offset = portal.statement.offset
+        self._session.check_runnable(portal.statement)
+        if portal.tag is not None and not portal.columns:
+            raise Refusal("55000", f'portal "{name}" cannot be run')
+        is_last = not self._session.transactions.in_block and await self._channel.next_kind() == "S"
+        try:
+            tag = await self._send_rows(portal, rows_max, is_last=is_last)
+        except EXPECTED:
+            await self._held.close_portal(name)
+            raise
+        self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
+
+    async def _send_rows(
+        self, portal: Portal, rows_max: int, *, is_last: bool, is_simple: bool = False
+    ) -> str | None:
+        """Send at most `rows_max` rows, unless that is 0. Returns the tag, or None if more may follow."""
+        count = 0
+        try:
+            async with self._interruptible():
+                while True:
+                    count += await self._send_arrived(portal, rows_max - count if rows_max else len(portal.rows))
+                    if rows_max and count == rows_max:
+                        return None
+                    if portal.tag is not None:
+                        return f"SELECT {count}" if portal.tag.startswith("SELECT") else portal.tag
+                    if not is_last or portal.columns is not None:
+                        await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
+                    batch = await self._session.fetch(portal, is_last=is_last)
+                    if portal.columns is None:
+                        self._metrics.statements.inc()
+                        portal.columns = batch.columns
+                        if portal.owes_description or (is_simple and batch.columns):
+                            self._send_description(batch.columns, portal.formats)
+                    portal.rows.extend(batch.rows)
+                    portal.tag = batch.tag
+        except Refusal as error:
+            if portal.is_committed:
+                detail = f"the statement was committed, but its rows cannot be sent: {error}"
+                raise Refusal(OUTCOME_UNKNOWN, detail) from error
+            raise
+
+    async def _send_arrived(self, portal: Portal, rows_max: int) -> int:
+        count = min(rows_max, len(portal.rows))
+        if not count:
+            return 0
+        channel, encoders = self._channel, _encoders(portal.columns or (), portal.formats)
+        width = len(encoders).to_bytes(2)
+        for _ in range(count):
+            pairs = zip(encoders, portal.rows.popleft(), strict=True)
+            content = binary.with_sizes([None if text is None else encode(text) for encode, text in pairs])
+            channel.send_bytes(b"D" + (len(content) + 6).to_bytes(4) + width + content)
+            if channel.is_full:
+                await channel.flush()
+        self._metrics.rows.inc(count)
+        return count
+
+
+def _formats(codes: Sequence[int], count: int, what: str) -> Sequence[int]:
+    """A format code for each value."""
+    if len(codes) > 1 and len(codes) != count:
+        raise Refusal(PROTOCOL_VIOLATION, f"bind message has {len(codes)} formats but {count} {what}")
+    if max(codes, default=0) > 1:
+        raise Refusal(INVALID_VALUE, f"unsupported format code: {max(codes)}")
+    return codes if len(codes) > 1 else [codes[0] if codes else 0] * count
+
+
+def _encoders(columns: Columns, codes: Sequence[int]) -> list[Callable[[str], bytes]]:
+    pairs = zip(columns, _formats(codes, len(columns), "columns"), strict=True)
+    return [binary.encoder(each.type) if code else str.encode for each, code in pairs]
+
+
+def _parameter(value: bytes | None, code: int, oid: int) -> str | None:
+    if value is None:
+        return None
+    return binary.decode(binary.TYPE_NAMES.get(oid, f"OID {oid}"), value) if code else text_of(value)

@@ -1,0 +1,51 @@
+"""The errors that clients get."""
+
+from __future__ import annotations
+
+from stele.client.errors import ConstraintViolation, OutcomeUnknown, SteleError
+from stele.client.queries.postgres import sqlstate_of
+from stele.gateway.catalogue import CatalogueError
+from stele.wire.postgres import OUTCOME_UNKNOWN
+
+NOT_SUPPORTED = "0A000"
+PROTOCOL_VIOLATION = "08P01"
+INVALID_VALUE = "22023"
+SYNTAX_ERROR = "42601"
+LIMIT_EXCEEDED = "54000"
+INTERNAL = "XX000"
+
+
+class Refusal(Exception):
+    """An ErrorResponse. `fields` are further ones, by their codes in the protocol."""
+
+    def __init__(self, sqlstate: str, message: str, **fields: str) -> None:
+        super().__init__(message)
+        self.sqlstate, self.fields = sqlstate, fields
+
+
+class Fatal(Refusal):
+    """An error that ends the connection."""
+
+
+EXPECTED = (Refusal, SteleError, CatalogueError)
+
+
+def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) -> Refusal:
+    """The response to one of EXPECTED. `offset` is that of the statement in the client's text."""
+    if isinstance(error, Refusal):
+        return error
+    if isinstance(error, CatalogueError):
+        return Refusal(error.sqlstate, error.message)
+    sqlstate, fields = sqlstate_of(error), {}
+    if error.problem is not None and error.problem.position is not None:
+        fields["P"] = str(offset + error.problem.position)
+    if isinstance(error, ConstraintViolation):
+        fields |= {code: text for code, text in (("c", error.field), ("n", error.rule)) if text}
+    if sqlstate == OUTCOME_UNKNOWN:
+        tx = error.tx if isinstance(error, OutcomeUnknown) else None
+        fields["H"] = f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
+    return Refusal(sqlstate, str(error), **fields)
+
+
+def unsupported(what: str) -> Refusal:
+    return Refusal(NOT_SUPPORTED, f"{what} is not supported")

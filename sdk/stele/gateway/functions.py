@@ -1,0 +1,140 @@
+"""The functions of the session and `stele_receipt`, in a SELECT that has only calls with constants."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+from stele.gateway.binary import OIDS
+from stele.gateway.catalogue import Column
+from stele.gateway.errors import NOT_SUPPORTED, Refusal
+from stele.gateway.prepared import Batch, Command, Row
+from stele.gateway.settings import SERVER_VERSION, boolean
+from stele.gateway.words import Words
+
+if TYPE_CHECKING:
+    from stele.gateway.session import Session
+
+_VOID_OID = 2278
+_KEYWORDS = ("current_catalog", "current_role", "current_schema", "current_user", "session_user", "user")
+_FUNCTIONS: dict[str, tuple[str, tuple[str, ...], int]] = {
+    # name: result type, argument types, number of required arguments
+    **dict.fromkeys((*_KEYWORDS, "current_database"), ("name", (), 0)),
+    "current_setting": ("text", ("text", "bool"), 1),
+    "pg_advisory_unlock_all": ("void", (), 0),
+    "pg_backend_pid": ("int4", (), 0),
+    "set_config": ("text", ("text", "text", "bool"), 3),
+    "stele_receipt": ("text", ("text", "text", "int8"), 2),
+    "version": ("text", (), 0),
+}
+_may_call = re.compile(rf"\b(?:{'|'.join(_FUNCTIONS)})\b", re.IGNORECASE).search
+
+
+class _Call(NamedTuple):
+    """An argument is a text, a null, or the index of a parameter."""
+
+    function: str
+    arguments: list[str | int | None]
+    column: Column
+
+
+def selection_of(statement: str) -> Command | None:
+    """None for any other SELECT. Raises Refusal."""
+    if not _may_call(statement):
+        return None
+    words = Words(statement)
+    words.expect("select")
+    calls: list[_Call] = []
+    try:
+        while not calls or words.accept(","):
+            calls.append(_call(words))
+        words.end()
+    except Refusal:
+        if words.has("stele_receipt ("):
+            raise Refusal(
+                NOT_SUPPORTED,
+                "stele_receipt(table, key [, version]) takes constants or parameters, in a SELECT without FROM",
+            ) from None
+        return None
+    types = {
+        argument: OIDS[type_name]
+        for each in calls
+        for argument, type_name in zip(each.arguments, _FUNCTIONS[each.function][1], strict=False)
+        if isinstance(argument, int)
+    }
+    if sorted(types) != [*range(len(types))]:
+        raise Refusal("42P18", "could not determine data type of a parameter")
+    columns = tuple([each.column for each in calls])
+
+    async def run(session: Session, parameters: Row) -> Batch:
+        row = []
+        for call in calls:
+            arguments = [parameters[each] if isinstance(each, int) else each for each in call.arguments]
+            row.append(await _result(session, call.function, arguments))
+        return Batch(columns, [row], "SELECT 1")
+
+    return Command(run, columns, tuple([oid for _, oid in sorted(types.items())]))
+
+
+def _call(words: Words) -> _Call:
+    words.accept("pg_catalog .")
+    function = words.expect(*_FUNCTIONS)
+    result, types, required = _FUNCTIONS[function]
+    arguments: list[str | int | None] = []
+    if function not in _KEYWORDS or (function == "current_schema" and words.next.text == "("):
+        words.expect("(")
+        while len(arguments) < required or (len(arguments) < len(types) and words.next.text == ","):
+            if arguments:
+                words.expect(",")
+            arguments.append(_argument(words, types[len(arguments)]))
+        words.expect(")")
+    name = words.name() if words.accept("as") or words.next.kind == "name" else function
+    return _Call(function, arguments, Column(name, result, OIDS.get(result, _VOID_OID)))
+
+
+def _argument(words: Words, type_name: str) -> str | int | None:
+    argument: str | int | None
+    if words.next.kind == "parameter":
+        argument = int(words.take("parameter")[1:]) - 1
+    elif words.accept("null"):
+        argument = None
+    else:
+        argument = (type_name == "bool" and words.accept("true", "false")) or words.take("text", "number")
+    if type_name == "text":
+        words.accept(":: text", ":: varchar")
+    return argument
+
+
+async def _result(session: Session, function: str, arguments: list[str | None]) -> str | None:
+    match function, arguments:
+        case "set_config", [str(name), text, is_local]:
+            session.transactions.set(name, text, is_local=_is_true(is_local or "f"))
+            return session.settings.show(name)
+        case "set_config", _:
+            raise Refusal("22004", "SET requires parameter name")
+        case _ if None in arguments:
+            return None
+        case "current_setting", [str(name), str(may_lack)] if _is_true(may_lack):
+            return session.settings.find(name)
+        case "current_setting", [str(name), *_]:
+            return session.settings.show(name)
+        case "stele_receipt", [str(table), str(key)]:
+            return await session.receipt(table, key, None)
+        case "stele_receipt", [str(table), str(key), str(version)]:
+            if not re.fullmatch("[0-9]{1,18}", version):
+                raise Refusal("22P02", f'invalid version of a document: "{version}"')
+            return await session.receipt(table, key, int(version))
+    return {
+        "current_catalog": session.database,
+        "current_database": session.database,
+        "current_schema": "public",
+        "pg_advisory_unlock_all": "",
+        "pg_backend_pid": str(session.process_id),
+        "version": f"PostgreSQL {SERVER_VERSION}",
+    }.get(function, session.user)
+
+
+def _is_true(text: str) -> bool:
+    if (value := boolean(text)) is None:
+        raise Refusal("22P02", f'invalid input syntax for type boolean: "{text}"')
+    return value == "on"

@@ -1,0 +1,134 @@
+"""A connection's prepared statements and portals."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
+
+from stele.gateway import limits
+from stele.gateway.catalogue import Column
+from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
+
+if TYPE_CHECKING:
+    from stele.gateway.session import Session
+
+Row = Sequence[str | None]
+Columns = tuple[Column, ...]
+
+
+class Batch(NamedTuple):
+    """Some rows of a result. The last batch has the command tag."""
+
+    columns: Columns = ()
+    rows: Sequence[Row] = ()
+    tag: str | None = None
+
+
+class Command(NamedTuple):
+    """A statement that the gateway answers itself. `run` takes the parameters."""
+
+    run: Callable[[Session, Row], Awaitable[Batch]]
+    columns: Columns = ()
+    parameter_oids: tuple[int, ...] = ()
+    ends_failure: bool = False
+
+
+@dataclass(slots=True)
+class Prepared:
+    """`offset` is its place in the client's text. `columns` are None, and OIDs may be 0, until described."""
+
+    text: str
+    offset: int
+    parameter_oids: list[int]
+    command: Command | None = None
+    is_of_catalogue: bool = False
+    columns: Columns | None = None
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.text) + 8 * len(self.parameter_oids)
+
+
+@dataclass(slots=True)
+class Portal:
+    """`rows` have arrived and are not yet sent. `owes_description`: the client waits for the columns."""
+
+    statement: Prepared
+    parameters: Row = ()
+    formats: Sequence[int] = ()
+    columns: Columns | None = None
+    batches: AsyncGenerator[Batch, None] | None = None
+    rows: deque[Row] = field(default_factory=deque)
+    tag: str | None = None
+    owes_description: bool = False
+    is_committed: bool = False
+
+    @property
+    def size_bytes(self) -> int:
+        return self.statement.size_bytes + sum([len(each or "") for each in self.parameters])
+
+    async def close(self) -> None:
+        if self.batches is not None:
+            await self.batches.aclose()
+
+
+class Held:
+    """Statements and portals by name; the empty name is the unnamed one. Methods raise Refusal."""
+
+    def __init__(self) -> None:
+        self._statements: dict[str, Prepared] = {}
+        self._portals: dict[str, Portal] = {}
+        self._size_bytes = 0
+
+    def statement(self, name: str) -> Prepared:
+        if name not in self._statements:
+            # JDBC looks for this routine's name, and then prepares the statement again.
+            raise Refusal("26000", f'prepared statement "{name}" does not exist', R="FetchPreparedStatement")
+        return self._statements[name]
+
+    def portal(self, name: str) -> Portal:
+        if name not in self._portals:
+            raise Refusal("34000", f'portal "{name}" does not exist')
+        return self._portals[name]
+
+    def add_statement(self, name: str, statement: Prepared) -> None:
+        if name in self._statements:
+            raise Refusal("42P05", f'prepared statement "{name}" already exists')
+        self._admit(name, statement, len(self._statements), limits.STATEMENTS_MAX, "prepared statements")
+        self._statements[name] = statement
+
+    def add_portal(self, name: str, portal: Portal) -> None:
+        if name in self._portals:
+            raise Refusal("42P03", f'portal "{name}" already exists')
+        self._admit(name, portal, len(self._portals), limits.PORTALS_MAX, "portals")
+        self._portals[name] = portal
+
+    def _admit(self, name: str, added: Prepared | Portal, count: int, count_max: int, what: str) -> None:
+        """The unnamed ones are always admitted, so that a client can still send DEALLOCATE."""
+        if not name:
+            return
+        if count >= count_max:
+            raise Refusal(LIMIT_EXCEEDED, f"a connection may have {count_max} {what}; close some")
+        if self._size_bytes + len(name) + added.size_bytes > limits.HELD_SIZE_BYTES_MAX:
+            detail = f"a connection's statements and portals may have {limits.HELD_SIZE_BYTES_MAX} bytes"
+            raise Refusal(LIMIT_EXCEEDED, detail)
+        self._size_bytes += len(name) + added.size_bytes
+
+    def close_statement(self, name: str) -> None:
+        if (closed := self._statements.pop(name, None)) is not None and name:
+            self._size_bytes -= len(name) + closed.size_bytes
+
+    def close_statements(self) -> None:
+        for name in [*filter(None, self._statements)]:
+            self.close_statement(name)
+
+    async def close_portal(self, name: str) -> None:
+        if (closed := self._portals.pop(name, None)) is not None:
+            self._size_bytes -= len(name) + closed.size_bytes if name else 0
+            await closed.close()
+
+    async def close_portals(self) -> None:
+        for name in [*self._portals]:
+            await self.close_portal(name)

@@ -1,0 +1,156 @@
+"""Accepts connections, bounds their number, and routes requests to cancel."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import secrets
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+
+from pygwire import messages as pg
+
+from stele.client import Client
+from stele.gateway import limits
+from stele.gateway.catalogue import Catalogue
+from stele.gateway.channel import Channel, Disconnected
+from stele.gateway.conversation import Conversation
+from stele.gateway.errors import EXPECTED, INTERNAL, Fatal, Refusal, refusal_of
+from stele.gateway.login import Logins, apply_parameters, ask_password, negotiate
+from stele.gateway.metrics import Metrics
+from stele.gateway.session import Session
+from stele.gateway.settings import Settings
+from stele.wire.postgres import OUTCOME_UNKNOWN
+
+_BACKLOG = 1024
+_logger = logging.getLogger("stele.gateway")
+
+
+class TlsMissing(Exception):
+    """Tokens would cross a network in clear text."""
+
+
+class Gateway:
+    """`client_of` makes a client with a connection's token."""
+
+    def __init__(
+        self,
+        client_of: Callable[[str | None], Client],
+        tls: ssl.SSLContext | None = None,
+        *,
+        has_policy: bool = False,
+        connections_max: int = limits.CONNECTIONS_MAX_DEFAULT,
+    ) -> None:
+        self._logins, self._tls, self._has_policy = Logins(client_of), tls, has_policy
+        self._connections_max = connections_max
+        self._catalogue = Catalogue()
+        self._needs_tls = True
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._logging_in: dict[Channel, asyncio.Task[None]] = {}
+        self._sessions: dict[bytes, Session] = {}
+        """By the key that cancels their statements."""
+        self.metrics = Metrics()
+        self.metrics.connections.set_function(lambda: len(self._sessions))
+        self.metrics.connections_max.set(connections_max)
+
+    async def listen(self, address: tuple[str, int] | socket.socket) -> asyncio.Server:
+        """Raises OSError and TlsMissing."""
+        if isinstance(address, socket.socket):
+            server = await asyncio.start_server(self._accept, sock=address, backlog=_BACKLOG, start_serving=False)
+        else:
+            server = await asyncio.start_server(self._accept, *address, backlog=_BACKLOG, start_serving=False)
+        # By the listener and not by the peer: a proxy on this machine makes every peer look local.
+        self._needs_tls = not all(ipaddress.ip_address(each.getsockname()[0]).is_loopback for each in server.sockets)
+        if self._needs_tls and self._tls is None:
+            server.close()
+            raise TlsMissing("an address beyond the loopback needs TLS")
+        await server.start_serving()
+        return server
+
+    async def serve(self, server: asyncio.Server) -> None:
+        """Serve until cancelled, and then end all connections."""
+        try:
+            await asyncio.Event().wait()
+        finally:
+            server.close()
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await self._catalogue.close()
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if len(self._logging_in) + len(self._sessions) >= self._connections_max + limits.LOGINS_MAX:
+            oldest = next(iter(self._logging_in))
+            self._logging_in.pop(oldest).cancel()
+            self._refuse(oldest, self._too_many())
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        channel = Channel(reader, writer)
+        task = self._logging_in[channel] = asyncio.create_task(self._connection(channel))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _connection(self, channel: Channel) -> None:
+        session = None
+        async with AsyncExitStack() as stack:
+            stack.callback(self._logging_in.pop, channel, None)
+            try:
+                if (session := await self._log_in(channel, stack)) is not None:
+                    await Conversation(channel, session, self.metrics).run()
+            except Disconnected:
+                return
+            except EXPECTED as error:
+                self._refuse(channel, refusal_of(error), session)
+            except asyncio.CancelledError:
+                self._refuse(channel, Fatal("57P01", "the gateway is shutting down"), session)
+                raise
+            except Exception:
+                _logger.exception("a connection failed")
+                self._refuse(channel, Fatal(INTERNAL, "internal error; see the gateway's log"), session)
+            finally:
+                channel.close()
+
+    def _refuse(self, channel: Channel, refusal: Refusal, session: Session | None = None) -> None:
+        if session is not None and session.cancellation.is_committing:
+            refusal = Fatal(OUTCOME_UNKNOWN, f"{refusal}; the transaction may have been committed")
+        self.metrics.count_error(refusal.sqlstate)
+        channel.send_error(refusal, "FATAL")
+        channel.close()
+
+    def _too_many(self) -> Fatal:
+        return Fatal("53300", f"sorry, too many clients already: the limit is {self._connections_max}")
+
+    async def _log_in(self, channel: Channel, stack: AsyncExitStack) -> Session | None:
+        """None after a CancelRequest."""
+        try:
+            async with asyncio.timeout(limits.LOGIN_TIMEOUT_S):
+                parameters = await negotiate(channel, self._tls)
+            if isinstance(parameters, bytes):
+                if (running := self._sessions.get(parameters)) is not None:
+                    running.cancellation.cancel()
+                return None
+            if self._needs_tls and not channel.is_encrypted:
+                raise Fatal("28000", "this gateway needs TLS: connect with sslmode=verify-full")
+            token = None
+            if await self._logins.needs_token():
+                async with asyncio.timeout(limits.LOGIN_TIMEOUT_S):
+                    token = await ask_password(channel)
+        except TimeoutError:
+            raise Fatal("57014", f"the log-in was not complete after {limits.LOGIN_TIMEOUT_S:g} seconds") from None
+        ledger, user = await self._logins.open(parameters, token, stack)
+        if len(self._sessions) >= self._connections_max:
+            raise self._too_many()
+        channel.send(pg.AuthenticationOk())
+        settings = Settings(user, has_policy=self._has_policy)
+        apply_parameters(parameters, settings, channel)
+        process_id, secret = 1 + secrets.randbelow((1 << 31) - 1), secrets.token_bytes(4)
+        channel.send(pg.BackendKeyData(process_id, secret))
+        session = Session(ledger, settings, self._catalogue, process_id, channel.send_error)
+        stack.push_async_callback(session.transactions.end, commit=False)
+        key = process_id.to_bytes(4) + secret
+        self._sessions[key] = session
+        stack.callback(self._sessions.pop, key)
+        del self._logging_in[channel]
+        return session

@@ -1,0 +1,215 @@
+"""A connection's settings. A value that would change answers is honoured or refused."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from stele import __version__
+from stele.gateway.errors import INVALID_VALUE, LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
+from stele.gateway.limits import SETTING_SIZE_BYTES_MAX, SETTINGS_MAX
+
+SERVER_VERSION = f"15.0 (Stele {__version__})"
+COSIGNED = "stele.cosigned"
+ISOLATION_LEVELS = ("serializable", "repeatable read", "read committed", "read uncommitted")
+OF_TRANSACTION = ("transaction_isolation", "transaction_read_only", "transaction_deferrable")
+"""Each begins a transaction with the value of `default_` and its name."""
+
+_Check = Callable[[str], str | None]
+"""Returns the value as SHOW has it, or None to refuse it."""
+
+_UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1}
+_DURATION = re.compile(r"([0-9]{1,10}(?:\.[0-9]+)?) *(d|h|min|s|ms)?")
+_UTC = re.compile(r"(etc/)?(utc|uct|gmt|zulu|universal|greenwich|z|(utc|gmt)?[+-]?00?(:00)?)", re.IGNORECASE)
+_BOOLEANS = dict.fromkeys(("on", "true", "yes", "1", "t", "y"), "on")
+_BOOLEANS |= dict.fromkeys(("off", "false", "no", "0", "f", "n"), "off")
+
+
+def boolean(text: str) -> str | None:
+    return _BOOLEANS.get(text.lower())
+
+
+def _one_of(*values: str) -> _Check:
+    return lambda text: next((each for each in values if each in (text.lower(), boolean(text))), None)
+
+
+def _items(text: str) -> list[str]:
+    return text.replace(",", " ").split()
+
+
+def _duration_ms(text: str) -> int | None:
+    found = _DURATION.fullmatch(text)
+    return None if found is None else round(float(found[1]) * _UNITS_MS[found[2] or "ms"])
+
+
+def _duration(text: str) -> str | None:
+    duration_ms = _duration_ms(text)
+    if not duration_ms:
+        return None if duration_ms is None else "0"
+    return next(f"{duration_ms // ms}{unit}" for unit, ms in _UNITS_MS.items() if duration_ms % ms == 0)
+
+
+def _encoding(text: str) -> str | None:
+    # With SQL_ASCII, PostgreSQL converts nothing.
+    names = {"utf8": "UTF8", "unicode": "UTF8", "sqlascii": "SQL_ASCII"}
+    return names.get(re.sub("[^a-z0-9]", "", text.lower()))
+
+
+def _date_style(text: str) -> str | None:
+    return "ISO, MDY" if {"iso", "mdy", "us"}.issuperset(_items(text.lower())) else None
+
+
+def _search_path(text: str) -> str | None:
+    schemas = [each.strip('"') for each in _items(text) if each.strip('"') != "$user"]
+    return text if schemas in (["public"], ["public", "pg_catalog"]) else None
+
+
+class _Setting(NamedTuple):
+    default: str
+    check: _Check | None = None
+    """None for a setting that cannot be changed."""
+
+
+_KNOWN = {
+    COSIGNED: _Setting("off", boolean),
+    "application_name": _Setting("", str),
+    "array_nulls": _Setting("on", _one_of("on")),
+    "bytea_output": _Setting("hex", _one_of("hex", "escape")),
+    "check_function_bodies": _Setting("on", boolean),
+    "client_encoding": _Setting("UTF8", _encoding),
+    "client_min_messages": _Setting("notice", _one_of("debug", "log", "notice", "warning", "error")),
+    "DateStyle": _Setting("ISO, MDY", _date_style),
+    "default_transaction_deferrable": _Setting("off", boolean),
+    "default_transaction_isolation": _Setting("serializable", _one_of(*ISOLATION_LEVELS)),
+    "default_transaction_read_only": _Setting("off", boolean),
+    "escape_string_warning": _Setting("on", boolean),
+    "extra_float_digits": _Setting("1", _one_of("1", "2", "3")),
+    "idle_in_transaction_session_timeout": _Setting("0", _duration),
+    "in_hot_standby": _Setting("off"),
+    "integer_datetimes": _Setting("on"),
+    "IntervalStyle": _Setting("postgres", _one_of("postgres")),
+    "is_superuser": _Setting("off"),
+    "jit": _Setting("off", boolean),
+    "lc_collate": _Setting("C"),
+    "lc_ctype": _Setting("C"),
+    "lock_timeout": _Setting("0", _duration),
+    "max_identifier_length": _Setting("63"),
+    "max_index_keys": _Setting("32"),
+    "row_security": _Setting("on", boolean),
+    "search_path": _Setting('"$user", public', _search_path),
+    "server_encoding": _Setting("UTF8"),
+    "server_version": _Setting(SERVER_VERSION),
+    "server_version_num": _Setting("150000"),
+    "session_authorization": _Setting(""),
+    "standard_conforming_strings": _Setting("on", _one_of("on")),
+    "statement_timeout": _Setting("0", _duration),
+    "synchronous_commit": _Setting("on", _one_of("on", "off", "local", "remote_write", "remote_apply")),
+    "TimeZone": _Setting("UTC", lambda text: "UTC" if _UTC.fullmatch(text) else None),
+    "transaction_deferrable": _Setting("off", boolean),
+    "transaction_isolation": _Setting("serializable", _one_of(*ISOLATION_LEVELS)),
+    "transaction_read_only": _Setting("off", boolean),
+}
+_SPELLINGS = {name.lower(): name for name in _KNOWN}
+_REPORTED = (
+    *("application_name", "client_encoding", "DateStyle", "default_transaction_read_only", "in_hot_standby"),
+    *("integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding", "server_version"),
+    *("session_authorization", "standard_conforming_strings", "TimeZone"),
+)
+
+
+class Values(NamedTuple):
+    """The values now, and after a commit. The dictionaries are never changed, so this is a snapshot."""
+
+    current: Mapping[str, str]
+    lasting: Mapping[str, str]
+
+
+class Settings:
+    """Methods raise Refusal."""
+
+    def __init__(self, user: str, *, has_policy: bool) -> None:
+        self._has_policy = has_policy
+        self._initial: Mapping[str, str] = {name: each.default for name, each in _KNOWN.items()} | {
+            "session_authorization": user
+        }
+        self.values = Values(self._initial, self._initial)
+        self._reported: Mapping[str, str] = {}
+
+    def __getitem__(self, name: str) -> str:
+        return self.values.current[name]
+
+    def duration_s(self, name: str) -> float | None:
+        """None for no limit."""
+        text = self[name]
+        return None if text == "0" else (_duration_ms(text) or 0) / 1000
+
+    def find(self, name: str) -> str | None:
+        return self.values.current.get(spelling(name))
+
+    def show(self, name: str) -> str:
+        if (value := self.find(name)) is None:
+            raise _unknown(name)
+        return value
+
+    def set(self, name: str, text: str | None, *, is_local: bool = False) -> None:
+        """None restores the value at the start of the connection."""
+        name = spelling(name)
+        value = self._checked(name, self._initial.get(name, "") if text is None else text)
+        current, lasting = self.values
+        if name not in current and len(current) >= len(_KNOWN) + SETTINGS_MAX:
+            raise Refusal(LIMIT_EXCEEDED, f"a connection may have {SETTINGS_MAX} settings of its own")
+        change = {name: value}
+        if not is_local and name not in OF_TRANSACTION:
+            lasting = {**lasting, **change}
+            if name.removeprefix("default_") in OF_TRANSACTION:
+                lasting[name.removeprefix("default_")] = value
+        self.values = Values({**current, **change}, lasting)
+
+    def _checked(self, name: str, text: str) -> str:
+        if len(name.encode()) + len(text.encode()) > SETTING_SIZE_BYTES_MAX:
+            raise Refusal(LIMIT_EXCEEDED, f"a setting may have {SETTING_SIZE_BYTES_MAX} bytes")
+        if name not in _KNOWN:
+            if "." not in name or name.startswith("stele."):
+                raise _unknown(name)
+            return text
+        default, check = _KNOWN[name]
+        if check is None:
+            raise Refusal("55P02", f'parameter "{name}" cannot be changed')
+        value = check(text.strip())
+        if value is None and check in (boolean, _duration):
+            raise Refusal(INVALID_VALUE, f'invalid value for parameter "{name}": "{text}"')
+        if value is None:
+            raise Refusal(NOT_SUPPORTED, f'"{text}" is not supported for parameter "{name}"; use {default}')
+        if (name, value) == (COSIGNED, "on") and not self._has_policy:
+            raise Refusal("55000", f"{COSIGNED} needs a gateway that was started with --policy")
+        return value
+
+    def reset_all(self) -> None:
+        kept = {name: self[name] for name in OF_TRANSACTION}
+        self.values = Values({**self._initial, **kept}, self._initial)
+
+    def end_transaction(self, values: Values) -> None:
+        self.values = Values(values.lasting, values.lasting)
+
+    def end_startup(self) -> None:
+        """Make the present values those that RESET restores."""
+        self._initial = self.values.lasting
+        self.end_transaction(self.values)
+
+    def unreported(self) -> list[tuple[str, str]]:
+        """The changes since the last call that need a ParameterStatus."""
+        known, current = self._reported, self.values.current
+        self._reported = current
+        if known is current:
+            return []
+        return [(name, current[name]) for name in _REPORTED if known.get(name) != current[name]]
+
+
+def spelling(name: str) -> str:
+    """The name as PostgreSQL writes it."""
+    return _SPELLINGS.get(name.lower(), name.lower())
+
+
+def _unknown(name: str) -> Refusal:
+    return Refusal("42704", f'unrecognized configuration parameter "{name}"')

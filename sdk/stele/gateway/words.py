@@ -1,0 +1,67 @@
+"""Reads the tokens of a short statement in order."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from stele.gateway.errors import SYNTAX_ERROR, Refusal
+from stele.gateway.scanning import Token, tokens
+
+_TOKENS_MAX = 256
+_NAME_LENGTH_MAX = 63
+_BARE = ("word", "sign")
+_END = Token("end", "")
+
+
+class Words:
+    """Methods raise Refusal."""
+
+    def __init__(self, statement: str) -> None:
+        self._tokens = [*islice(tokens(statement), _TOKENS_MAX + 1)]
+        if len(self._tokens) > _TOKENS_MAX:
+            self._tokens[-1] = Token("excess", "...")
+        self._at = 0
+
+    @property
+    def next(self) -> Token:
+        return self._tokens[self._at] if self._at < len(self._tokens) else _END
+
+    @property
+    def is_at_end(self) -> bool:
+        return self.next is _END
+
+    def accept(self, *phrases: str) -> str:
+        """Skip and return the first phrase that follows, or return the empty text."""
+        for phrase in phrases:
+            wanted = phrase.split()
+            ahead = self._tokens[self._at : self._at + len(wanted)]
+            if [each.text for each in ahead if each.kind in _BARE] == wanted:
+                self._at += len(wanted)
+                return phrase
+        return ""
+
+    def has(self, phrase: str) -> bool:
+        """Whether the phrase occurs anywhere."""
+        return f" {phrase} " in " ".join([each.text if each.kind in _BARE else "" for each in self._tokens])
+
+    def expect(self, *phrases: str) -> str:
+        if found := self.accept(*phrases):
+            return found
+        raise self._unexpected()
+
+    def take(self, *kinds: str) -> str:
+        token = self.next
+        if token.kind not in kinds:
+            raise self._unexpected()
+        self._at += 1
+        return token.text
+
+    def name(self) -> str:
+        return self.take("word", "name")[:_NAME_LENGTH_MAX]
+
+    def end(self) -> None:
+        self.take("end")
+
+    def _unexpected(self) -> Refusal:
+        where = "at end of input" if self.is_at_end else f'at or near "{self.next.text}"'
+        return Refusal(SYNTAX_ERROR, f"syntax error {where}")
