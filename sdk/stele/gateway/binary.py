@@ -98,7 +98,9 @@ def _moment(size_bytes: int, count_of: Callable[[str], int], text_at: Callable[[
             raise unsupported("a date outside the years 1 to 9999") from None
 
     return Codec(
-        lambda text: (counts.get(text) or count_of(text)).to_bytes(size_bytes, signed=True), decode, size_bytes
+        lambda text: (counts.get(text) or count_of(text)).to_bytes(size_bytes, signed=True),
+        decode,
+        size_bytes,
     )
 
 
@@ -154,7 +156,8 @@ def _decode_array(element: str, content: bytes) -> str:
         raise unsupported("an array with bounds or several dimensions")
     texts = bounded(None if (each := fields.value()) is None else decode(element, each) for _ in range(count))
     quoted = [
-        "NULL" if each is None else '"' + each.replace("\\", "\\\\").replace('"', '\\"') + '"' for each in texts
+        "NULL" if each is None else '"' + each.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        for each in texts
     ]
     fields.end()
     return "{" + ",".join(quoted) + "}"
@@ -226,4 +229,6 @@ def bounded(texts: Iterable[str | None]) -> Iterator[str | None]:
 
 def with_sizes(values: Iterable[bytes | None]) -> bytes:
     """The values of a row or array."""
-    return b"".join([b"\xff\xff\xff\xff" if each is None else len(each).to_bytes(4) + each for each in values])
+    return b"".join(
+        [b"\xff\xff\xff\xff" if each is None else len(each).to_bytes(4) + each for each in values]
+    )

@@ -104,6 +104,10 @@ class Channel:
         self.send(ErrorResponse(fields) if severity in ("ERROR", "FATAL") else NoticeResponse(fields))
 
     @property
+    def is_closed(self) -> bool:
+        return self._writer.transport.is_closing()
+
+    @property
     def is_full(self) -> bool:
         return len(self._output) >= limits.SEND_SIZE_BYTES
 

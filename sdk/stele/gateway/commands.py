@@ -42,7 +42,9 @@ def command_of(statement: str) -> Command | None:
     return command
 
 
-def _doing(tag: str, act: Callable[[Session], object] | None = None, *, ends_failure: bool = False) -> Command:
+def _doing(
+    tag: str, act: Callable[[Session], object] | None = None, *, ends_failure: bool = False
+) -> Command:
     async def run(session: Session, _: Row) -> Batch:
         if act is not None:
             act(session)

@@ -208,11 +208,16 @@ class Conversation:
         self._send_description(columns, portal.formats)
 
     def _send_description(self, columns: Columns, formats: Sequence[int]) -> None:
+        if not columns:
+            self._channel.send(pg.NoData())
+            return
         fields = [
-            pg.FieldDescription(each.name, 0, 0, each.oid, binary.size_bytes_of(each.type), each.modifier, code)
+            pg.FieldDescription(
+                each.name, 0, 0, each.oid, binary.size_bytes_of(each.type), each.modifier, code
+            )
             for each, code in zip(columns, _formats(formats, len(columns), "columns"), strict=True)
-        ] if columns else []  # fmt: skip
-        self._channel.send(pg.RowDescription(fields) if fields else pg.NoData())
+        ]
+        self._channel.send(pg.RowDescription(fields))
 
     async def _execute(self, name: str, rows_max: int) -> None:
         described, self._described = self._described, None
@@ -243,7 +248,9 @@ class Conversation:
         try:
             async with self._interruptible():
                 while True:
-                    count += await self._send_arrived(portal, rows_max - count if rows_max else len(portal.rows))
+                    count += await self._send_arrived(
+                        portal, rows_max - count if rows_max else len(portal.rows)
+                    )
                     if rows_max and count == rows_max:
                         return None
                     if portal.tag is not None:

@@ -43,7 +43,9 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
         fields |= {code: text for code, text in (("c", error.field), ("n", error.rule)) if text}
     if sqlstate == OUTCOME_UNKNOWN:
         tx = error.tx if isinstance(error, OutcomeUnknown) else None
-        fields["H"] = f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
+        fields["H"] = (
+            f"Look whether {f'transaction {tx}' if tx else 'it'} was committed before you repeat it."
+        )
     return Refusal(sqlstate, str(error), **fields)
 
 

@@ -53,7 +53,7 @@ def selection_of(statement: str) -> Command | None:
         if words.has("stele_receipt ("):
             raise Refusal(
                 NOT_SUPPORTED,
-                "stele_receipt(table, key [, version]) takes constants or parameters, in a SELECT without FROM",
+                "stele_receipt(table, key [, version]) takes only constants or parameters, and no FROM",
             ) from None
         return None
     types = {

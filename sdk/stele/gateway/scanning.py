@@ -11,9 +11,9 @@ from stele.gateway.errors import LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal
 from stele.gateway.limits import QUERY_STATEMENTS_MAX
 
 _QUOTED = r"""
-    (?P<space>--[^\n\r]*+) | (?P<comment>/\*) | (?P<dollar>\$(?:[^\W\d]\w*+)?\$) | (?P<parameter>\$[0-9]{1,9}+)
+    (?P<space>--[^\n\r]*+) | (?P<comment>/\*) | (?P<dollar>\$(?:[^\W\d]\w*+)?\$)
     | (?P<escaped>[eE]'(?:[^'\\]++|\\.|'')*+'?) | (?P<text>'(?:[^']++|'')*+') | (?P<name>"(?:[^"]++|"")*+")
-    | (?P<open>['"].*+)"""
+    | (?P<parameter>\$[0-9]{1,9}+) | (?P<open>['"].*+)"""
 _next_token = re.compile(
     _QUOTED + r"| (?P<word>[^\W\d][\w$]*+) | (?P<number>[0-9][0-9.]*+) | (?P<sign>::|\S)", re.X | re.S
 ).search

@@ -59,11 +59,15 @@ class Gateway:
     async def listen(self, address: tuple[str, int] | socket.socket) -> asyncio.Server:
         """Raises OSError and TlsMissing."""
         if isinstance(address, socket.socket):
-            server = await asyncio.start_server(self._accept, sock=address, backlog=_BACKLOG, start_serving=False)
+            server = await asyncio.start_server(
+                self._accept, sock=address, backlog=_BACKLOG, start_serving=False
+            )
         else:
             server = await asyncio.start_server(self._accept, *address, backlog=_BACKLOG, start_serving=False)
         # By the listener and not by the peer: a proxy on this machine makes every peer look local.
-        self._needs_tls = not all(ipaddress.ip_address(each.getsockname()[0]).is_loopback for each in server.sockets)
+        self._needs_tls = not all(
+            ipaddress.ip_address(each.getsockname()[0]).is_loopback for each in server.sockets
+        )
         if self._needs_tls and self._tls is None:
             server.close()
             raise TlsMissing("an address beyond the loopback needs TLS")
@@ -113,6 +117,8 @@ class Gateway:
                 channel.close()
 
     def _refuse(self, channel: Channel, refusal: Refusal, session: Session | None = None) -> None:
+        if channel.is_closed:
+            return
         if session is not None and session.cancellation.is_committing:
             refusal = Fatal(OUTCOME_UNKNOWN, f"{refusal}; the transaction may have been committed")
         self.metrics.count_error(refusal.sqlstate)
@@ -138,7 +144,9 @@ class Gateway:
                 async with asyncio.timeout(limits.LOGIN_TIMEOUT_S):
                     token = await ask_password(channel)
         except TimeoutError:
-            raise Fatal("57014", f"the log-in was not complete after {limits.LOGIN_TIMEOUT_S:g} seconds") from None
+            raise Fatal(
+                "57014", f"the log-in was not complete after {limits.LOGIN_TIMEOUT_S:g} seconds"
+            ) from None
         ledger, user = await self._logins.open(parameters, token, stack)
         if len(self._sessions) >= self._connections_max:
             raise self._too_many()

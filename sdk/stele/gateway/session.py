@@ -41,7 +41,9 @@ class Session:
         self._send_notice = send_notice
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.held, self.cancellation = settings, Held(), Cancellation()
-        self.transactions = Transactions(self._statements, settings, self.cancellation, self.held.close_portals)
+        self.transactions = Transactions(
+            self._statements, settings, self.cancellation, self.held.close_portals
+        )
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):
@@ -99,7 +101,9 @@ class Session:
             return await prepared.command.run(self, portal.parameters)
         if prepared.is_of_catalogue:
             scope = self._scope()
-            answer = await self._catalogue.run(scope, prepared.text, prepared.parameter_oids, portal.parameters)
+            answer = await self._catalogue.run(
+                scope, prepared.text, prepared.parameter_oids, portal.parameters
+            )
             batch = Batch(tuple(answer.columns), answer.rows, "SELECT")
         else:
             portal.batches = portal.batches or self._run(portal, is_last=is_last)
@@ -145,7 +149,9 @@ class Session:
         for warning in part.warnings:
             self.notify("WARNING", "01000", warning)
         if part.erased:
-            self.notify("NOTICE", "00000", f"the query's tables have {counted(part.erased, 'erased document')}")
+            self.notify(
+                "NOTICE", "00000", f"the query's tables have {counted(part.erased, 'erased document')}"
+            )
         return Batch(_columns(part.columns), part.rows, part.tag)
 
     def _scope(self) -> Scope:
