@@ -29,6 +29,7 @@ from stele.query.execute.resolution import (
     table_value,
     through,
 )
+from stele.query.execute.routines import called
 from stele.query.execute.run import Evaluate, Holds, Row, Run, Step, once_a_run
 from stele.query.execute.sorting import SortKey
 from stele.query.execute.strict import Strict
@@ -78,6 +79,7 @@ from stele.query.values.model import (
 )
 from stele.query.values.number_texts import COMPARED, MISORDERED, are_mixed, is_wrong_extreme, samples
 from stele.query.values.order import equals
+from stele.query.values.routines import Routine
 from stele.query.values.static_types import coercion, with_scale
 from stele.query.values.wrong_types import check_single, typed
 
@@ -626,6 +628,8 @@ class Compiler:
     # Functions.
 
     def call(self, node: Call, scope: Scope) -> Evaluate:
+        if isinstance(node.function, Routine):
+            return called(node.function, [self.compile(each, scope) for each in node.arguments])
         if node.function == "TXID" and not node.arguments:
             return lambda row: row[0].context.transaction
         function = overloads.function_of(self.binder, node)
@@ -637,7 +641,8 @@ class Compiler:
 
     def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
         """The argument `node` of an aggregate."""
-        if not self.dialect.refuses_wrong_types or function == "STRING_AGG":  # It always checks its values.
+        checks_itself = function == "STRING_AGG" or isinstance(function, Routine)
+        if not self.dialect.refuses_wrong_types or checks_itself:
             return argument
         check = typed(
             lambda value: aggregate(function, [value], distinct=False),
@@ -654,6 +659,8 @@ class Compiler:
 
     def aggregating(self, node: Aggregate, scope: Scope) -> Callable[[list[Value], Row], Value]:
         """The aggregate of a group's known values."""
+        if isinstance(routine := node.function, Routine):
+            return lambda values, row: routine.compute(values)
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
         doubt = None
         if node.argument is not None and node.function in EXTREMES:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from stele.query.bind import overloads
 from stele.query.bind.scope import Scope
@@ -19,6 +19,10 @@ from stele.query.values.arithmetic import mean
 from stele.query.values.functions import EXTREMES
 from stele.query.values.model import MISSING, Value, is_known, is_number, plain, shown
 from stele.query.values.order import order_key
+from stele.query.values.routines import Routine
+
+_FRAMED_VALUES_MAX = 50_000_000
+"""In all distinct frames of a partition, for an aggregate that must read each frame whole."""
 
 _Compute = Callable[[Partition], Iterable[Value]]
 """The values of a function for each row of a partition."""
@@ -36,7 +40,7 @@ class _Function(NamedTuple):
 
 def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tuple[Rows, Scope]:
     """Append the value of a window function to each row. Raises QueryInvalid."""
-    function = _FUNCTIONS[node.function]
+    function = _Function(_routine, 1, 1) if isinstance(node.function, Routine) else _FUNCTIONS[node.function]
     overloads.check_count(compiler.binder, node, function.least, function.most)
     arguments = [
         compiler.aggregated(node.function, compiler.operand(each, scope), each, scope)
@@ -195,6 +199,21 @@ def _aggregate(node: Window, arguments: Sequence[Evaluate], frames: Frames, comp
             else:
                 found[place] = total
         return found
+
+    return compute
+
+
+def _routine(node: Window, arguments: Sequence[Evaluate], frames: Frames, compiler: Compiler) -> _Compute:
+    """An aggregate that cannot add to a previous total."""
+    routine = cast("Routine", node.function)
+
+    def compute(whole: Partition) -> Iterable[Value]:
+        values, spans = [*map(arguments[0], whole.rows)], frames(whole)
+        if sum(end - start for start, end in set(spans)) > _FRAMED_VALUES_MAX:
+            message = f"the frames of {routine} have more than {_FRAMED_VALUES_MAX} values: use smaller ones"
+            raise compiler.binder.failed(message, node)
+        found = {span: routine.compute([*filter(is_known, values[slice(*span)])]) for span in set(spans)}
+        return [found[span] for span in spans]
 
     return compute
 

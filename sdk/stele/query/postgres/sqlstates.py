@@ -39,3 +39,7 @@ def unsupported(what: str, at: int = 0) -> Invalid:
 
 def unsupported_value(what: str) -> Failed:
     return Failed(NOT_SUPPORTED, f"{what} is not supported")
+
+
+def invalid_text(type_name: str, text: str, sqlstate: str = INVALID_TEXT) -> Failed:
+    return Failed(sqlstate, f'invalid input syntax for type {type_name}: "{text:.80}"')

@@ -1,0 +1,30 @@
+"""Call routines. They do not tell MISSING from null."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from stele.query.execute.run import Evaluate, Row
+from stele.query.values.model import MISSING, Value
+from stele.query.values.routines import Routine
+
+
+def called(routine: Routine, arguments: Sequence[Evaluate]) -> Evaluate:
+    compute = routine.compute
+
+    def values(row: Row) -> Iterator[Value]:
+        return (None if (value := each(row)) is MISSING else value for each in arguments)
+
+    if routine.passing == "lazy":
+        return lambda row: compute(values(row))
+    if routine.passing == "all":
+        return lambda row: compute(*values(row))
+
+    def of_known(row: Row) -> Value:
+        given = [each(row) for each in arguments]
+        for value in given:
+            if value is None or value is MISSING:
+                return None
+        return compute(*given)
+
+    return of_known

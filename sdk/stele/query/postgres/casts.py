@@ -1,0 +1,260 @@
+"""Casts between PostgreSQL's types, and the common type of several expressions."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import permutations
+from typing import Literal
+
+from stele.query.postgres import floats, jsonb, numeric, text_forms, texts, times
+from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, Invalid, unsupported, unsupported_value
+from stele.query.postgres.types import (
+    FLOATS,
+    INT4,
+    INT8,
+    INTEGERS,
+    NUMERIC,
+    SECOND_DIGITS,
+    TEXT,
+    UNKNOWN,
+    Type,
+    Typed,
+)
+from stele.query.syntax.tree import Call, Literal_, Node
+from stele.query.values.decimals import decimal_text
+from stele.query.values.model import Value
+from stele.query.values.routines import Passing, Routine
+
+Context = Literal["implicit", "assignment", "explicit"]
+Convert = Callable[[Value], Value]
+
+NUMBERS = (*INTEGERS, "numeric", *FLOATS)
+TIMES = ("date", "timestamp", "timestamptz")
+"""In both, a type is implicitly cast to the later ones."""
+
+PREFERRED = frozenset(("bool", "float8", "text", "timestamptz", "interval"))
+_CONTEXTS = ("implicit", "assignment", "explicit")
+
+
+def applied(
+    name: str,
+    compute: Callable[..., Value],
+    arguments: Sequence[Typed],
+    result: Type,
+    at: int = 0,
+    passing: Passing = "known",
+) -> Typed:
+    """A call of `compute`, which `name` and the types must identify. With constants, it is made at once."""
+    nodes = tuple([each.node for each in arguments])
+    values = [each.value for each in nodes if isinstance(each, Literal_)]
+    try:
+        if passing == "known" and any(each is None for each in values):
+            return Typed(Literal_(None, at=at), result)
+        if len(values) == len(nodes):
+            return Typed(Literal_(compute(values) if passing == "lazy" else compute(*values), at=at), result)
+    except Failed as error:
+        raise Invalid(error.sqlstate, str(error), at) from None
+    signature = f"{name}({', '.join([str(each.type) for each in arguments])}) {result}"
+    return Typed(Call(Routine(signature, compute, passing), nodes, at=at), result)
+
+
+def same(value: Value) -> Value:
+    return value
+
+
+def then(first: Callable[..., Value], second: Convert) -> Callable[..., Value]:
+    if first is same or second is same:
+        return second if first is same else first
+    return lambda *values: second(first(*values))
+
+
+def for_each(convert: Convert) -> Convert:
+    """Convert the elements of an array."""
+    if convert is same:
+        return same
+    return lambda items: [None if each is None else convert(each) for each in items]
+
+
+def _of_number(source: str, target: str) -> Convert:
+    exact: Convert = floats.widened if source == "float4" else same
+    if target in INTEGERS:
+        if source in INTEGERS:
+            return same if NUMBERS.index(source) < NUMBERS.index(target) else numeric.in_range(target)
+        whole = then(numeric.rounded, int) if source == "numeric" else then(exact, round)
+        return then(whole, numeric.in_range(target))
+    if source == "numeric":
+        return then(decimal_text, partial(floats.read, target))
+    if target == "numeric" and source in FLOATS:
+        return lambda value: numeric.read_numeric(f"{exact(value):.{floats.DIGITS[source]}g}")
+    if target == "numeric":
+        return numeric.numeric
+    if target == "float8":
+        return floats.widened if source == "float4" else float
+    return floats.real if source == "float8" else lambda value: floats.nearest_real(value, float(value))
+
+
+def _widening(names: Sequence[str], source: str, target: str) -> Context:
+    return "implicit" if names.index(source) < names.index(target) else "assignment"
+
+
+def _of_time(source: str, target: str) -> Convert:
+    if "date" not in (source, target):
+        return same
+    return then(times.clock_of, times.day if target == "date" else times.timestamp)
+
+
+_CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
+    **{pair: (_widening(NUMBERS, *pair), _of_number(*pair)) for pair in permutations(NUMBERS, 2)},
+    **{pair: (_widening(TIMES, *pair), _of_time(*pair)) for pair in permutations(TIMES, 2)},
+    **{
+        (source, target): ("implicit", text_forms.reader(Type(target)) if target == "bpchar" else same)
+        for source, target in permutations(("text", "varchar", "bpchar"), 2)
+    },
+    **{("bool", name): ("assignment", jsonb.write) for name in ("text", "varchar", "bpchar")},
+    **{
+        ("jsonb", name): (
+            "explicit",
+            then(partial(jsonb.scalar, "number"), same if name == "numeric" else _of_number("numeric", name)),
+        )
+        for name in NUMBERS
+    },
+    ("jsonb", "bool"): ("explicit", partial(jsonb.scalar, "boolean")),
+    ("int4", "bool"): ("explicit", bool),
+    ("bool", "int4"): ("explicit", int),
+}
+
+
+def _cast(source: Type, target: Type, context: Context) -> Convert | None:
+    """The conversion without regard to the target's modifier; None if the context allows none."""
+    if source.name == target.name:
+        return same
+    if source.is_array and target.is_array:
+        found = _cast(source.element, target.element, context)
+        return found and for_each(found)
+    if (listed := _CASTS.get((source.name, target.name))) is not None:
+        return listed[1] if _CONTEXTS.index(listed[0]) <= _CONTEXTS.index(context) else None
+    if target.category == "S" and context != "implicit":
+        return text_forms.writer(source)
+    return text_forms.reader(target) if source.category == "S" and context == "explicit" else None
+
+
+def _fitting(target: Type, context: Context) -> Convert:
+    """Applies a modifier."""
+    if target.is_array:
+        return for_each(_fitting(target.element, context))
+    if not target.arguments or (target.category == "D" and target.modifier == SECOND_DIGITS):
+        return same
+    if target.category == "S":
+        return partial(texts.fitted, target, context == "explicit")
+    return partial(numeric.fitted if target.name == "numeric" else times.with_digits, *target.arguments)
+
+
+def can_coerce(source: Type, target: Type, context: Context = "implicit") -> bool:
+    return source == UNKNOWN or _cast(source, target, context) is not None
+
+
+def coerce(value: Typed, target: Type, context: Context = "implicit") -> Typed:
+    """Convert an expression. Raises Invalid."""
+    if value.type == target:
+        return value
+    at = value.node.at
+    if value.type == UNKNOWN:
+        if value.settle is not None:
+            value.settle(target.bare)
+            return coerce(Typed(value.node, target.bare), target, context)
+        convert: Convert | None = text_forms.reader(target)
+    else:
+        convert = _cast(value.type, target, context)
+    if convert is None:
+        if context == "explicit":
+            raise Invalid("42846", f"cannot cast type {value.type.bare} to {target.bare}", at)
+        raise Invalid(WRONG_TYPE, f"expression is of type {value.type.bare}, but must be {target.bare}", at)
+    convert = then(convert, _fitting(target, context))
+    if convert is same:
+        return Typed(value.node, target)
+    is_cut = context == "explicit" and target.element.category == "S"
+    return applied("cut" if is_cut else "cast", convert, [value], target, at)
+
+
+def settled(value: Typed) -> Typed:
+    """An expression of unknown type as text."""
+    return coerce(value, TEXT) if value.type == UNKNOWN else value
+
+
+def common_type(types: Sequence[Type], construct: str, at: int = 0) -> Type:
+    """The type for CASE, UNION and the like, which `construct` names. Raises Invalid."""
+    found, *others = [each for each in types if each != UNKNOWN] or [TEXT]
+    for each in others:
+        if each.category != found.category:
+            raise Invalid(WRONG_TYPE, f"{construct} types {found.bare} and {each.bare} cannot be matched", at)
+        if found.name not in PREFERRED and can_coerce(found, each) and not can_coerce(each, found):
+            found = each
+    for each in others:
+        if not can_coerce(each, found):
+            raise Invalid("42846", f"{construct} could not convert type {each.bare} to {found.bare}", at)
+    return found if all(each == found for each in types) else found.bare
+
+
+def unified(values: Sequence[Typed], construct: str) -> list[Typed]:
+    """Coerce expressions to their common type."""
+    found = common_type([each.type for each in values], construct, values[0].node.at)
+    known = {each.type for each in values if each.type != UNKNOWN or each.node != Literal_(None)}
+    if found.name == "bpchar" and len(known) == 1:  # Nulls do not change the padding.
+        (found,) = known
+    return [coerce(each, found) for each in values]
+
+
+def number_literal(text: str, at: int = 0) -> Typed:
+    """An integer is of the narrower of int4 and int8 that holds it. Any other number is numeric."""
+    found = applied("numeric", partial(numeric.read_numeric, text), (), NUMERIC, at)
+    if text.removeprefix("-").isdigit():
+        for type_ in (INT4, INT8):
+            bound = 1 << numeric.BITS[type_.name] - 1
+            if -bound <= int(text) < bound:
+                return Typed(Literal_(int(text), at=at), type_)
+    return found
+
+
+_OF_STORED: dict[str, Convert] = {
+    "jsonb": jsonb.of_document,
+    "bpchar": lambda text: text.rstrip(" "),
+    "float4": floats.real,
+}
+
+
+def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
+    """A field of a stored document. `may_be_older`: it may have been written under another declaration."""
+    convert = _OF_STORED.get(type_.element.name, same)
+    if may_be_older:
+        convert = then(partial(text_forms.checked, type_.element), convert)
+    if type_.is_array and convert is not same:
+        convert = then(partial(text_forms.checked, type_), for_each(convert))
+    found = Typed(node, type_)
+    return found if convert is same else applied("column", convert, [found], type_, node.at)
+
+
+def _stored_float(value: float) -> float:
+    if not value and math.copysign(1, value) < 0:
+        raise unsupported_value("storing a negative zero")
+    return value
+
+
+def stored(value: Typed) -> Node:
+    """The value for a field of the expression's type."""
+    name = value.type.element.name
+    if name == "interval":
+        raise unsupported("storing an interval", value.node.at)
+    if name != "jsonb" and name not in FLOATS:
+        return value.node
+    convert: Convert = jsonb.for_document if name == "jsonb" else _stored_float
+    convert = for_each(convert) if value.type.is_array else convert
+    return applied("stored", convert, [value], value.type, value.node.at).node
+
+
+def sortable(value: Typed) -> Node:
+    """A key for ORDER BY. Raises Invalid for a type that the engine would sort differently."""
+    if value.type.element.name == "jsonb":
+        raise unsupported("the order of jsonb values", value.node.at)
+    return settled(value).node

@@ -1,0 +1,134 @@
+"""PostgreSQL's real and double precision, without NaN and infinity.
+
+A real is held as the float with its shortest digits, so that a document has 0.1 for it. `widened` gives its
+exact value. Documents hold whole floats as integers, so any argument may be an int.
+"""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Callable, Sequence
+from decimal import ROUND_DOWN, ROUND_HALF_EVEN, ROUND_UP, Context, Decimal
+
+from stele.query.postgres.numeric import EXACT, NOT_FINITE, SPACES, nonzero
+from stele.query.postgres.sqlstates import OUT_OF_RANGE, Failed, invalid_text, unsupported_value
+from stele.query.postgres.types import Type
+from stele.query.values.decimals import DIGITS_MAX, is_numeric
+
+DIGITS = {"float4": 6, "float8": 15}
+"""A cast to numeric keeps so many, and the text of a number with more before the point has an exponent."""
+
+_SINGLE = struct.Struct("f")
+_BITS = {"float4": 24, "float8": 53}
+_EXPONENT_MIN = {"float4": -149, "float8": -1074}
+_FIXED_EXPONENT_MIN = -4
+_SHORTEST_DIGITS_MAX = 17
+
+
+def checked(value: float, may_be_zero: bool = True) -> float:
+    if math.isinf(value) or not (value or may_be_zero):
+        raise Failed(OUT_OF_RANGE, f"value out of range: {'overflow' if value else 'underflow'}")
+    return value
+
+
+def widened(value: float) -> float:
+    try:
+        return float(_SINGLE.unpack(_SINGLE.pack(value))[0])
+    except OverflowError:
+        return math.inf
+
+
+def real(value: float) -> float:
+    """The nearest real."""
+    return float(_shortest("float4", checked(widened(value), not value)))
+
+
+def _shortest(name: str, value: float) -> Decimal:
+    """The fewest digits that are nearer to this value than to its neighbours. Unlike `repr`, ties are not."""
+    if not value or (name == "float8" and abs(value) < 1 << _BITS[name]):
+        return Decimal(repr(value))
+    fraction, exponent = math.frexp(abs(value))
+    step = max(exponent - _BITS[name], _EXPONENT_MIN[name])
+    exact, above = Decimal(abs(value)), EXACT.divide(Decimal(math.ldexp(1, step)), 2)
+    below = EXACT.divide(above, 2) if fraction == 0.5 and step > _EXPONENT_MIN[name] else above
+    low, high = EXACT.subtract(exact, below), EXACT.add(exact, above)
+    candidates = (
+        Context(prec=digits, rounding=rounding).plus(exact)
+        for digits in range(1, _SHORTEST_DIGITS_MAX + 1)
+        for rounding in (ROUND_HALF_EVEN, ROUND_UP, ROUND_DOWN)
+    )
+    return next(each for each in candidates if low < each < high).copy_sign(Decimal(value))
+
+
+def write(name: str, value: float) -> str:
+    digits = _shortest(name, widened(value) if name == "float4" else float(value)).normalize(EXACT)
+    if _FIXED_EXPONENT_MIN <= digits.adjusted() < DIGITS[name]:
+        return f"{digits:f}"
+    return f"{digits.scaleb(-digits.adjusted(), EXACT):f}e{digits.adjusted():+03}"
+
+
+def read(name: str, text: str) -> float:
+    digits = text.strip(SPACES)
+    if NOT_FINITE(digits) or len(digits) > DIGITS_MAX:
+        raise unsupported_value("NaN, infinity or a number of this length")
+    if not is_numeric(digits):
+        raise invalid_text(str(Type(name)), text)
+    found = checked(float(digits), not digits.lower().partition("e")[0].strip("+-0."))
+    return found if name == "float8" else nearest_real(digits, found)
+
+
+def nearest_real(exact: str | int, near: float) -> float:
+    """The real for a number whose nearest float is `near`. Rounding twice could go the wrong way at a tie."""
+    up, down = math.nextafter(near, math.inf), math.nextafter(near, -math.inf)
+    if near and widened(up) != widened(down) and Decimal(exact) != Decimal(near):
+        near = up if Decimal(exact) > Decimal(near) else down
+    return real(near)
+
+
+ARITHMETIC: dict[str, Callable[[float, float], float]] = {
+    "+": lambda left, right: checked(float(left) + right),
+    "-": lambda left, right: checked(float(left) - right),
+    "*": lambda left, right: checked(float(left) * right, not left or not right),
+    "/": lambda left, right: checked(float(left) / nonzero(right), not left),
+}
+
+
+def power(base: float, exponent: float) -> float:
+    try:
+        return checked(math.pow(base, exponent), not base)
+    except OverflowError:
+        return checked(math.inf)
+    except ValueError:
+        raise Failed("2201F", "the power of zero or of a negative number is undefined here") from None
+
+
+def exponential(value: float) -> float:
+    try:
+        return checked(math.exp(value), may_be_zero=False)
+    except OverflowError:
+        return checked(math.inf)
+
+
+def logarithm(compute: Callable[[float], float], value: float) -> float:
+    if value <= 0:
+        raise Failed("2201E", f"cannot take logarithm of {'a negative number' if value else 'zero'}")
+    return compute(value)
+
+
+def whole(rounding: Callable[[float], int], value: float) -> float:
+    return math.copysign(rounding(value), value)
+
+
+def variance(values: Sequence[float], *, is_sample: bool, is_root: bool) -> float | None:
+    """The variance or its root, by the algorithm of Youngs and Cramer, as in PostgreSQL."""
+    if len(values) <= is_sample:
+        return None
+    total = squares = 0.0
+    for count, value in enumerate(values, 1):
+        total = checked(total + value)
+        if count > 1:
+            distance = float(value) * count - total
+            squares = checked(squares + distance * distance / (count * (count - 1)))
+    found = squares / (len(values) - is_sample)
+    return math.sqrt(found) if is_root else found

@@ -1,0 +1,321 @@
+"""The functions of PostgreSQL's dialect."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
+from functools import partial
+
+from stele.query.postgres import floats, intervals, jsonb, numeric, text_forms, texts, time_fields, times
+from stele.query.postgres.casts import (
+    TIMES,
+    Convert,
+    applied,
+    coerce,
+    for_each,
+    same,
+    settled,
+    sortable,
+    then,
+    unified,
+)
+from stele.query.postgres.operators import OPERATORS, array_of, compared_types, concatenated, padded
+from stele.query.postgres.signatures import Signature, resolved, signature, undefined
+from stele.query.postgres.sqlstates import INVALID_ARGUMENT, WRONG_TYPE, Failed, Invalid, unsupported
+from stele.query.postgres.types import (
+    DATE,
+    FLOATS,
+    INT4,
+    INTEGERS,
+    INTERVAL,
+    JSONB,
+    TEXT,
+    TIMESTAMP,
+    TIMESTAMPTZ,
+    UNKNOWN,
+    Type,
+    Typed,
+)
+from stele.query.syntax.tree import Call, Literal_
+from stele.query.values.model import Value
+from stele.query.values.order import order_key
+from stele.rules.declaration import folded
+
+_Entry = tuple[str, str, Callable[..., Value] | None]
+"""The names, the types and the computation of a function."""
+
+_ARGUMENTS_MAX = 100
+_CLOCKS = {
+    "now": TIMESTAMPTZ,
+    "current_timestamp": TIMESTAMPTZ,
+    "transaction_timestamp": TIMESTAMPTZ,
+    "statement_timestamp": TIMESTAMPTZ,
+    "localtimestamp": TIMESTAMP,
+    "current_date": DATE,
+}
+
+
+def _sign(value: Value) -> int:
+    return int(value > 0) - int(value < 0)
+
+
+def _float_root(value: float) -> float:
+    numeric.check_root(value)
+    return math.sqrt(value)
+
+
+def _of_numbers() -> Iterator[_Entry]:
+    for each in INTEGERS:
+        yield "abs", f"{each} -> {each}", then(abs, numeric.in_range(each))
+    for each in FLOATS:
+        yield "abs", f"{each} -> {each}", math.fabs
+    yield "abs", "numeric -> numeric", then(Decimal.copy_abs, numeric.numeric)
+    yield "sign", "numeric -> numeric", then(_sign, numeric.numeric)
+    yield "sign", "float8 -> float8", then(_sign, float)
+    roundings: tuple[tuple[str, str, Callable[[float], int]], ...] = (
+        ("round", ROUND_HALF_UP, round),
+        ("trunc", ROUND_DOWN, math.trunc),
+        ("ceil ceiling", ROUND_CEILING, math.ceil),
+        ("floor", ROUND_FLOOR, math.floor),
+    )
+    for names, rounding, of_float in roundings:
+        yield names, "numeric -> numeric", partial(numeric.rounded, rounding=rounding)
+        yield names, "float8 -> float8", partial(floats.whole, of_float)
+        if names in ("round", "trunc"):
+            yield names, "numeric int4 -> numeric", partial(numeric.rounded, rounding=rounding)
+    yield (
+        "div",
+        "numeric numeric -> numeric",
+        lambda left, right: numeric.numeric(numeric.EXACT.divide_int(left, numeric.nonzero(right))),
+    )
+    yield "scale", "numeric -> int4", numeric.scale_of
+    yield "sqrt", "numeric -> numeric", numeric.square_root
+    yield "sqrt", "float8 -> float8", _float_root
+    yield "exp", "float8 -> float8", floats.exponential
+    yield "ln", "float8 -> float8", partial(floats.logarithm, math.log)
+    yield "log log10", "float8 -> float8", partial(floats.logarithm, math.log10)
+    yield "exp ln log log10", "numeric -> numeric", None
+    yield "pi", "-> float8", lambda: math.pi
+
+
+def _of_texts() -> Iterator[_Entry]:
+    for each in ("text", "bpchar"):
+        yield "length char_length character_length", f"{each} -> int4", len
+    yield "octet_length", "text -> int4", lambda text: len(text.encode())
+    yield "bit_length", "text -> int4", lambda text: 8 * len(text.encode())
+    yield "lower", "text -> text", folded
+    yield "upper", "text -> text", texts.upper
+    yield "initcap", "text -> text", texts.initcap
+    yield "reverse", "text -> text", lambda text: text[::-1]
+    yield "md5", "text -> text", lambda text: hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
+    yield "ascii", "text -> int4", lambda text: ord(text[:1] or "\0")
+    yield "chr", "int4 -> text", texts.character
+    for more in ("", "int4"):
+        yield "substring substr", f"text int4 {more} -> text", texts.substring
+        yield "overlay", f"text text int4 {more} -> text", texts.overlay
+    for more in ("", "text"):
+        yield "substring", f"text text {more} -> text", None
+        for side in "lrb":
+            yield f"{side}trim", f"text {more} -> text", partial(texts.trimmed, side)
+        for side in "lr":
+            yield f"{side}pad", f"text int4 {more} -> text", partial(texts.padded, side)
+    yield "left", "text int4 -> text", lambda text, count: text[:count]
+    yield "right", "text int4 -> text", lambda text, count: text[-count:] if count else ""
+    yield "position strpos", "text text -> int4", lambda text, part: text.find(part) + 1
+    yield "starts_with", "text text -> bool", str.startswith
+    yield "repeat", "text int4 -> text", texts.repeated
+    yield "replace", "text text text -> text", texts.replaced
+    yield "translate", "text text text -> text", texts.translated
+    yield "split_part", "text text int4 -> text", texts.split_part
+
+
+def _of_times_and_jsonb() -> Iterator[_Entry]:
+    for each in (*TIMES, "interval"):
+        yield "extract", f"text {each} -> numeric", partial(time_fields.extract, each)
+        yield "date_part", f"text {each} -> float8", partial(time_fields.date_part, each)
+    for each, other in (("timestamp", "timestamptz"), ("timestamptz", "timestamp")):
+        yield "date_trunc", f"text {each} -> {each}", time_fields.truncated
+        yield "to_char", f"{each} text -> text", time_fields.to_char
+        yield "age", f"{each} {each} -> interval", times.age
+        yield "timezone", f"text {each} -> {other}", times.at_zone
+        yield "date", f"{each} -> date", then(times.clock_of, times.day)
+    yield "date_trunc", "text interval -> interval", None
+    for each in ("interval", "numeric", "float8"):
+        yield "to_char", f"{each} text -> text", None
+    yield "to_timestamp", "float8 -> timestamptz", times.of_epoch
+    yield "make_date", "int4 int4 int4 -> date", then(times.midnight, times.day)
+    yield "jsonb_typeof", "jsonb -> text", jsonb.kind
+    yield "jsonb_array_length", "jsonb -> int4", jsonb.array_length
+
+
+FUNCTIONS: dict[str, list[Signature]] = defaultdict(
+    list,
+    mod=OPERATORS["%"],
+    power=OPERATORS["^"],
+    pow=OPERATORS["^"],
+    string_to_array=[signature("text text -> _text", texts.split, "all")],
+)
+"""The functions with fixed types."""
+
+for _names, _text, _compute in (*_of_numbers(), *_of_texts(), *_of_times_and_jsonb()):
+    for _name in _names.split():
+        FUNCTIONS[_name].append(signature(_text, _compute))
+
+
+# Functions of any type.
+
+
+def _choice(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    """COALESCE, GREATEST and LEAST, which skip nulls."""
+    arguments = unified(arguments, name.upper())
+    if name != "coalesce":
+        sortable(arguments[0])
+
+    def compute(values: Iterable[Value]) -> Value:
+        known = (each for each in values if each is not None)
+        if name == "coalesce":
+            return next(known, None)
+        return (max if name == "greatest" else min)(known, key=order_key, default=None)
+
+    return applied(name, compute, arguments, arguments[0].type, at, "lazy")
+
+
+def _null_if(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    types = compared_types(arguments[0], arguments[1], at)
+    left, right = (
+        each if each.type.name == type_.name else coerce(each, type_)
+        for each, type_ in zip(arguments, types, strict=True)
+    )
+    first, second = (floats.widened if each.name == "float4" else same for each in types)
+
+    def compute(value: Value, other: Value) -> Value:
+        is_known = value is not None and other is not None
+        return None if is_known and order_key(first(value)) == order_key(second(other)) else value
+
+    return applied(name, compute, (left, right), left.type, at, "all")
+
+
+def _concat(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    """concat and concat_ws, which skip nulls."""
+    separator = Typed(Literal_(""), TEXT) if name == "concat" else coerce(arguments[0], TEXT)
+    parts = [*map(settled, arguments[name != "concat" :])]
+    writers = [text_forms.writer(each.type) for each in parts]
+
+    def compute(between: str | None, *values: Value) -> str | None:
+        found = [write(each) for write, each in zip(writers, values, strict=True)]
+        return (
+            None if between is None else texts.joined(between, [each for each in found if each is not None])
+        )
+
+    return applied(name, compute, (separator, *parts), TEXT, at, "all")
+
+
+def to_jsonb(type_: Type) -> Convert:
+    """Converts a known value for a JSON array or object."""
+    if type_.is_array:
+        return for_each(to_jsonb(type_.element))
+    if type_.name in ("jsonb", "bool"):
+        return jsonb.inner
+    write = text_forms.writer(type_)
+    if type_.category == "N":
+        return then(then(write, numeric.read_numeric), Decimal)
+    if type_.category == "D":
+        return then(write, lambda text: text.replace(" ", "T").replace("+00", "+00:00"))
+    return write
+
+
+def _built(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    """to_jsonb, jsonb_build_array and jsonb_build_object."""
+    if name == "to_jsonb":
+        type_ = _typed(arguments[0], at).type
+        return applied(name, same if type_ == JSONB else to_jsonb(type_), arguments, JSONB, at)
+    arguments = [*map(settled, arguments)]
+    converters = [to_jsonb(each.type) for each in arguments]
+    if name == "jsonb_build_object" and any(each.type.category != "S" for each in arguments[::2]):
+        raise unsupported("a key that is not a text", at)
+
+    def compute(*values: Value) -> Value:
+        items = [
+            None if each is None else convert(each) for convert, each in zip(converters, values, strict=True)
+        ]
+        if name == "jsonb_build_array":
+            return jsonb.checked(items)
+        if len(items) % 2 or None in items[::2]:
+            raise Failed(INVALID_ARGUMENT, f"{name} takes pairs of a key, which is not null, and a value")
+        return jsonb.checked(dict(zip(items[::2], items[1::2], strict=True)))
+
+    return applied(name, compute, arguments, JSONB, at, "all")
+
+
+def _typed(value: Typed, at: int) -> Typed:
+    if value.type == UNKNOWN:
+        raise Invalid(WRONG_TYPE, "could not determine polymorphic type because input has type unknown", at)
+    return value
+
+
+def _of_array(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    array, *rest = arguments
+    if not _typed(array, at).type.is_array:
+        raise undefined(name, arguments, at)
+    if name in ("array_append", "array_cat"):
+        (other,) = rest
+        if other.type != UNKNOWN and other.type.is_array != (name == "array_cat"):
+            raise undefined(name, arguments, at)
+        is_element = name == "array_append" and other.type == UNKNOWN
+        return concatenated(
+            array, array_of([coerce(other, array.type.element.bare)]) if is_element else other, at
+        )
+    if name == "array_to_string":
+        write = text_forms.writer(array.type.element)
+
+        def joined(items: list[Value], between: str) -> str:
+            return texts.joined(between, [each for each in map(write, items) if each is not None])
+
+        return applied(name, joined, (array, coerce(rest[0], TEXT)), TEXT, at)
+
+    def bound(items: list[Value], dimension: int) -> int | None:
+        return None if not items or dimension != 1 else 1 if name == "array_lower" else len(items)
+
+    return applied(name, bound if rest else len, (array, *[coerce(each, INT4) for each in rest]), INT4, at)
+
+
+GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]] = {
+    **dict.fromkeys(("coalesce", "greatest", "least"), (1, _ARGUMENTS_MAX, _choice)),
+    "nullif": (2, 2, _null_if),
+    "concat": (1, _ARGUMENTS_MAX, _concat),
+    "concat_ws": (2, _ARGUMENTS_MAX, _concat),
+    "to_jsonb": (1, 1, _built),
+    **dict.fromkeys(("jsonb_build_array", "jsonb_build_object"), (0, _ARGUMENTS_MAX, _built)),
+    "cardinality": (1, 1, _of_array),
+    **dict.fromkeys(
+        ("array_length", "array_lower", "array_upper", "array_to_string", "array_append", "array_cat"),
+        (2, 2, _of_array),
+    ),
+}
+"""The least and most arguments of a function, and what resolves it."""
+
+
+def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
+    """Resolve a function. Raises Invalid."""
+    if name in _CLOCKS and not arguments:
+        now = Typed(Call("UTCNOW", (), at=at), TIMESTAMPTZ)
+        convert = then(times.clock_of, times.day if _CLOCKS[name] == DATE else times.timestamp)
+        return applied("now", convert, [now], _CLOCKS[name], at)
+    if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
+        return GENERIC[name][2](name, arguments, at)
+    if name == "octet_length":
+        arguments = [*map(padded, arguments)]
+    if name == "trunc" and [each.type for each in arguments] == [UNKNOWN]:  # It also takes MAC addresses.
+        raise Invalid("42725", "function trunc(unknown) is not unique: add a cast", at)
+    return resolved(name, FUNCTIONS.get(name, ()), arguments, at)
+
+
+def interval_literal(text: str, unit: str | None, at: int = 0) -> Typed:
+    """`INTERVAL 'text'`, or `INTERVAL '3' MONTH`."""
+    if unit and not re.fullmatch(r"[+-]?[0-9]+", text):
+        raise unsupported("a unit after an interval that is not a whole number", at)
+    return applied("interval", partial(intervals.read, f"{text} {unit}" if unit else text), (), INTERVAL, at)

@@ -1,0 +1,148 @@
+"""PostgreSQL's text format of each type."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from decimal import Decimal
+from functools import partial
+
+from stele.query.postgres import floats, intervals, jsonb, numeric, texts, times
+from stele.query.postgres.numeric import SPACES
+from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported, unsupported_value
+from stele.query.postgres.types import FLOATS, INTEGERS, Type
+from stele.query.values.decimals import DeclaredDecimal, decimal_text
+from stele.query.values.model import MISSING, Value, kind_of
+from stele.query.values.timestamps import Timestamp
+
+_TIMES = ("date", "timestamp", "timestamptz")
+_TEXTS = ("text", "varchar", "bpchar", "uuid", "unknown")
+_TRUTHS = {
+    word[:length]: truth
+    for words, truth in ((("true", "yes", "on", "1"), True), (("false", "no", "off", "0"), False))
+    for word in words
+    for length in range(1 + word.startswith("o"), len(word) + 1)
+}
+_is_uuid = re.compile(r"(\{)?(?:[0-9a-fA-F]{4}-?){7}[0-9a-fA-F]{4}(?(1)\})").fullmatch
+_ELEMENT = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|([^"\\{},]++))(,|\Z)', re.ASCII | re.DOTALL)
+_ESCAPED = re.compile(r"\\(.)", re.DOTALL)
+_needs_quotes = re.compile(r'[\s"\\{},]|\A(?:null)?\Z', re.ASCII | re.IGNORECASE).search
+
+
+def _read_bool(text: str) -> bool:
+    found = _TRUTHS.get(text.strip(SPACES).lower())
+    if found is None:
+        raise invalid_text("boolean", text)
+    return found
+
+
+def _read_uuid(text: str) -> str:
+    if not _is_uuid(text):
+        raise invalid_text("uuid", text)
+    digits = text.strip("{}").replace("-", "").lower()
+    return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
+
+
+def _read_text(text: str) -> str:
+    if "\0" in text:
+        raise Failed("22021", 'invalid byte sequence for encoding "UTF8": 0x00')
+    return text
+
+
+def _read_array(read: Callable[[str], Value], text: str) -> list[Value]:
+    whole = text.strip(SPACES)
+    if whole[:1] + whole[-1:] != "{}" and whole[:1] != "[":
+        raise invalid_text("array", text)
+    inside, at, items = whole[1:-1].strip(SPACES), 0, []
+    if whole[0] == "[" or inside[:1] == "{":
+        raise unsupported_value("an array with bounds or several dimensions")
+    is_open = bool(inside)
+    while is_open:
+        if (found := _ELEMENT.match(inside, at)) is None:
+            raise invalid_text("array", text)
+        if found[1] is not None:
+            items.append(read(_ESCAPED.sub(r"\1", found[1])))
+        else:
+            bare = found[2].rstrip(SPACES)
+            items.append(None if bare.lower() == "null" else read(bare))
+        at, is_open = found.end(), bool(found[3])
+    return items
+
+
+def _write_array(write: Callable[[Value], str | None], items: list[Value]) -> str:
+    def quoted(text: str | None) -> str:
+        if text is None:
+            return "NULL"
+        return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"' if _needs_quotes(text) else text
+
+    return "{" + texts.joined(",", [quoted(write(each)) for each in items]) + "}"
+
+
+_READERS: dict[str, Callable[[str], Value]] = {
+    **dict.fromkeys(_TEXTS, _read_text),
+    **{name: partial(numeric.read_integer, name) for name in INTEGERS},
+    **{name: partial(floats.read, name) for name in FLOATS},
+    **{name: partial(times.read, name) for name in _TIMES},
+    "bpchar": lambda text: _read_text(text).rstrip(" "),
+    "bool": _read_bool,
+    "numeric": numeric.read_numeric,
+    "interval": intervals.read,
+    "jsonb": jsonb.read,
+    "uuid": _read_uuid,
+}
+_WRITERS: dict[str, Callable[[Value], str]] = {
+    **dict.fromkeys((*_TEXTS, *INTEGERS), str),
+    **{name: partial(floats.write, name) for name in FLOATS},
+    **{name: partial(times.write, name) for name in _TIMES},
+    "bool": lambda value: "t" if value else "f",
+    "numeric": decimal_text,
+    "interval": intervals.write,
+    "jsonb": jsonb.write,
+}
+_HELD_AS: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys(_TEXTS, (str,)),
+    **dict.fromkeys(INTEGERS, (int,)),
+    **dict.fromkeys(FLOATS, (float, int)),
+    **dict.fromkeys(_TIMES, (Timestamp,)),
+    "bool": (bool,),
+    "numeric": (DeclaredDecimal, Decimal),
+    "interval": (intervals.Interval,),
+}
+
+
+def checked(type_: Type, value: Value) -> Value:
+    """Raise Failed for a value of another type, which is older than the declaration of its field."""
+    if type_.name != "jsonb" and type(value) not in _HELD_AS.get(type_.name, (list,)):
+        raise Failed(WRONG_TYPE, f"a value of type {type_} is stored as {kind_of(value)}")
+    return value
+
+
+def reader(type_: Type) -> Callable[[str], Value]:
+    """The parser of a type, which ignores the modifier and raises Failed."""
+    read = _READERS[type_.element.name]
+    return partial(_read_array, read) if type_.is_array else read
+
+
+def writer(type_: Type) -> Callable[[Value], str | None]:
+    """The formatter of a type, which returns None for null. Raises Invalid."""
+    write: Callable[[Value], str]
+    if type_.is_array:
+        write = partial(_write_array, writer(type_.element))
+    elif type_.name != "bpchar":
+        write = _WRITERS[type_.name]
+    elif type_.arguments:
+        write = partial(_padded, *type_.arguments)
+    else:
+        raise unsupported("a value of type character without one length (cast it to text)")
+    held_as = _HELD_AS.get(type_.name, ())
+
+    def written(value: Value) -> str | None:
+        if type(value) in held_as:
+            return write(value)
+        return None if value is None or value is MISSING else write(checked(type_, value))
+
+    return written
+
+
+def _padded(length: int, text: str) -> str:
+    return text.ljust(length)

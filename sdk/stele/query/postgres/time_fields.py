@@ -1,0 +1,182 @@
+"""The fields of times and intervals: extract, date_part, date_trunc and to_char."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from datetime import datetime
+from decimal import Decimal
+
+from stele.query.postgres.intervals import (
+    DAY_S,
+    DAY_US,
+    HOUR_US,
+    MINUTE_US,
+    MONTH_DAYS,
+    SECOND_US,
+    UNIT_MONTHS,
+    UNIT_US,
+    UNITS,
+    Interval,
+    split,
+)
+from stele.query.postgres.numeric import EXACT, numeric
+from stele.query.postgres.sqlstates import INVALID_ARGUMENT, Failed, unsupported_value
+from stele.query.postgres.times import EPOCH, MICROSECOND, clock_of, moved, timestamp
+from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import folded
+
+_Field = Callable[[datetime], int]
+_OF_DAYS: dict[str, _Field] = {
+    "day": lambda at: at.day,
+    "week": lambda at: at.isocalendar().week,
+    "month": lambda at: at.month,
+    "quarter": lambda at: (at.month + 2) // 3,
+    "year": lambda at: at.year,
+    "decade": lambda at: at.year // 10,
+    "century": lambda at: (at.year + 99) // 100,
+    "millennium": lambda at: (at.year + 999) // 1000,
+    "dow": lambda at: at.isoweekday() % 7,
+    "isodow": lambda at: at.isoweekday(),
+    "doy": lambda at: at.timetuple().tm_yday,
+    "isoyear": lambda at: at.isocalendar().year,
+}
+_OF_ZONES = ("timezone", "timezone_hour", "timezone_minute")
+_DECIMALS = {"microsecond": 0, "millisecond": 3, "second": 6}
+_YEAR_S = 31_557_600
+_PATTERN_LENGTH_MAX = 1000
+
+
+def _unit(text: str) -> str:
+    return UNITS.get(folded(text), folded(text))
+
+
+def _wrong_unit(text: str) -> Failed:
+    if _unit(text) in (*UNITS, *_OF_DAYS, *_OF_ZONES, "epoch", "julian"):
+        return unsupported_value(f'unit "{text}" for this type')
+    return Failed(INVALID_ARGUMENT, f'unit "{text:.80}" not recognized')
+
+
+def _of_time(unit: str, time_us: int) -> Decimal:
+    if unit in _DECIMALS:
+        return Decimal(split(time_us, MINUTE_US)[1]).scaleb(-_DECIMALS[unit], EXACT)
+    hours, rest_us = split(time_us, HOUR_US)
+    return Decimal(hours if unit == "hour" else split(rest_us, MINUTE_US)[0])
+
+
+def _of_interval(text: str, value: Interval) -> Decimal | int:
+    unit, (years, months) = _unit(text), split(value.months, 12)
+    if unit in UNIT_US:
+        return _of_time(unit, value.time_us)
+    if unit == "epoch":
+        whole_s = years * _YEAR_S + (months * MONTH_DAYS + value.days) * DAY_S
+        return Decimal(whole_s * SECOND_US + value.time_us).scaleb(-6, EXACT)
+    if unit in ("day", "month"):
+        return value.days if unit == "day" else months
+    if unit not in UNIT_MONTHS:
+        raise _wrong_unit(text)
+    return split(value.months, UNIT_MONTHS[unit])[0]
+
+
+def extract(type_name: str, text: str, value: Timestamp | Interval) -> Decimal:
+    if isinstance(value, Interval):
+        return numeric(_of_interval(text, value))
+    unit, clock = _unit(text), clock_of(value)
+    since_us = (clock - EPOCH) // MICROSECOND
+    if unit in _OF_DAYS:
+        return numeric(_OF_DAYS[unit](clock))
+    if unit == "epoch":
+        return numeric(since_us // SECOND_US if type_name == "date" else Decimal(since_us).scaleb(-6, EXACT))
+    if unit in UNIT_US and type_name != "date":
+        return numeric(_of_time(unit, since_us % DAY_US))
+    if unit in _OF_ZONES and type_name == "timestamptz":
+        return numeric(0)
+    raise _wrong_unit(text)
+
+
+def date_part(type_name: str, text: str, value: Timestamp | Interval) -> float:
+    """As `extract`, but with the rounding errors of PostgreSQL's floats."""
+    unit, exact = _unit(text), extract("timestamp" if type_name == "date" else type_name, text, value)
+    if unit in _DECIMALS:
+        seconds, fraction_us = split(int(exact.scaleb(_DECIMALS[unit], EXACT)), SECOND_US)
+        return seconds * (SECOND_US / UNIT_US[unit]) + fraction_us / UNIT_US[unit]
+    if unit != "epoch":
+        return float(exact)
+    if not isinstance(value, Interval):
+        return float(exact.scaleb(6, EXACT)) / SECOND_US
+    years, months = split(value.months, 12)
+    return (
+        float(value.time_us) / SECOND_US + years * _YEAR_S + months * MONTH_DAYS * DAY_S + value.days * DAY_S
+    )
+
+
+def truncated(text: str, value: Timestamp) -> Timestamp:
+    unit, clock = _unit(text), clock_of(value)
+    if unit in UNIT_US or unit in ("day", "week"):
+        unit_us = UNIT_US.get(unit, DAY_US * (7 if unit == "week" else 1))
+        return timestamp(moved(clock, -((clock - datetime.min) // MICROSECOND % unit_us)))  # From a Monday.
+    size = 3 if unit == "quarter" else UNIT_MONTHS.get(unit)
+    if size is None:
+        raise _wrong_unit(text)
+    months = clock.year * 12 + clock.month - 1
+    year, month = divmod(months - (months - (0 if unit == "decade" else 12)) % size, 12)
+    if not year:
+        raise unsupported_value("a time before the year 1")
+    return timestamp(datetime(year, month + 1, 1))
+
+
+_NUMBERS: dict[str, tuple[int, _Field]] = {
+    "YYYY": (4, _OF_DAYS["year"]),
+    "YY": (2, lambda at: at.year % 100),
+    "IYYY": (4, _OF_DAYS["isoyear"]),
+    "IW": (2, _OF_DAYS["week"]),
+    "ID": (1, _OF_DAYS["isodow"]),
+    "Q": (1, _OF_DAYS["quarter"]),
+    "MM": (2, _OF_DAYS["month"]),
+    "DDD": (3, _OF_DAYS["doy"]),
+    "DD": (2, _OF_DAYS["day"]),
+    "D": (1, lambda at: at.isoweekday() % 7 + 1),
+    "HH24": (2, lambda at: at.hour),
+    "HH12": (2, lambda at: (at.hour - 1) % 12 + 1),
+    "HH": (2, lambda at: (at.hour - 1) % 12 + 1),
+    "MI": (2, lambda at: at.minute),
+    "SS": (2, lambda at: at.second),
+    "MS": (3, lambda at: at.microsecond // 1000),
+    "US": (6, lambda at: at.microsecond),
+}
+_MONTHS = "January February March April May June July August September October November December"
+_DAYS = "Monday Tuesday Wednesday Thursday Friday Saturday Sunday"
+_NAMES: dict[str, tuple[int, Callable[[datetime], str]]] = {
+    "MONTH": (9, lambda at: _MONTHS.split()[at.month - 1]),
+    "MON": (3, lambda at: _MONTHS.split()[at.month - 1][:3]),
+    "DAY": (9, lambda at: _DAYS.split()[at.weekday()]),
+    "DY": (3, lambda at: _DAYS.split()[at.weekday()][:3]),
+    "AM": (2, lambda at: "AM" if at.hour < 12 else "PM"),
+    "PM": (2, lambda at: "AM" if at.hour < 12 else "PM"),
+}
+_KEYWORDS = [*_NUMBERS, *_NAMES, "SSSS", "IDDD"]
+_SPELLINGS = [*_KEYWORDS, *map(str.lower, _KEYWORDS), "Month", "Mon", "Day", "Dy"]
+_PART = re.compile(
+    rf'"([^"\\]*)"|(FM|fm)?({"|".join(sorted(_SPELLINGS, key=len, reverse=True))})|[A-Za-z"\\]'
+)
+
+
+def to_char(value: Timestamp, pattern: str) -> str | None:
+    if len(pattern) > _PATTERN_LENGTH_MAX:
+        raise unsupported_value(f"a pattern of more than {_PATTERN_LENGTH_MAX} characters")
+    clock = clock_of(value)
+
+    def filled(part: re.Match[str]) -> str:
+        quoted, is_compact, word = part[1], part[2], part[3] or ""
+        if quoted is not None:
+            return quoted
+        if word.upper() in _NUMBERS:
+            width, field = _NUMBERS[word.upper()]
+            return str(field(clock)).zfill(0 if is_compact and word.upper() not in ("MS", "US") else width)
+        if word.upper() not in _NAMES:
+            raise unsupported_value(f'"{part[0]}" in a pattern of to_char')
+        width, name_of = _NAMES[word.upper()]
+        name = name_of(clock).ljust(0 if is_compact else width)
+        return name.upper() if word.isupper() else name.lower() if word.islower() else name
+
+    return _PART.sub(filled, pattern) if pattern else None

@@ -1,0 +1,26 @@
+"""Functions that were resolved before binding, as those of PostgreSQL's dialect are."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Literal
+
+from stele.query.values.model import Value
+
+Passing = Literal["known", "all", "lazy"]
+
+
+class Routine(str):
+    """The name of a function or aggregate, with its computation. Equal names mean equal computations.
+
+    `passing` is "known" if any null argument makes the result null, "all" if `compute` also gets nulls, and
+    "lazy" if it gets one iterator that evaluates the arguments. An aggregate gets a list of known values.
+    """
+
+    compute: Callable[..., Value]
+    passing: Passing
+
+    def __new__(cls, name: str, compute: Callable[..., Value], passing: Passing = "known") -> Routine:
+        made = super().__new__(cls, name)
+        made.compute, made.passing = compute, passing
+        return made
