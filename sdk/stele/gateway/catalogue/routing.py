@@ -13,8 +13,8 @@ _OWN_VIEWS = frozenset({"user_tables"})
 """The part of information_schema that the nodes serve."""
 _FUNCTIONS = frozenset(
     """col_description current_database current_schema current_schemas current_setting format_type
-    has_database_privilege has_schema_privilege obj_description pg_encoding_to_char pg_get_constraintdef
-    pg_get_indexdef pg_get_userbyid pg_is_in_recovery pg_table_is_visible to_regclass to_regtype version
+    obj_description pg_encoding_to_char pg_get_constraintdef
+    pg_get_indexdef pg_get_keywords pg_get_userbyid pg_is_in_recovery pg_table_is_visible to_regclass to_regtype version
     """.split()
 )
 _VALUES = frozenset({"current_catalog", "current_role", "current_schema", "current_user", "session_user"})
@@ -23,8 +23,7 @@ _CLAUSES = frozenset("where group having order limit offset fetch window union i
 _QUERIES = ("select", "with", "table", "values")
 
 _may_concern = re.compile(
-    r"pg_|information_schema|current_[cdrsu]|session_user|version\s*\(|reg[ctn]|format_type|_description"
-    r"|_privilege",
+    r"pg_|information_schema|current_[cdrsu]|session_user|version\s*\(|reg[ctn]|format_type|_description",
     re.IGNORECASE,
 ).search
 _token = re.compile(

@@ -31,11 +31,9 @@ _CONFIG: dict[str, Any] = {
     "threads": 1,
     "memory_limit": "256MB",
     "temp_directory": "",
-    "enable_external_access": False,
     "autoinstall_known_extensions": False,
     "autoload_known_extensions": False,
     "python_enable_replacements": False,
-    "lock_configuration": True,
 }
 _TYPES_BY_OID = {each.oid: name for name, each in TYPES.items()}
 _DEFAULTS: Row = {"bool": False, "char": "", "regproc": "-"} | dict.fromkeys(NUMBERS, 0)
@@ -47,6 +45,7 @@ class Database:
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
         self.connection = duckdb.connect(":memory:", config=_CONFIG)
+        self.connection.execute("SET enable_external_access = false; SET lock_configuration = true")
         self._loaded: set[str] = set()
         columns = {"function": "text", "oid": "oid", "number": "int4", "text": "text"}
         self._load("texts", columns, [[*key, text] for key, text in rows.texts.items()])

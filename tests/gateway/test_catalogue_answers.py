@@ -1,0 +1,154 @@
+"""The catalogue against a real PostgreSQL with equal tables.
+
+catalogue_queries.jsonl has what psql 15 and 18, JDBC, ODBC, SQLAlchemy, psycopg and asyncpg sent to PostgreSQL
+15: on each line a statement and its parameters, with `<name>` for the OID of a relation.
+"""
+
+import json
+import re
+from pathlib import Path
+
+import psycopg
+import pytest
+from msgspec.structs import replace
+from stele.gateway.catalogue import is_catalogue_query
+from stele.gateway.catalogue.messages import Contents, Request
+from stele.gateway.catalogue.worker import Worker
+from stele.query.syntax.declarations import parse_declaration
+from stele.rules.declaration import Field, Reference
+from stele.wire.ledgers import IndexInfo, TableInfo
+
+from tests.postgres_server import postgres_server  # noqa: F401
+
+pytestmark = pytest.mark.system
+
+SCHEMA = """
+CREATE TABLE accounts (id bigint PRIMARY KEY, name text NOT NULL CONSTRAINT named CHECK (name IS NOT NULL),
+    balance numeric(12,2) NOT NULL, opened date, seen timestamptz, active boolean, rate float8, extra jsonb,
+    tags text[], code varchar(5), "order" int DEFAULT 7);
+CREATE TABLE transfers (day date, n bigint, account bigint CONSTRAINT owner REFERENCES accounts, "Note" text,
+    PRIMARY KEY (day, n));
+CREATE TABLE "Free's" (key text PRIMARY KEY, data jsonb);
+CREATE UNIQUE INDEX accounts_name ON accounts (name);
+CREATE INDEX transfers_account ON transfers (account, day);
+CREATE INDEX by_city ON "Free's" ((data -> 'city'));
+"""
+SENT = [json.loads(each) for each in Path(__file__).with_name("catalogue_queries.jsonl").read_text().splitlines()]
+PUBLIC = "FROM pg_class WHERE relnamespace = 'public'::regnamespace"
+WRITTEN = [
+    *(
+        [f"SELECT * FROM information_schema.{view} WHERE table_schema = $1 {rest}", "public"]
+        for view, rest in [
+            ("tables", "ORDER BY table_name"),
+            ("columns", "ORDER BY table_name, ordinal_position"),
+            ("key_column_usage", "ORDER BY constraint_name, ordinal_position"),
+            ("table_constraints", "AND constraint_name NOT LIKE '%\\_not\\_null' ORDER BY constraint_name"),
+        ]
+    ),
+    ["SELECT * FROM pg_tables WHERE schemaname = 'public' ORDER BY 2"],
+    ["SELECT * FROM pg_indexes WHERE schemaname = current_schema ORDER BY indexname DESC"],
+    [f"SELECT relkind, count(*), sum(relnatts) / 2, max(relname) {PUBLIC} GROUP BY relkind ORDER BY 1"],
+    [f"SELECT oid::regclass, quote_ident(relname), upper(relname) {PUBLIC} ORDER BY 2 LIMIT $1 OFFSET 1", "3"],
+    [f"SELECT array_agg(relname || ' x' ORDER BY relname), string_agg(DISTINCT relkind::text, ',') {PUBLIC}"],
+    [f"SELECT relname {PUBLIC} AND relname = ANY($1) ORDER BY 1", '{accounts,"Free\'s",NULL}'],
+    [f"SELECT relname {PUBLIC} AND relname = $1", "x' OR true --"],
+    ["SELECT to_regclass('\"Free''s\"'), to_regclass('nothing'), to_regtype('integer[]'), 'varchar'::regtype"],
+    ["SELECT current_user, current_database(), -7 / 2, -7 % 2, 1 = ANY('{2,NULL}'), substring('abc' from 0 for 2)"],
+    ["SELECT typname, typlen, typarray, typelem FROM pg_type WHERE oid IN (20, 1016, 1700, 19) ORDER BY oid"],
+    ["SELECT k.* FROM pg_index, unnest(indkey) WITH ORDINALITY k(a, n) WHERE indrelid = <transfers> ORDER BY 1, 2"],
+]
+# Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
+OF_THE_SERVER = re.compile(
+    r"pg_table_size|pg_database d|pg_roles r WHERE r\.|version\(\)|pg_get_keywords|pg_opclass\.opcdefault"
+    r"|indclass|t\.typrelid = 0"
+)
+
+
+def table(name, definitions, indexes, **more):
+    declaration = parse_declaration(definitions)
+    if more:
+        declaration = replace(declaration, **{part: change(declaration) for part, change in more.items()})
+    listed = [IndexInfo(index, fields, unique, "ready", 1, 0, 0) for index, fields, unique in indexes]
+    return TableInfo(name, f"{name}@1", "active", 1, listed, declaration=declaration)
+
+
+CONTENTS = Contents(
+    "postgres",
+    "postgres",
+    {},
+    [
+        table(
+            "accounts",
+            [
+                *("id INT", "name STRING NOT NULL", "balance DECIMAL(12, 2) NOT NULL", "opened DATE"),
+                *("seen TIMESTAMP", "active BOOL", "rate FLOAT", "extra OBJECT", "tags ARRAY<STRING>"),
+                *("CONSTRAINT named CHECK (name IS NOT NULL)", "PRIMARY KEY (id)"),
+            ],
+            [("accounts_name", ["name"], True)],
+            fields=lambda declaration: (
+                *declaration.fields,
+                Field("STRING", "code", subtype="varchar", length=5),
+                Field("INT", "order", subtype="int4", default="7"),
+            ),
+        ),
+        table(
+            "transfers",
+            ["day DATE", "n INT", "account INT", '"Note" STRING', "PRIMARY KEY (day, n)"],
+            [("transfers_account", ["account", "day"], False)],
+            references=lambda _: (Reference("owner", (("account",),), "accounts"),),
+        ),
+        table("Free's", [], [("by_city", ["city"], False)]),
+    ],
+)
+
+
+def in_postgres(connection, statement, parameters):
+    prepared = connection.pgconn.prepare(b"", statement.encode())
+    assert not prepared.error_message
+    described = connection.pgconn.describe_prepared(b"")
+    result = connection.pgconn.exec_prepared(b"", [each if each is None else each.encode() for each in parameters])
+    places = range(result.nfields)
+    rows = [[result.get_value(row, place) for place in places] for row in range(result.ntuples)]
+    return (
+        [described.param_type(place) for place in range(described.nparams)],
+        [(result.fname(place).decode(), result.ftype(place)) for place in places],
+        [[each if each is None else each.decode() for each in row] for row in rows],
+    )
+
+
+def in_stele(worker, statement, parameters):
+    reply = worker.reply(Request(CONTENTS, statement, [], parameters))
+    assert reply.answer, reply.message
+    columns = [(each.name, each.oid) for each in reply.answer.columns]
+    return reply.answer.parameter_oids, columns, reply.answer.rows
+
+
+@pytest.fixture(scope="module")
+def askers(postgres_server):  # noqa: F811
+    """For both systems, a function that answers with names in place of OIDs."""
+
+    def asker(run, system):
+        oids = dict(run(system, f"SELECT relname, oid {PUBLIC}", [])[2])
+        names = {oid: name for name, oid in oids.items()}
+
+        def ask(query):
+            statement, *parameters = [each and re.sub(r"<(\w+)>", lambda m: oids[m[1]], each) for each in query]
+            types, columns, rows = run(system, statement, parameters)
+            return types, columns, [[names.get(each, each) for each in row] for row in rows]
+
+        return ask
+
+    postgres_server.sql(SCHEMA)
+    postgres_server.sql("ALTER SCHEMA public OWNER TO postgres")
+    with psycopg.connect(postgres_server.dsn, autocommit=True) as connection:
+        yield asker(in_stele, Worker()), asker(in_postgres, connection)
+
+
+@pytest.mark.parametrize("query", SENT + WRITTEN, ids=range(len(SENT + WRITTEN)))
+def test_a_query_gets_the_answer_of_postgres(askers, query):
+    assert is_catalogue_query(query[0])
+    ours, theirs = (ask(query) for ask in askers)
+    assert ours[:2] == theirs[:2]
+    if not OF_THE_SERVER.search(query[0]):
+        order = list if "order by" in query[0].lower() else lambda rows: sorted(rows, key=repr)
+        assert order(ours[2]) == order(theirs[2])
