@@ -6,13 +6,13 @@ All expressions see the documents as they were before the statement.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import NamedTuple
 
 from stele.query.bind import checks
-from stele.query.bind.scope import Scope, Variable
+from stele.query.bind.scope import Scope, Variable, variables
 from stele.query.errors import KeyExists, suggestion
 from stele.query.execute.edits import Editor
 from stele.query.execute.run import Evaluate, Row, Rows, Table
@@ -58,6 +58,38 @@ _Returned = Callable[[Row, Value, Change], Change]
 """Adds the row of RETURNING to a change, given the document before it."""
 
 
+Updated = Callable[[Change, Change], Value]
+"""Given the stored and the proposed document of a conflict, the new one; null to leave it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Merge(Insert):
+    """An INSERT whose dialect `resolve`s the rows of `value` to changes.
+
+    RETURNING sees a new document as `target`. `updated` sees the stored one as `target`, and the proposed one
+    as `excluded`. Both have a variable for the key.
+    """
+
+    target: Source
+    excluded: Source
+    updated: Node
+    resolve: Callable[[Iterable[Value], Row, Updated], Iterator[Change]] = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckedUpdate(Update):
+    """An UPDATE whose changes pass through its dialect's `check`."""
+
+    check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckedDelete(Delete):
+    """A DELETE whose changes pass through its dialect's `check`."""
+
+    check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
+
+
 class ChangeCompiler:
     """Compiles statements that change the tables `targets`."""
 
@@ -72,8 +104,12 @@ class ChangeCompiler:
     def compile(self, node: Insert | Update | Delete, scope: Scope) -> Changes:
         """Raises QueryInvalid."""
         if isinstance(node, Insert):
-            return self._insert(node, scope)
-        return self._update(node, scope) if isinstance(node, Update) else self._delete(node, scope)
+            return self._merge(node, scope) if isinstance(node, Merge) else self._insert(node, scope)
+        changes = self._update(node, scope) if isinstance(node, Update) else self._delete(node, scope)
+        if not isinstance(node, CheckedUpdate | CheckedDelete):
+            return changes
+        check = node.check
+        return lambda row: check(changes(row), row)
 
     def target(self, name: Name, scope: Scope) -> str:
         """The table to change. Raises QueryInvalid, also for a read-only one."""
@@ -170,6 +206,22 @@ class ChangeCompiler:
                 elif node.on_conflict != "NOTHING":
                     message = f"the statement has two documents with the primary key {derived!r}"
                     raise KeyExists(message, self.binder.text, node.at)
+
+        return changes
+
+    def _merge(self, node: Merge, scope: Scope) -> Changes:
+        self.target(node.table, scope)
+        value = self._compiler.collection(node.value, scope)
+        inner = scope.nested().bound(*variables(node.target, scope.width))
+        updated = self._compiler.single(node.updated, inner.bound(*variables(node.excluded, inner.width)))
+        returned = self._returned(node, inner, scope.width)
+
+        def changes(row: Row) -> Iterator[Change]:
+            def update(stored: Change, proposed: Change) -> Value:
+                return updated((*row, stored.document, stored.key, proposed.document, proposed.key))
+
+            for each in node.resolve(value(row), row, update):
+                yield returned((*row, None, each.key), MISSING, each)
 
         return changes
 

@@ -1,0 +1,81 @@
+"""Columns as declared fields: their types, their defaults, and assignments to them."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stele.query.postgres import casts, functions, syntax
+from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid, unsupported
+from stele.query.postgres.types import BOOL, SECOND_DIGITS, UNKNOWN, Type, Typed, of_field, type_named
+from stele.query.syntax.tree import Literal_
+from stele.rules.declaration import PRECISION_MAX, Field
+from stele.rules.subtypes import SUBTYPES
+
+_FIELDS = {
+    "text": Field("STRING"),
+    "bool": Field("BOOL"),
+    "float8": Field("FLOAT"),
+    "date": Field("DATE"),
+    "timestamptz": Field("TIMESTAMP"),
+    "jsonb": Field("OBJECT"),
+    **{str(name): each for name, each in SUBTYPES.items()},
+}
+_SERIALS = ("serial", "bigserial", "smallserial", "serial2", "serial4", "serial8")
+NO_SEQUENCES = "there are no sequences: give each row its number, or declare the column as uuid DEFAULT gen_random_uuid()"
+
+
+def type_of(name: syntax.TypeName) -> Type:
+    """Raises Invalid."""
+    if name.name in _SERIALS:
+        raise Invalid(NOT_SUPPORTED, f"type {name.name} is not supported, because {NO_SEQUENCES}", name.at)
+    found = type_named(name.name, name.modifiers, name.at)
+    return found.array if name.is_array else found
+
+
+def field_of(type_: Type, at: int) -> Field:
+    """The field for which `of_field` gives this type. Raises Invalid if there is none."""
+    found = _FIELDS.get(type_.element.name)
+    match type_.name, type_.arguments:
+        case _ if found is None or type_.name == "_jsonb":
+            pass
+        case _ if type_.is_array:
+            return Field("ARRAY", items=field_of(type_.element, at))
+        case "numeric", (precision, scale) if precision <= PRECISION_MAX:
+            return Field("DECIMAL", precision=precision, scale=scale)
+        case "varchar" | "bpchar", (length,):
+            return replace(found, length=length)
+        case "timestamp" | "timestamptz", (digits,) if digits == SECOND_DIGITS:
+            return found
+        case name, () if name != "bpchar":
+            return found
+    raise unsupported(f"a column of type {type_}", at)
+
+
+def constant(node: syntax.Node) -> Typed | None:
+    """A literal, possibly with casts. None for other expressions."""
+    match node:
+        case syntax.Number():
+            return casts.number_literal(node.text, node.at)
+        case syntax.Constant():
+            return Typed(Literal_(node.value, at=node.at), BOOL if type(node.value) is bool else UNKNOWN)
+        case syntax.Cast() if (operand := constant(node.operand)) is not None:
+            return casts.coerce(operand, type_of(node.type), "explicit")
+    return None
+
+
+def default_of(field: Field) -> Typed:
+    """The value of a column that a statement does not give, before its assignment. Raises Invalid."""
+    parser = ExpressionParser(field.default or "NULL")
+    node = parser.expression()
+    parser.finish()
+    if isinstance(node, syntax.Call) and node == syntax.Call(node.name, label=node.label):
+        return functions.call(node.name, [], 0)
+    if (found := constant(node)) is None:
+        raise unsupported("a DEFAULT other than a constant or a function without arguments, such as now(),")
+    return found
+
+
+def assigned(value: Typed, field: Field) -> Typed:
+    """A value after the cast to its column. Raises Invalid."""
+    return casts.coerce(value, of_field(field), "assignment")

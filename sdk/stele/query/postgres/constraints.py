@@ -1,0 +1,169 @@
+"""Check the constraints of a table at each statement, as PostgreSQL does.
+
+The commit checks them again, and alone checks those that need a table which the sender cannot read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from stele.format.errors import CanonicalError
+from stele.query.execute import run
+from stele.query.execute.run import Row
+from stele.query.plan.changes import Change
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed
+from stele.query.syntax.schema import Table, path_of
+from stele.query.values.answers import document_of
+from stele.query.values.documents import read
+from stele.query.values.model import MISSING, Value
+from stele.query.values.order import order_key
+from stele.query.values.ranges import Range
+from stele.rules.declaration import Declaration, field_named
+from stele.rules.documents import rules_of
+from stele.rules.errors import ConstraintViolated
+from stele.rules.keys import check_key
+from stele.rules.references import References, Target
+from stele.rules.table import TableEntry
+
+NOT_NULL_VIOLATION = "23502"
+FOREIGN_KEY_VIOLATION = "23503"
+UNIQUE_VIOLATION = "23505"
+CHECK_VIOLATION = "23514"
+
+
+class Unique(NamedTuple):
+    """A unique index on columns. Without `index`, it is the primary key, or the key of an undeclared table."""
+
+    name: str
+    columns: tuple[str, ...]
+    index: str | None = None
+
+    def violated(self) -> Failed:
+        return Failed(UNIQUE_VIOLATION, f'duplicate key value violates unique constraint "{self.name}"')
+
+
+class Valid(NamedTuple):
+    """A document as it is stored, and as the engine reads it."""
+
+    stored: dict[str, Any]
+    typed: dict[str, Value]
+
+
+def uniques_of(table: Table) -> list[Unique]:
+    """The unique constraints of a table. The key comes first, if there is one."""
+    declaration = table.declaration
+    key = ("key",) if declaration is None or not declaration.fields else declaration.primary_key
+    found = [Unique(f"{table.name}_pkey", key)] if key else []
+    for index in table.indexes:
+        if index.unique and (columns := columns_in(index.fields, declaration)):
+            found.append(Unique(index.name, columns, index.name))
+    return found
+
+
+def columns_in(paths: Iterable[str], declaration: Declaration | None) -> tuple[str, ...]:
+    """The columns of an index; none if it has other fields too."""
+    fields = () if declaration is None else declaration.fields
+    found = [field_named(fields, steps[0]) if len(steps) == 1 else None for steps in map(path_of, paths)]
+    return () if None in found else tuple([each.name for each in found if each])
+
+
+def mark_of(unique: Unique, document: Mapping[str, Value]) -> object:
+    """Equal for documents that conflict in a unique index; None with a null, which conflicts with nothing."""
+    values = [*map(document.get, unique.columns)]
+    return None if None in values else (unique.name, *map(order_key, values))
+
+
+class Constraints:
+    """Those of one table."""
+
+    def __init__(self, table: Table, tables: Iterable[Table]) -> None:
+        self.table = table
+        self.uniques = uniques_of(table)
+        self._declaration = table.declaration or Declaration()
+        self._entry = TableEntry(table.name, "active", declaration=table.declaration)
+        self._references = References(
+            TableEntry(each.name, "active", declaration=each.declaration)
+            for each in tables
+            if each.may_read and not each.is_dropped
+        )
+
+    def valid(self, document: Value) -> Valid:
+        """Check what depends on a document alone. Raises Failed."""
+        try:
+            payload = document_of(document, self._declaration)
+            return Valid(rules_of(self._declaration).check_payload(payload), read(payload, self._declaration))
+        except CanonicalError as error:
+            raise Failed(NOT_SUPPORTED, f"a document cannot hold this value: {error}") from None
+        except ConstraintViolated as error:
+            raise self._failed(error) from None
+
+    def _failed(self, error: ConstraintViolated) -> Failed:
+        relation = f'relation "{self.table.name}"'
+        if error.rule == "not-null":
+            column = error.field.strip('"')
+            message = f'null value in column "{column}" of {relation} violates not-null constraint'
+            return Failed(NOT_NULL_VIOLATION, message)
+        if any(each.name == error.rule for each in self._declaration.checks):
+            return Failed(CHECK_VIOLATION, f'new row for {relation} violates check constraint "{error.rule}"')
+        return Failed(NOT_SUPPORTED, f"{relation} cannot hold this row: {error.fact}")
+
+    def holder(self, unique: Unique, key: str | None, valid: Valid, row: Row) -> tuple[str, Value] | None:
+        """The stored document with which a new one conflicts."""
+        documents: run.Table = row[0].tables[self.table.name]
+        if unique.index is None:
+            return next(iter(documents.document(key)), None)
+        if (mark := mark_of(unique, valid.typed)) is None or not self.table.may_read:
+            return None
+        wanted = Range(tuple([valid.typed[each] for each in unique.columns]))
+        found = documents.within(unique.index, [wanted], descending=False)
+        return next((each for each in found if mark_of(unique, each[1]) == mark), None)
+
+    def checked(
+        self, changes: Iterable[Change], row: Row, columns: Collection[str] | None
+    ) -> Iterator[Change]:
+        """Pass on changes that set these columns; None for all. Raises Failed."""
+
+        def is_set(names: Iterable[str]) -> bool:
+            return columns is None or any(each in columns for each in names)
+
+        uniques = [each for each in self.uniques if each.index is not None and is_set(each.columns)]
+        marks: set[object] = set()
+        written: set[tuple[str, str | None]] = set()
+        targets: dict[Target, None] = {}
+        for change in changes:
+            if change.document is MISSING:
+                self._check_deleted()
+                yield change
+                continue
+            valid = self.valid(change.document)
+            self._check_key(change.key, valid)
+            for unique in uniques:
+                holder, mark = self.holder(unique, change.key, valid, row), mark_of(unique, valid.typed)
+                if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
+                    raise unique.violated()
+                marks.add(mark)
+            written.add((change.table, change.key))
+            if put := self._references.referring(self._entry, "", valid.stored):
+                targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
+            yield change
+        for table, key, reference in targets:
+            if (table, key) not in written and not [*row[0].tables[table].document(key)]:
+                what = f'insert or update on table "{self.table.name}"'
+                raise Failed(
+                    FOREIGN_KEY_VIOLATION, f'{what} violates foreign key constraint "{reference.name}"'
+                )
+
+    def _check_key(self, key: str | None, valid: Valid) -> None:
+        try:
+            check_key(self._declaration, key or "", valid.stored)
+        except ConstraintViolated as error:
+            raise self._failed(error) from None
+
+    def _check_deleted(self) -> None:
+        for entry, reference in self._references.referrers.get(self.table.name, ()):
+            raise Failed(
+                FOREIGN_KEY_VIOLATION,
+                f'delete on table "{self.table.name}" violates foreign key constraint "{reference.name}" on '
+                f'table "{entry.name}": a referenced table refuses all deletes',
+            )

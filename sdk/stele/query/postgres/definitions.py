@@ -1,0 +1,319 @@
+"""Parse CREATE, ALTER and DROP with PostgreSQL's grammar, and turn them into steps for the node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from msgspec.structs import replace
+
+from stele.query.postgres.columns import NO_SEQUENCES, field_of, type_of
+from stele.query.postgres.query_parser import QueryParser
+from stele.query.postgres.schema_steps import SchemaSteps, Step
+from stele.query.postgres.sqlstates import NOT_SUPPORTED
+from stele.query.postgres.syntax import Identifier
+from stele.query.postgres.table_draft import TableDraft, exists, relations_of, table_named
+from stele.query.syntax.definitions import ACTIONS_MAX
+from stele.query.syntax.schema import DropIndex, DropTable, Table
+from stele.rules.references import references_of
+
+_TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
+
+
+def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
+    """The steps and the command tag of a statement. Raises QueryInvalid."""
+    parser = _Parser(text, tables)
+    steps, tag = parser.statement()
+    parser.finish()
+    return SchemaSteps(tuple(steps)), tag
+
+
+class _Parser(QueryParser):
+    def __init__(self, text: str, tables: Iterable[Table]) -> None:
+        super().__init__(text)
+        self._tables = {each.name: each for each in tables if not each.is_dropped}
+        self._constraints: list[Callable[[], None]] = []
+        """They are added last, because they may name later columns. A primary key comes first."""
+        self._parts = 0
+
+    def statement(self) -> tuple[list[Step], str]:
+        verb = self.need("CREATE", "ALTER", "DROP").word
+        is_unique = verb == "CREATE" and self.take("UNIQUE") is not None
+        tag = f"{verb} {(self.need('INDEX') if is_unique else self.advance()).word}"
+        parse = {
+            "CREATE TABLE": self._create_table,
+            "ALTER TABLE": self._alter_table,
+            "DROP TABLE": self._drop_tables,
+            "CREATE INDEX": partial(self._create_index, is_unique),
+            "DROP INDEX": self._drop_indexes,
+        }.get(tag)
+        if parse is None:
+            raise self.unsupported(tag[:60], 0)
+        return parse(), tag
+
+    def _refuse(self, *words: str) -> None:
+        if self.next_is(*words):
+            raise self.unsupported(f"{self.token.word} in this place")
+
+    def _count(self) -> None:
+        self._parts += 1
+        if self._parts > ACTIONS_MAX:
+            raise self.error(
+                "54000", f"a statement has at most {ACTIONS_MAX} columns, constraints and changes"
+            )
+
+    # Tables.
+
+    def _create_table(self) -> list[Step]:
+        is_optional = self.take_all("IF", "NOT", "EXISTS")
+        name = self.table_name()
+        draft = TableDraft(Table(name.text), self._tables)
+        self._refuse("AS", "OF", "PARTITION")
+        self.enclosed(lambda: self._element(draft))
+        if self.take("WITH"):
+            self._options(draft)
+        self._refuse("AS", "INHERITS", "PARTITION", "USING", "TABLESPACE", "ON")
+        if name.text in relations_of(self._tables):
+            if is_optional:
+                return []
+            raise exists(name)
+        for add in self._constraints:
+            add()
+        return draft.creation(is_optional)
+
+    def _options(self, draft: TableDraft) -> None:
+        def option() -> None:
+            name = self.label()
+            if name.text not in ("write_once", "closed", "fillfactor"):
+                raise self.unsupported(f'the storage option "{name.text}"', name.at)
+            if name.text == "fillfactor":
+                self.need("=")
+                self.whole_number()
+                return
+            is_set = not self.take("=") or self.need("TRUE", "ON", "FALSE", "OFF").word in ("TRUE", "ON")
+            if name.text == "closed":
+                draft.change(closed=is_set)
+            else:
+                draft.write_once = is_set
+
+        self.enclosed(option)
+
+    def _alter_table(self) -> list[Step]:
+        is_optional = self.take_all("IF", "EXISTS")
+        self.take("ONLY")
+        name = self.table_name()
+        if is_optional and name.text not in self._tables:
+            self.place = len(self.tokens) - 1
+            return []
+        draft = (
+            self._draft(name)
+            if not self.next_is("SET")
+            else TableDraft(table_named(self._tables, name), self._tables)
+        )
+        self.listed(lambda: self._action(draft))
+        for add in self._constraints:
+            add()
+        return draft.alteration()
+
+    def _draft(self, name: Identifier) -> TableDraft:
+        draft = TableDraft(table_named(self._tables, name), self._tables)
+        if not draft.declared.fields:
+            message = f'table "{name.text}" has no declared fields: change it in Stele\'s own dialect'
+            raise self.error(NOT_SUPPORTED, message, name.at)
+        return draft
+
+    def _action(self, draft: TableDraft) -> None:
+        self._count()
+        if self.take("ADD"):
+            if self.next_is(*_TABLE_CONSTRAINTS):
+                self._element(draft)
+                return
+            self.take("COLUMN")
+            is_optional = self.take_all("IF", "NOT", "EXISTS")
+            self._column(draft, is_optional=is_optional)
+        elif self.take("DROP"):
+            is_constraint = (kind := self.take("CONSTRAINT", "COLUMN")) and kind.word == "CONSTRAINT"
+            is_optional, name = self.take_all("IF", "EXISTS"), self.name()
+            self.take("RESTRICT", "CASCADE")
+            if is_constraint:
+                draft.drop_constraint(name, is_optional)
+            elif draft.has(name) or not is_optional:
+                draft.drop_column(name)
+        elif self.take("ALTER"):
+            self.take("COLUMN")
+            self._alter_column(draft, self.name())
+        elif self.next_is("(", ahead=1) and self.take("SET"):
+            self._options(draft)
+        else:
+            raise self.unsupported(f"ALTER TABLE … {self.advance().word[:60]}")
+
+    def _alter_column(self, draft: TableDraft, name: Identifier) -> None:
+        if self.take("TYPE") or self.take_all("SET", "DATA", "TYPE"):
+            draft.change_type(name, type_of(self.type_name()))
+            self._refuse("USING", "COLLATE")
+            return
+        is_set = self.need("SET", "DROP", "ADD", "RESET").word == "SET"
+        if self.take_all("NOT", "NULL"):
+            draft.change_column(name, not_null=is_set)
+        elif self.take("DEFAULT"):
+            draft.change_column(name, default=self._default() if is_set else "")
+        else:
+            raise self.unsupported("this change of a column")
+
+    def _drop_tables(self) -> list[Step]:
+        is_optional = self.take_all("IF", "EXISTS")
+        names = self.listed(self.table_name)
+        self.take("RESTRICT", "CASCADE")
+        rest = [
+            table_named(self._tables, each).name
+            for each in names
+            if each.text in self._tables or not is_optional
+        ]
+        steps: list[Step] = []
+        kept = dict(self._tables)
+        while rest := [each for each in rest if each in kept]:
+            referrers = {
+                each.table: name
+                for name, table in kept.items()
+                for each in references_of(table.declaration)
+                if each.table != name
+            }
+            free = [each for each in dict.fromkeys(rest) if each not in referrers]
+            if not free:
+                other = referrers[rest[0]]
+                message = f"cannot drop table {rest[0]} because table {other} references it: drop that constraint first"
+                raise self.error("2BP01", message, names[0].at)
+            steps += [DropTable(kept.pop(each).name, is_optional) for each in free]
+        return steps
+
+    # Columns and constraints.
+
+    def _element(self, draft: TableDraft) -> None:
+        self._refuse("LIKE")
+        if not self.next_is(*_TABLE_CONSTRAINTS):
+            self._column(draft)
+        elif not self._constraint(draft, self.name() if self.take("CONSTRAINT") else None, None):
+            self._refuse("EXCLUDE")
+            raise self.wrong()
+
+    def _column(self, draft: TableDraft, *, is_optional: bool = False) -> None:
+        self._count()
+        name, type_name = self.name(), self.type_name()
+        field = field_of(type_of(type_name), type_name.at)
+        given: set[str] = set()
+        before = [*self._constraints]
+        while True:
+            label = self.name() if self.take("CONSTRAINT") else None
+            if self.next_is("GENERATED"):
+                raise self.error(NOT_SUPPORTED, f"generated columns are not supported, and {NO_SEQUENCES}")
+            if self.take("COLLATE"):
+                if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
+                    raise self.unsupported('a collation other than "C"')
+            elif (token := self.take("NOT", "NULL", "DEFAULT")) is not None:
+                word = self.need("NULL").word if token.word == "NOT" else token.word
+                if word in given:
+                    raise self.error("42601", f'column "{name.text}" has {word} twice', token.at)
+                given.add(word)
+                if word == "DEFAULT":
+                    field = replace(field, default=self._default())
+                else:
+                    field = replace(field, not_null=token.word == "NOT")
+            elif not self._constraint(draft, label, name):
+                break
+        if is_optional and draft.has(name):
+            self._constraints = before
+        else:
+            draft.add_column(name, field)
+
+    def _default(self) -> str:
+        first = self.token.at
+        self.operand()
+        text = self.text[first : self.token.at].strip()
+        return "" if text.upper() == "NULL" else text
+
+    def _constraint(self, draft: TableDraft, name: Identifier | None, column: Identifier | None) -> bool:
+        """Parse a constraint of a column or of the table, if one follows."""
+
+        def columns() -> tuple[Identifier, ...]:
+            self._refuse("NULLS", "USING")
+            return self.enclosed(self.name) if column is None else (column,)
+
+        if self.take_all("PRIMARY", "KEY"):
+            self._constraints.insert(0, partial(draft.add_primary_key, columns()))
+        elif self.take("UNIQUE"):
+            self.take_all("NULLS", "DISTINCT")
+            self._constraints.append(partial(draft.add_index, name, columns(), True, "key"))
+        elif self.take_all("CHECK", "("):
+            self._constraints.append(partial(draft.add_check, name, self.expression()))
+            self.need(")")
+        elif self.take_all("FOREIGN", "KEY") if column is None else self.next_is("REFERENCES"):
+            own = columns()
+            self.need("REFERENCES")
+            self._constraints.append(partial(draft.add_reference, name, own, self.table_name(), self.names()))
+            self._referential_actions()
+        else:
+            return False
+        self._count()
+        self.take_all("NOT", "DEFERRABLE")
+        self.take_all("INITIALLY", "IMMEDIATE")
+        self._refuse("DEFERRABLE", "INITIALLY", "INCLUDE", "MATCH")
+        if self.next_is("NOT") and self.next_is("VALID", ahead=1):
+            raise self.unsupported("NOT VALID")
+        return True
+
+    def _referential_actions(self) -> None:
+        self.take_all("MATCH", "SIMPLE")
+        while self.take("ON"):
+            self.need("DELETE", "UPDATE")
+            if not (self.take("RESTRICT") or self.take_all("NO", "ACTION")):
+                raise self.error(
+                    NOT_SUPPORTED, "a referenced table refuses deletes, and keys never change: omit ON"
+                )
+
+    # Indexes.
+
+    def _create_index(self, is_unique: bool) -> list[Step]:
+        self.take("CONCURRENTLY")
+        is_optional = self.take_all("IF", "NOT", "EXISTS")
+        name = self.name() if is_optional or not self.next_is("ON") else None
+        self.need("ON")
+        self.take("ONLY")
+        draft = self._draft(self.table_name())
+        if self.take("USING") and not self.take("BTREE"):
+            raise self.unsupported("an index method other than btree")
+        columns = self.enclosed(self._indexed)
+        self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE", "WHERE")
+        if name is not None and is_optional and name.text in relations_of(self._tables):
+            return []
+        draft.add_index(name, columns, is_unique, "idx")
+        return draft.alteration()
+
+    def _indexed(self) -> Identifier:
+        if self.next_is("(") or self.next_is("(", ahead=1):
+            raise self.unsupported("an index on an expression")
+        name = self.name()
+        self.take("ASC", "DESC")
+        if self.take("NULLS"):
+            self.need("FIRST", "LAST")
+        return name
+
+    def _drop_indexes(self) -> list[Step]:
+        self.take("CONCURRENTLY")
+        is_optional = self.take_all("IF", "EXISTS")
+        steps: list[Step] = []
+        for name in dict.fromkeys(self.listed(self.table_name)):
+            found = [
+                each.name
+                for each in self._tables.values()
+                for index in each.indexes
+                if index.name == name.text
+            ]
+            if len(found) > 1:
+                raise self.error("42P09", f'several tables have an index "{name.text}"', name.at)
+            if not found and name.text in relations_of(self._tables):
+                raise self.error("42809", f'"{name.text}" is a table or a primary key', name.at)
+            if not found and not is_optional:
+                raise self.error("42704", f'index "{name.text}" does not exist', name.at)
+            steps += [DropIndex(each, name.text) for each in found]
+        self.take("RESTRICT", "CASCADE")
+        return steps

@@ -1,0 +1,273 @@
+"""A table while CREATE TABLE or ALTER TABLE defines it, with PostgreSQL's names for its constraints."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import count
+from typing import Any
+
+from msgspec.structs import replace
+
+from stele.format.limits import NAME_LENGTH_MAX
+from stele.query.postgres import syntax
+from stele.query.postgres.checks import condition_of
+from stele.query.postgres.columns import assigned, default_of, field_of
+from stele.query.postgres.schema_steps import ABSENT, EMPTY, Redeclare, Step
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
+from stele.query.postgres.syntax import Identifier
+from stele.query.postgres.types import INTEGERS, Type, of_field
+from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
+from stele.rules.conditions import terms_of
+from stele.rules.declaration import Check, Condition, Declaration, Field, Reference, folded, quoted
+from stele.rules.documents import rules_of
+from stele.rules.errors import RuleBroken
+from stele.rules.keys import key_fields
+from stele.rules.references import References
+from stele.rules.table import TableEntry
+
+Tables = Mapping[str, Table]
+"""The tables that exist for the sender, by name."""
+
+_SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
+"""A column can change among these types without a new revision of its rows."""
+
+
+def relations_of(tables: Tables) -> set[str]:
+    """The names of tables and indexes, which share one namespace."""
+    indexes = [index.name for each in tables.values() for index in each.indexes]
+    keys = [
+        f"{name}_pkey" for name, each in tables.items() if each.declaration and each.declaration.primary_key
+    ]
+    return {*tables, *indexes, *keys}
+
+
+def table_named(tables: Tables, name: Identifier) -> Table:
+    """Raises Invalid."""
+    if name.text not in tables:
+        raise Invalid("42P01", f'relation "{name.text}" does not exist', name.at)
+    return tables[name.text]
+
+
+def exists(name: Identifier) -> Invalid:
+    return Invalid("42P07", f'relation "{name.text}" already exists', name.at)
+
+
+class TableDraft:
+    """Its methods raise Invalid."""
+
+    def __init__(self, table: Table, tables: Tables) -> None:
+        self.table = table
+        self.declared = table.declaration or Declaration()
+        self.write_once: bool | None = None
+        self._tables = tables
+        self._relations = relations_of(tables) | {table.name}
+        self._created: list[CreateIndex] = []
+        self._dropped: list[str] = []
+
+    def change(self, **members: Any) -> None:
+        self.declared = replace(self.declared, **members)
+
+    # Columns.
+
+    def has(self, name: Identifier) -> bool:
+        return any(each.name == name.text for each in self.declared.fields)
+
+    def column(self, name: Identifier) -> Field:
+        for each in self.declared.fields:
+            if each.name == name.text:
+                return each
+        raise Invalid(
+            "42703", f'column "{name.text}" of relation "{self.table.name}" does not exist', name.at
+        )
+
+    def add_column(self, name: Identifier, field: Field) -> None:
+        if self.has(name):
+            raise Invalid(
+                "42701", f'column "{name.text}" of relation "{self.table.name}" already exists', name.at
+            )
+        if name.text in self._former_columns():
+            raise unsupported("dropping and adding a column in one statement", name.at)
+        self.change(fields=(*self.declared.fields, _checked(replace(field, name=name.text), name.at)))
+
+    def change_column(self, name: Identifier, **members: Any) -> None:
+        old = self.column(name)
+        new = _checked(replace(old, **members), name.at)
+        if name.text in self.declared.primary_key and not new.not_null:
+            raise Invalid("42P16", f'column "{name.text}" is in a primary key', name.at)
+        self.change(fields=tuple([new if each is old else each for each in self.declared.fields]))
+
+    def change_type(self, name: Identifier, new: Type) -> None:
+        old = of_field(self.column(name))
+        is_exact = old.name in INTEGERS or (old.name == "numeric" and new.arguments)
+        if not (
+            old == new
+            or (is_exact and new.name == "numeric")
+            or any(old.name in each and new.name in each for each in _SAME_VALUES)
+        ):
+            raise unsupported(f"changing a column from {old} to {new}", name.at)
+        field = field_of(new, name.at)
+        kept = ("name", "not_null", "default")
+        self.change_column(
+            name, **{each: getattr(field, each) for each in field.__struct_fields__ if each not in kept}
+        )
+
+    def drop_column(self, name: Identifier) -> None:
+        """Also drop its constraints and indexes. Documents keep their values."""
+        field, declared = self.column(name), self.declared
+        if name.text in declared.primary_key or len(declared.fields) == 1:
+            raise unsupported("dropping the only column, or a column of the primary key,", name.at)
+        self.change(
+            fields=tuple([each for each in declared.fields if each is not field]),
+            checks=tuple([each for each in declared.checks if name.text not in _columns(each.condition)]),
+            references=tuple(
+                [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
+            ),
+        )
+        for index in self.table.indexes:
+            paths = [*index.fields, *filter(None, [index.sum])]
+            if any(folded(path_of(each)[0]) == folded(name.text) for each in paths):
+                self._dropped.append(index.name)
+
+    def _former_columns(self) -> list[str]:
+        return [each.name for each in (self.table.declaration or Declaration()).fields]
+
+    def _listed(self, columns: Sequence[Identifier]) -> tuple[str, ...]:
+        names = tuple([self.column(each).name for each in columns])
+        if len(set(names)) < len(names):
+            raise Invalid("42701", "a column appears twice in a constraint or index", columns[0].at)
+        return names
+
+    # Constraints and indexes.
+
+    def _free_name(self, columns: Iterable[str], suffix: str, taken: Collection[str]) -> str:
+        stem = "_".join([self.table.name, *columns])
+        names = (f"_{suffix}{number or ''}" for number in count())
+        return next(name for end in names if (name := stem[: NAME_LENGTH_MAX - len(end)] + end) not in taken)
+
+    def _constraint_name(self, name: Identifier | None, columns: Iterable[str], suffix: str) -> str:
+        taken = {each.name for each in self.declared.checks} | {
+            each.name for each in self.declared.references
+        }
+        if name is not None and name.text in taken:
+            message = f'constraint "{name.text}" for relation "{self.table.name}" already exists'
+            raise Invalid("42710", message, name.at)
+        return self._free_name(columns, suffix, taken) if name is None else name.text
+
+    def add_check(self, name: Identifier | None, node: syntax.Node) -> None:
+        condition = condition_of(node, self.table.name, self.declared.fields)
+        columns = _columns(condition)
+        check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
+        self.change(checks=(*self.declared.checks, check))
+
+    def add_primary_key(self, columns: Sequence[Identifier]) -> None:
+        if self.declared.primary_key:
+            message = f'multiple primary keys for table "{self.table.name}" are not allowed'
+            raise Invalid("42P16", message, columns[0].at)
+        self.change(primary_key=self._listed(columns))
+        for each in columns:
+            self.change_column(each, not_null=True)
+
+    def add_reference(
+        self,
+        name: Identifier | None,
+        columns: Sequence[Identifier],
+        target: Identifier,
+        key: Sequence[Identifier],
+    ) -> None:
+        own = self._listed(columns)
+        is_self = target.text == self.table.name
+        wanted = key_fields(self.declared if is_self else table_named(self._tables, target).declaration)
+        names = [each.name for each in wanted]
+        if len(own) != len(wanted) or [each.text for each in key] not in ([], names):
+            message = (
+                f'a foreign key must reference the whole primary key of table "{target.text}", in its order'
+            )
+            raise Invalid("42830", message, target.at)
+        for column, field in zip(columns, wanted, strict=True):
+            if (given := of_field(self.column(column))).category != (needed := of_field(field)).category:
+                raise Invalid(
+                    WRONG_TYPE, f"a column of type {given} cannot reference one of {needed}", column.at
+                )
+        made = Reference(
+            self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), target.text
+        )
+        self.change(references=(*self.declared.references, made))
+
+    def add_index(
+        self, name: Identifier | None, columns: Sequence[Identifier], unique: bool, suffix: str
+    ) -> None:
+        names = self._listed(columns)
+        if name is not None and name.text in self._relations:
+            raise exists(name)
+        text = self._free_name(names, suffix, self._relations) if name is None else name.text
+        self._relations.add(text)
+        self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
+
+    def drop_constraint(self, name: Identifier, is_optional: bool) -> None:
+        before = self.declared
+        self.change(
+            checks=tuple([each for each in before.checks if each.name != name.text]),
+            references=tuple([each for each in before.references if each.name != name.text]),
+            primary_key=() if name.text == f"{self.table.name}_pkey" else before.primary_key,
+        )
+        if any(each.unique and each.name == name.text for each in self.table.indexes):
+            self._dropped.append(name.text)
+        elif self.declared == before and not is_optional:
+            message = f'constraint "{name.text}" of relation "{self.table.name}" does not exist'
+            raise Invalid("42704", message, name.at)
+
+    # The result.
+
+    def creation(self, is_optional: bool) -> list[Step]:
+        self._check(self.declared)
+        table = CreateTable(self.table.name, {}, is_optional, self.declared, bool(self.write_once))
+        return [table, *self._created]
+
+    def alteration(self) -> list[Step]:
+        name, before = self.table.name, self.table.declaration
+        added = [each for each in self.declared.fields if each.name not in self._former_columns()]
+        steps: list[Step] = []
+        if self.declared != (before or Declaration()) or self.write_once is not None:
+            tested = replace(self.declared, checks=(*_unwritten(added), *self.declared.checks))
+            self._check(tested)
+            after = None if self.declared == Declaration() else self.declared
+            steps.append(Redeclare(name, before, after, after and tested, self.write_once))
+        steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
+        # Duplicates would fail the statement after its other steps.
+        new = {quoted(each.name) for each in added}
+        if len(steps) + len(self._created) > 1 and any(new.isdisjoint(each.fields) for each in self._created):
+            raise unsupported("ADD UNIQUE together with other changes")
+        return [*steps, *self._created]
+
+    def _check(self, declaration: Declaration) -> None:
+        entries = [
+            TableEntry(name, "active", declaration=each.declaration) for name, each in self._tables.items()
+        ]
+        try:
+            rules_of(declaration)
+            entry = TableEntry(self.table.name, "active", declaration=declaration)
+            References(entries, is_whole=False).check_entry(entry)
+        except RuleBroken as error:
+            raise Invalid(NOT_SUPPORTED, str(error)) from None
+
+
+def _checked(field: Field, at: int) -> Field:
+    try:
+        assigned(default_of(field), field)
+    except Invalid as error:
+        raise Invalid(error.sqlstate, str(error), at) from None
+    return field
+
+
+def _columns(condition: Condition) -> set[str]:
+    return {each.path[0] for each in terms_of(condition) if each.path}
+
+
+def _unwritten(added: Sequence[Field]) -> list[Check]:
+    """The checks that new columns are null in all documents, as they are in PostgreSQL without a default."""
+    nulls = [Condition("is-null", (Condition("field", path=(each.name,)),)) for each in added]
+    if not nulls:
+        return []
+    if any(each.default for each in added):
+        return [Check(EMPTY, Condition("and", (nulls[0], Condition("false"))))]
+    return [Check(ABSENT, Condition("and", (*nulls, Condition("true"))))]

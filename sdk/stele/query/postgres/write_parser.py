@@ -1,0 +1,137 @@
+"""Parse INSERT, UPDATE and DELETE with PostgreSQL's grammar."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from stele.query.postgres import syntax
+from stele.query.postgres.query_parser import QueryParser
+from stele.query.postgres.syntax import Identifier, Node, Target
+
+Assignment = tuple[Identifier, Node | None]
+"""A column and its value; None for DEFAULT."""
+
+
+@dataclass(frozen=True, slots=True)
+class OnConflict(Node):
+    """Without `assignments`, it is DO NOTHING."""
+
+    columns: tuple[Identifier, ...]
+    constraint: Identifier | None
+    assignments: tuple[Assignment, ...] = ()
+    where: Node | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Write(Node):
+    table: syntax.Table
+    named: syntax.With | None
+    returning: tuple[Target, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Insert(Write):
+    """In the rows of VALUES, None is DEFAULT."""
+
+    columns: tuple[Identifier, ...]
+    rows: syntax.Query | tuple[tuple[Node | None, ...], ...]
+    on_conflict: OnConflict | None
+
+
+@dataclass(frozen=True, slots=True)
+class Update(Write):
+    """Without `assignments`, it is a DELETE."""
+
+    assignments: tuple[Assignment, ...]
+    sources: tuple[Node, ...]
+    where: Node | None
+
+
+class WriteParser(QueryParser):
+    def write(self, named: syntax.With | None = None) -> Insert | Update:
+        """`named` is the statement's WITH, which the caller has read."""
+        _, _, at, verb = self.need("INSERT", "UPDATE", "DELETE")
+        if verb == "INSERT":
+            return self._insert(named, at)
+        if verb == "DELETE":
+            self.need("FROM")
+        self.take("ONLY")
+        name = self.table_name()
+        has_alias = self.take("AS") or (self.next_is_name() and not self.next_is("SET"))
+        table = self._changed(name, bool(has_alias))
+        assignments = self._assignments() if verb == "UPDATE" else ()
+        sources = self.from_list() if self.take("FROM" if assignments else "USING") else ()
+        where = self._where()
+        return Update(table, named, self._returning(), assignments, sources, where, at=at)
+
+    def _changed(self, name: Identifier, has_alias: bool) -> syntax.Table:
+        alias = syntax.Alias(self.name().text, at=name.at) if has_alias else None
+        return syntax.Table(name, alias, True, at=name.at)
+
+    def _insert(self, named: syntax.With | None, at: int) -> Insert:
+        self.need("INTO")
+        table = self._changed(self.table_name(), self.take("AS") is not None)
+        columns = () if self.begins_query() or not self.next_is("(") else self.enclosed(self._column)
+        if self.next_is("OVERRIDING"):
+            raise self.unsupported("OVERRIDING")
+        rows = ((),) if not columns and self.take_all("DEFAULT", "VALUES") else self._rows()
+        on_conflict = self._on_conflict() if self.take_all("ON", "CONFLICT") else None
+        return Insert(table, named, self._returning(), columns, rows, on_conflict, at=at)
+
+    def _rows(self) -> syntax.Query | tuple[tuple[Node | None, ...], ...]:
+        """The values of a plain VALUES are cast to their columns one by one, unlike those of a query."""
+        begin = self.place
+        if self.take("VALUES"):
+            rows = self.listed(lambda: self.enclosed(self._value))
+            if self.token.kind == "end" or self.next_is("ON", "RETURNING", ";"):
+                return rows
+        self.place = begin
+        return self.query()
+
+    def _on_conflict(self) -> OnConflict:
+        at, columns = self.token.at, self.names()
+        constraint = self.name() if not columns and self.take_all("ON", "CONSTRAINT") else None
+        if self.next_is("WHERE"):
+            raise self.unsupported("a partial index")
+        self.need("DO")
+        if self.need("NOTHING", "UPDATE").word == "NOTHING":
+            return OnConflict(columns, constraint, at=at)
+        if not columns and constraint is None:
+            message = "ON CONFLICT DO UPDATE requires inference specification or constraint name"
+            raise self.error("42601", message, at)
+        return OnConflict(columns, constraint, self._assignments(), self._where(), at=at)
+
+    def _assignments(self) -> tuple[Assignment, ...]:
+        self.need("SET")
+        return tuple([each for some in self.listed(self._assignment) for each in some])
+
+    def _assignment(self) -> list[Assignment]:
+        if not self.next_is("("):
+            column = self._column()
+            self.need("=")
+            return [(column, self._value())]
+        columns = self.enclosed(self._column)
+        at = self.need("=").at
+        if self.begins_query():
+            raise self.unsupported("one subquery for several columns")
+        is_row, values = self.take("ROW"), self.enclosed(self._value)
+        if len(values) != len(columns) or not (is_row or len(values) > 1):
+            raise self.error("42601", "number of columns does not match number of values", at)
+        return [*zip(columns, values, strict=True)]
+
+    def _column(self) -> Identifier:
+        name = self.name()
+        if self.next_is(".", "["):
+            raise self.unsupported("a prefix, field or subscript in the column to set")
+        return name
+
+    def _value(self) -> Node | None:
+        return None if self.take("DEFAULT") else self.expression()
+
+    def _where(self) -> Node | None:
+        if self.take_all("WHERE", "CURRENT", "OF"):
+            raise self.unsupported("WHERE CURRENT OF")
+        return self.expression() if self.take("WHERE") else None
+
+    def _returning(self) -> tuple[Target, ...]:
+        return self.targets() if self.take("RETURNING") else ()

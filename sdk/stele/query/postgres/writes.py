@@ -1,0 +1,207 @@
+"""Analyze INSERT, UPDATE and DELETE, and lower them to the engine's tree."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from stele.query.plan.changes import CheckedDelete, CheckedUpdate, Merge
+from stele.query.postgres import casts, syntax
+from stele.query.postgres.columns import assigned, default_of
+from stele.query.postgres.conflicts import Insertion
+from stele.query.postgres.constraints import Constraints, Unique
+from stele.query.postgres.queries import QueryAnalyzer
+from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
+from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
+from stele.query.postgres.syntax import Identifier
+from stele.query.postgres.table_draft import table_named
+from stele.query.postgres.types import Typed, of_field
+from stele.query.postgres.write_parser import Assignment, Insert, OnConflict, Update, Write
+from stele.query.syntax import tree
+from stele.query.syntax.schema import Table
+from stele.query.values.model import MISSING, Value
+from stele.query.values.routines import Routine
+from stele.rules.declaration import Field
+
+_KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
+
+
+def write(analyzer: QueryAnalyzer, node: Insert | Update, tables: Iterable[Table]) -> Relation:
+    """The statement for the engine, and the columns of its RETURNING. Raises QueryInvalid."""
+    writes = _Writes(analyzer, node, {each.name: each for each in tables if not each.is_dropped})
+    return writes.insert(node) if isinstance(node, Insert) else writes.update(node)
+
+
+class _Writes:
+    def __init__(self, analyzer: QueryAnalyzer, node: Write, tables: Mapping[str, Table]) -> None:
+        self._analyzer = analyzer
+        self._node = node
+        self._table = table = table_named(tables, node.table.name)
+        self._require(table.may_write)
+        self._is_declared = bool(table.declaration and table.declaration.fields)
+        declared = table.declaration.fields if table.declaration else ()
+        self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
+        self._constraints = Constraints(table, tables.values())
+        self._outer = analyzer.with_queries(node.named, Scope())
+        self._source, self._own = analyzer.table(node.table.name, node.table.alias)
+
+    def _require(self, is_permitted: bool) -> None:
+        if not is_permitted:
+            raise Invalid("42501", f"permission denied for table {self._table.name}", self._node.table.at)
+
+    def _columns(self, names: Sequence[Identifier], twice: str) -> list[Field]:
+        """`twice` is the SQLSTATE for a repeated name."""
+        found: dict[str, Field] = {}
+        for each in names:
+            if each.text not in self._fields:
+                message = f'column "{each.text}" of relation "{self._table.name}" does not exist'
+                raise Invalid("42703", message, each.at)
+            if each.text in found:
+                raise Invalid(twice, f'column "{each.text}" specified more than once', each.at)
+            found[each.text] = self._fields[each.text]
+        return [*found.values()]
+
+    def _stored(self, value: Typed | None, field: Field) -> tree.Node:
+        """The value of a column in a document. None is DEFAULT."""
+        given = default_of(field) if value is None else value
+        try:
+            return casts.stored(assigned(given, field))
+        except Invalid as error:
+            if error.sqlstate not in (WRONG_TYPE, "42846"):
+                raise
+            message = (
+                f'column "{field.name}" is of type {of_field(field)} but expression is of type {given.type}'
+            )
+            raise Invalid(WRONG_TYPE, message, error.at) from None
+
+    def _value(self, node: syntax.Node | None, scope: Scope) -> Typed | None:
+        return None if node is None else self._analyzer.expression(node, scope)
+
+    def _returning(self, scope: Scope) -> tuple[tree.Returning | None, tuple[Column, ...]]:
+        if not self._node.returning:
+            return None, ()
+        self._require(self._table.may_read)
+        given = self._analyzer.targets(self._node.returning, scope.within("RETURNING"))
+        columns = tuple([each._replace(value=casts.settled(each.value)) for each in given])
+        is_old = isinstance(self._node, Update) and not self._node.assignments
+        return tree.Returning(result_columns([each.value.node for each in columns]), is_old, False), columns
+
+    # INSERT.
+
+    def insert(self, node: Insert) -> Relation:
+        rows, conflict = self._rows(node), node.on_conflict
+        excluded, proposed = self._analyzer.table(node.table.name, syntax.Alias("excluded"))
+        insertion, updated = Insertion(self._constraints), tree.Literal_(None)
+        if conflict is not None:
+            insertion = Insertion(self._constraints, self._arbiters(conflict), bool(conflict.assignments))
+        if conflict is not None and conflict.assignments:
+            self._require(self._table.may_read)
+            updated = self._updated(conflict, self._outer.nested(self._own + proposed))
+        returning, columns = self._returning(self._outer.nested(self._own))
+        found = Merge(
+            exact(self._table.name, node.table.at),
+            rows,
+            returning=returning,
+            target=_with_key(self._source),
+            excluded=_with_key(excluded),
+            updated=updated,
+            resolve=insertion.changes,
+            at=node.at,
+        )
+        return Relation(found, columns)
+
+    def _rows(self, node: Insert) -> tree.Node:
+        """A collection of arrays, each with a value for each column."""
+        fields = self._columns(node.columns, "42701") or [*self._fields.values()]
+
+        def whole(values: Sequence[Typed | None]) -> tree.Node:
+            if len(values) > len(fields):
+                raise Invalid("42601", "INSERT has more expressions than target columns", node.at)
+            if len(values) < len(node.columns):
+                raise Invalid("42601", "INSERT has more target columns than expressions", node.at)
+            given = {field.name: value for field, value in zip(fields, values, strict=False)}
+            self._analyzer.grow((len(self._fields) - len(values)) // 8, node)
+            return tree.Collection(
+                tuple([self._stored(given.get(name), each) for name, each in self._fields.items()])
+            )
+
+        if isinstance(node.rows, syntax.Query):
+            source, values = self._analyzer.opened(
+                self._analyzer.query(node.rows, self._outer, keeps_unknown=True)
+            )
+            return tree.Select(tree.OnlyValue(whole(values)), source, at=node.at)
+        if len({*map(len, node.rows)}) > 1:
+            raise Invalid("42601", "VALUES lists must all be the same length", node.at)
+        scope = self._outer.nested(Namespace()).within("VALUES")
+        return tree.Collection(
+            tuple([whole([self._value(each, scope) for each in row]) for row in node.rows])
+        )
+
+    def _arbiters(self, node: OnConflict) -> list[Unique]:
+        found = self._constraints.uniques
+        if node.constraint is not None:
+            found = [each for each in found if each.name == node.constraint.text]
+            if not found:
+                message = f'constraint "{node.constraint.text}" for table "{self._table.name}" does not exist'
+                raise Invalid("42704", message, node.constraint.at)
+        elif node.columns:
+            named = {each.name for each in self._columns([*dict.fromkeys(node.columns)], "42701")}
+            found = [each for each in found if {*each.columns} == named]
+            if not found:
+                message = "there is no unique or exclusion constraint matching the ON CONFLICT specification"
+                raise Invalid("42P10", message, node.at)
+        self._require(self._table.may_read or all(each.index is None for each in found))
+        return found
+
+    def _updated(self, node: OnConflict, scope: Scope) -> tree.Node:
+        document = self._document(node.assignments, scope.within("UPDATE"))
+        if node.where is None:
+            return document
+        condition = self._analyzer.condition(node.where, scope.within("WHERE"), "WHERE")
+        return tree.Case(None, ((condition, document),), tree.Literal_(None))
+
+    # UPDATE and DELETE.
+
+    def update(self, node: Update) -> Relation:
+        """Analyze the clauses in PostgreSQL's order, which decides the types of parameters."""
+        self._require(self._table.may_read)
+        others, names = (
+            self._analyzer.from_list(node.sources, self._outer) if node.sources else (None, Namespace())
+        )
+        scope = self._outer.nested(self._own + names)
+        where = node.where and self._analyzer.condition(node.where, scope.within("WHERE"), "WHERE")
+        returning, columns = self._returning(scope)
+        check = partial(self._constraints.checked, columns={name.text for name, _ in node.assignments})
+        common: dict[str, Any] = {"where": where, "returning": returning, "others": others, "check": check}
+        if not node.assignments:
+            return Relation(CheckedDelete(self._source, **common, at=node.at), columns)
+        whole: Any = read(self._source)
+        edit = tree.Assign(whole, self._document(node.assignments, scope.within("UPDATE")), at=node.at)
+        return Relation(CheckedUpdate(self._source, (edit,), **common, at=node.at), columns)
+
+    def _document(self, assignments: Sequence[Assignment], scope: Scope) -> tree.Node:
+        """The changed document after SET."""
+        fields = self._columns([name for name, _ in assignments], "42601")
+        given = [self._value(each, scope) for _, each in assignments]
+        values = [*map(self._stored, given, fields)]
+        names = [each.name for each in fields]
+        if self._is_declared:
+            return tree.Call(
+                Routine(f"SET {', '.join(names)}", partial(_with_fields, names)),
+                (read(self._source), *values),
+            )
+        if names != ["data"]:
+            raise unsupported("changing the key of a document", assignments[0][0].at)
+        return values[0]
+
+
+def _with_key(source: tree.Source) -> tree.Source:
+    return source if source.key else replace(source, key=exact(f"{source.at}.key"))
+
+
+def _with_fields(names: Sequence[str], document: Value, *values: Value) -> Value:
+    return document | {
+        name: None if each is MISSING else each for name, each in zip(names, values, strict=True)
+    }
