@@ -36,6 +36,7 @@ class Insert(Write):
     columns: tuple[Identifier, ...]
     rows: syntax.Query | tuple[tuple[Node | None, ...], ...]
     on_conflict: OnConflict | None
+    command = "INSERT"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,10 @@ class Update(Write):
     assignments: tuple[Assignment, ...]
     sources: tuple[Node, ...]
     where: Node | None
+
+    @property
+    def command(self) -> str:
+        return "UPDATE" if self.assignments else "DELETE"
 
 
 class WriteParser(QueryParser):
