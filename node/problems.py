@@ -10,6 +10,8 @@ from typing import Annotated, Any, NamedTuple, TypedDict, Unpack
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from stele.wire.postgres import sqlstate_of_problem
+
 TYPE_PREFIX = "urn:stele:problem:"
 
 
@@ -178,6 +180,8 @@ class ProblemDocument(msgspec.Struct, kw_only=True, omit_defaults=True, rename={
     kept_seq: int | UnsetType = UNSET
     rule: str | UnsetType = UNSET
     may_have_happened: bool | UnsetType = UNSET
+    sqlstate: str | UnsetType = UNSET
+    position: int | UnsetType = UNSET
 
 
 class Members(TypedDict, total=False):
@@ -195,6 +199,8 @@ class Members(TypedDict, total=False):
     kept_seq: int | UnsetType
     rule: str | UnsetType
     may_have_happened: bool | UnsetType
+    sqlstate: str | UnsetType
+    position: int | UnsetType
 
 
 class Problem(Exception):
@@ -214,6 +220,11 @@ class Problem(Exception):
         """Add the proof that the document does not exist."""
         self.members["proof"] = msgspec.Raw(proof)
         return self
+
+    def add_sqlstate(self) -> None:
+        """Give the problem of a statement in PostgreSQL's dialect a SQLSTATE, unless it has one."""
+        if not self.members.get("sqlstate"):
+            self.members["sqlstate"] = sqlstate_of_problem(self.slug, self.status, self.members.get("rule") or None)
 
     @property
     def status(self) -> int:

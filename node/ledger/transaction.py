@@ -95,6 +95,10 @@ class Transaction:
         self.key = key
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
+        self.postgres_now_us: int | None = None
+        """The time of its first statement in PostgreSQL's dialect, which now() gives in all of them."""
+        self.unique_entries: dict[tuple[str, int], dict[str, tuple[bytes, bytes]]] = {}
+        """A cache for early_checks.py: by table, index and key, a written document and its entry."""
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}
@@ -304,6 +308,10 @@ class Transaction:
 
     def writes_to(self, table: str) -> bool:
         return table in self._writes
+
+    def writes_of(self, table: str) -> Mapping[str, bytes | None]:
+        """The documents that it has written to a table, by key; None for a deleted one."""
+        return self._writes.get(table, {})
 
     def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
         """A copy of an index's survey that has also seen the transaction's writes."""

@@ -14,9 +14,21 @@ from node.query.reading import Page, Wanted
 from stele.query.plan.advice import Observed
 from stele.query.plan.past import Past
 from stele.query.syntax.schema import SchemaChange, Table
+from stele.wire.postgres import DIALECT
 
 HEAD = struct.Struct(">Q")
 """The header of each message: its size."""
+
+
+class Postgres(msgspec.Struct, frozen=True):
+    """The statement is in PostgreSQL's dialect, with these types of parameters; None infers one."""
+
+    parameter_types: tuple[str | None, ...] = ()
+
+    def members(self) -> dict[str, Any]:
+        """The members of a request or receipt that say so."""
+        types = {"parameter_types": [*self.parameter_types]} if self.parameter_types else {}
+        return {"dialect": DIALECT, **types}
 
 
 class Ask(msgspec.Struct, frozen=True, tag=True):
@@ -64,6 +76,12 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
 
     scans: bool = False
     """Whether the tables lack their indexes on purpose, so that a scan is not limited."""
+
+    postgres: Postgres | None = None
+    """If set, the first line of the answer has the columns, and rows are arrays of texts."""
+
+    describes: bool = False
+    """Whether to run nothing, and to answer with a stele.wire.postgres.Description in place of rows."""
 
 
 class Wants(msgspec.Struct, frozen=True, tag=True):
@@ -138,12 +156,17 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     sources: tuple[Past, ...] | None = None
     """The tables of a query; None for a statement that writes."""
 
+    tag: str = ""
+    """The command tag of a statement in PostgreSQL's dialect."""
+
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):
     kind: Literal["query-invalid", "query-too-large", "constraint-violation", "internal-error"]
     message: str
     field: str | UnsetType = UNSET
     rule: str | UnsetType = UNSET
+    sqlstate: str | UnsetType = UNSET
+    position: int | UnsetType = UNSET
 
 
 encode = msgspec.msgpack.encode

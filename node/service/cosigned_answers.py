@@ -34,6 +34,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.limits import CLOCKS_DIFFER_MAX
 from stele.verify.note import VerifierKey, parse_signature_line
 from stele.wire.documents import AnswerSignatures
+from stele.wire.postgres import Column
 from storage.errors import BlockUnknown, LedgerImporting
 from storage.rows import Sealed
 
@@ -82,6 +83,11 @@ class _Uncovered(Problem):
 class _Refusal(msgspec.Struct):
     type: str = ""
     detail: str = ""
+
+    @property
+    def is_of_older_node(self) -> bool:
+        slug = self.type.removeprefix(TYPE_PREFIX)
+        return slug == "route-unknown" or (slug == "invalid-field" and "dialect" in self.detail)
 
 
 @dataclass
@@ -244,9 +250,15 @@ class CosignedAnswers:
             "warnings": sorted(found.warnings),
             "erased": found.erased or 0,
         }
-        text = answer_text(tree.text, claim, found.lines)
+        result = found.lines
+        if ask.postgres is not None:
+            line, _, result = result.partition(b"\n")
+            columns = msgspec.json.decode(line, type=list[Column])
+            claim |= ask.postgres.members()
+            claim["column_types"] = [{"type": each.type, "modifier": each.modifier} for each in columns]
+        text = answer_text(tree.text, claim, result)
         lines = await self.signing.sign_answer(info, text)
-        return Signed(claim, found.lines, AnswerSignatures(text, lines, claim["erased"]))
+        return Signed(claim, result, AnswerSignatures(text, lines, claim["erased"]))
 
 
 async def _sent(
@@ -318,9 +330,9 @@ class _Votes:
         if not self._quorum.is_met_by({key.key_id for keys in self._keys.values() for key in keys}):
             detail = "too few of the requested signers are replicas of this cluster"
             return Problem("cosigners-unknown", detail, field="signers")
-        older = [name for name, each in self.refusals.items() if each.type == f"{TYPE_PREFIX}route-unknown"]
+        older = [name for name, each in self.refusals.items() if each.is_of_older_node]
         if not self.may_be_met(self._keys.keys() - older):
-            detail = f"{', '.join(older)}: an older version, which cannot cosign answers. Upgrade all nodes"
+            detail = f"{', '.join(older)}: an older version, which cannot cosign this. Upgrade all nodes"
             return Problem("upgrade-incomplete", detail)
         reasons = "; ".join(f"{name}: {each.detail}" for name, each in sorted(self.refusals.items()))
         return Problem("not-cosigned", f"too few replicas signed the answer ({reasons})", field="signers")

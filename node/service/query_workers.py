@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import limits
@@ -30,6 +31,7 @@ from node.query.messages import (
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from stele.child_process import module_command, module_environment
+from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
 QUERY_LONG_S = 2.0
@@ -98,7 +100,13 @@ class QueryWorkers:
     _running: list[_Running] = field(default_factory=list, init=False)
 
     async def answer(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer:
-        """Run a statement, and pass all rows to `take`.
+        """As `run`, and pass the last rows to `take`, too."""
+        found = await self.run(ask, read_page, take)
+        await take(found.lines)
+        return found
+
+    async def run(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer:
+        """Run a statement, and pass its rows to `take`, except the last ones, which are in the answer.
 
         Time in `take` counts towards the query's timeout. The answer has the changes that the statement
         makes. Raises Problem (overloaded, query-invalid, query-too-large), and what `read_page` and `take`
@@ -113,8 +121,7 @@ class QueryWorkers:
             for each in attempt.sent:
                 await self._note(each, ask, take)
         if isinstance(found, Refusal):
-            raise Problem(found.kind, found.message, field=found.field, rule=found.rule)
-        await take(found.lines)
+            raise Problem(found.kind, found.message, field=found.field, rule=found.rule, sqlstate=found.sqlstate, position=found.position)
         return found
 
     async def whole(self, ask: Ask, read_page: ReadPage) -> Answer:
@@ -221,14 +228,15 @@ class QueryWorkers:
                     found = await self._exchange_messages(running, process, ask, read_page, take_in_time)
                 finally:
                     self._running.remove(running)
-            is_idle = isinstance(found, Answer) or found.kind != "query-too-large"
+            is_idle = isinstance(found, Answer) or found.kind != "query-too-large" or found.rule == PAGE_RULE
         except TimeoutError:
             if running.gave_way:
                 raise Problem("overloaded", running.gave_way) from None
             ways_out = " or ".join(["narrow it", *running.missing_indexes])
             streamed = f" for its next rows, or {QUERY_STREAMED_S_MAX:g} s in all" if is_streamed else ""
             detail = f"the query took longer than {limits.QUERY_TIMEOUT_S:g} s{streamed}: {ways_out}"
-            raise Problem("query-too-large", detail) from None
+            sqlstate = UNSET if ask.postgres is None else QUERY_CANCELED
+            raise Problem("query-too-large", detail, sqlstate=sqlstate) from None
         except (asyncio.IncompleteReadError, ConnectionError):
             raise Problem(
                 "query-too-large", "the query's process has ended, perhaps because it ran out of memory"

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, assert_never
 
-from msgspec.json import encode
+from msgspec import UNSET
+from msgspec.json import decode, encode
 from msgspec.structs import replace
 
 from node import limits
@@ -20,6 +21,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.messages import Answer, Ask
 from node.service.declaring import Declaring
+from node.service.early_checks import check_writes
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
@@ -55,6 +57,7 @@ from stele.query.syntax.schema import (
 )
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.index_layout import IndexInvalid
+from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from storage import commands
 from storage.index.definition import check as check_index
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
@@ -76,6 +79,7 @@ class Done(NamedTuple):
     `lines` are the rows, as in `worker.Rows`. `seq` is the block that the statement created, or else read.
     `repeated`: an earlier request with the same idempotency key has created it. `reads` has the keys of the
     documents read, by table, if they were requested. `erased` counts those erased from a query's tables.
+    Only a statement in PostgreSQL's dialect has a `tag`.
     """
 
     lines: bytes
@@ -84,6 +88,7 @@ class Done(NamedTuple):
     reads: dict[str, list[str]] | None = None
     warnings: tuple[str, ...] = ()
     erased: int | None = None
+    tag: str = ""
 
 
 class Commit(NamedTuple):
@@ -144,7 +149,11 @@ class Statements:
             erased = await reads.erased(found.sources)
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
-        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased)
+        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased, tag=found.tag)
+
+    async def describe(self, sender: Sender, view: View, ask: Ask) -> bytes:
+        """The JSON of a Description of a statement in PostgreSQL's dialect. Raises Problem."""
+        return (await self.query(sender, view, replace(ask, describes=True))).lines
 
     async def canonical(self, reads: StatementReads, ask: Ask) -> Done:
         """As `query`, with the result of a cosigned answer in `lines`."""
@@ -159,9 +168,13 @@ class Statements:
             await reads.check()
         return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
 
-    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows) -> Done:
-        """As `query`, but pass any number of rows to `take` as they are found."""
-        reads = StatementReads(sender, self.views, view)
+    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows, transaction: Transaction | None = None) -> Done:
+        """As `query`, but pass any number of rows to `take` as they are found.
+
+        In PostgreSQL's dialect, the last rows are in the result, so that a short one needs no stream.
+        """
+        reads = StatementReads(sender, self.views, view, transaction)
+        ask = ask if transaction is None else self._in_transaction(transaction, ask)
 
         async def take_permitted(lines: bytes) -> None:
             await reads.check()
@@ -170,8 +183,21 @@ class Statements:
         with reads.tables() as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
-                found = await self.workers.answer(ask, reads.pages_for(ask.statement), take_permitted)
-            return Done(b"", view.seq, warnings=found.warnings, erased=await reads.erased(found.sources))
+                run = self.workers.answer if ask.postgres is None else self.workers.run
+                found = await run(ask, reads.pages_for(ask.statement), take_permitted)
+            erased, last = await reads.erased(found.sources), b""
+            if ask.postgres is not None:
+                await reads.check()
+                last = found.lines
+        if transaction is not None:
+            _record(transaction, ask, found)
+        return Done(last, view.seq, warnings=found.warnings, erased=erased, tag=found.tag)
+
+    def _in_transaction(self, transaction: Transaction, ask: Ask) -> Ask:
+        if ask.postgres is None:
+            return ask
+        transaction.postgres_now_us = transaction.postgres_now_us or self.writer.stamps.now_us()
+        return replace(ask, now=transaction.postgres_now_us)
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: Ask) -> Done:
         """Run a statement in an open transaction.
@@ -179,13 +205,13 @@ class Statements:
         Raises Problem, and what the transaction raises. A failed statement has written nothing, unless the
         transaction itself has become too large.
         """
-        found = await self._run(sender, transaction, ask)
+        ask = self._in_transaction(transaction, ask)
+        found = await self._run(sender, transaction, ask, checks_early=ask.postgres is not None)
         if found.schema_change is not None:
-            raise Problem(
-                "query-invalid", "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
-            )
+            detail = "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
+            raise Problem("query-invalid", detail, sqlstate=UNSET if ask.postgres is None else IN_TRANSACTION)
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
-        return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased)
+        return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
     async def evaluate(self, reads: StatementReads, tables: list[Table], ask: Ask) -> Answer:
         """The rows and changes of a statement. The caller checks the sender again, and makes the changes."""
@@ -202,7 +228,7 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         return found
 
-    async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
+    async def _run(self, sender: Sender, transaction: Transaction, ask: Ask, *, checks_early: bool = False) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction)
             with reads.tables() as tables:
@@ -211,10 +237,11 @@ class Statements:
         found = await self.writer.read_in_turn(transaction, sender.principal, read)
         await sender.check()
         check_permissions(sender.principal, transaction)
+        if checks_early and found.writes:
+            await check_writes(self.views.reads, sender.principal, transaction, found.writes)
         for each in found.writes:
             transaction.write(each.table, each.key, each.document)
-        sent = ask.statement if ask.types is None else {"statement": ask.statement, "types": ask.types}
-        transaction.add_statement(found.statement, canonicalize([sent, *ask.parameters]))
+        _record(transaction, ask, found)
         return found
 
     async def commit(self, sender: Sender, ask: Ask, wanted: Commit) -> Done:
@@ -235,7 +262,7 @@ class Statements:
                 if isinstance(before, Refused):
                     raise refusal(before)
                 if before is not None:
-                    return await self._repeated(ledger, before, ask)
+                    return await self._repeated(sender, ledger, before, ask)
                 # Under a lock, the holder of a turn could not commit.
                 transaction = Transaction(self.views.store.view(ledger), queues=not runs.tables_to_lock)
                 stack.callback(self.writer.sessions.end_turns, transaction)
@@ -247,9 +274,10 @@ class Statements:
                         raise idempotency_key_refused("a statement that creates or drops")
                     if context:
                         raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
-                    return await self._define(sender, transaction.view, ledger_id, found.schema_change)
+                    done = await self._define(sender, transaction.view, ledger_id, found.schema_change)
+                    return done._replace(lines=found.lines, tag=found.tag) if found.tag else done
                 if transaction.only_reads and not signed:
-                    return Done(found.lines, transaction.read_seq, warnings=found.warnings)
+                    return Done(found.lines, transaction.read_seq, warnings=found.warnings, tag=found.tag)
                 check_permissions(sender.principal, transaction)
                 if signed and transaction.written != signed.keys():
                     raise refusal(_SIGNED_OTHERS)
@@ -274,8 +302,8 @@ class Statements:
         block = committed(self.writer.accepted(command, outcome))
         self._shown(sender, transaction.view, block)
         if block.repeated:
-            return await self._repeated(ledger, block, ask)
-        return Done(found.lines, block.seq, warnings=found.warnings)
+            return await self._repeated(sender, ledger, block, ask)
+        return Done(found.lines, block.seq, warnings=found.warnings, tag=found.tag)
 
     def _shown(self, sender: Sender, read: View, block: Committed) -> View | None:
         """As Writer.view_after; names that ledger to the sender."""
@@ -293,22 +321,45 @@ class Statements:
         tables = [each for each in runs.tables_to_lock if by.may("write", ledger, each)]
         return committer.locked(ledger, tables) if tables else nullcontext(committer.submit)
 
-    async def _repeated(self, ledger: str, first: Committed, ask: Ask) -> Done:
+    async def _repeated(self, sender: Sender, ledger: str, first: Committed, ask: Ask) -> Done:
         """The answer to a repeated request: the keys that its block has written.
 
         Raises Problem for a statement with RETURNING.
         """
+        if ask.postgres is not None:
+            return await self._replayed(sender, ledger, first, ask)
         # In a thread, because a statement may be long.
         tree = (await asyncio.to_thread(parse, ask.statement)).tree
         if isinstance(tree, (Insert, Update, Delete)) and tree.returning is not None:
-            detail = (
-                f"an earlier request has committed this statement as block {first.seq}, and rows of "
-                "RETURNING are sent only once: read the documents"
-            )
-            raise Problem("already-committed", detail, tx=first.tx.hex())
+            raise _already_committed(first)
         journal = self.views.store.journal(ledger)
         rows = [_row("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
         return Done(b"".join(rows), first.seq, repeated=True)
+
+    async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: Ask) -> Done:
+        """The answer to a repeated request in PostgreSQL's dialect.
+
+        The block gives its tag. For the rows of RETURNING, it runs again on the state before that block, and
+        writes nothing. Raises Problem if it would then write something else, as with now().
+        """
+        store = self.views.store
+        journal = store.journal(ledger)
+        leaves = journal.own_leaves(journal.block(first.seq))
+        replay, after = Transaction(store.view(ledger, first.seq - 1)), store.view(ledger, first.seq)
+        try:
+            description = decode(await self.describe(sender, replay.view, ask), type=Description)
+            if not description.columns:
+                op = "delete" if description.command == "DELETE" else "put"
+                tag = command_tag(description.command, sum(each.op == op for each in leaves))
+                return Done(b"[]\n", first.seq, repeated=True, tag=tag)
+            found = await self._run(sender, replay, ask)
+        except Problem as error:
+            if error.kind.retryable or error.status == 401:
+                raise
+            raise _already_committed(first) from error
+        if not replay.writes_same(after, [(table_name(each.table), each.key) for each in leaves]):
+            raise _already_committed(first)
+        return Done(found.lines, first.seq, repeated=True, tag=found.tag)
 
     async def _define(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange) -> Done:
         """Execute a CREATE or DROP. Raises Problem."""
@@ -422,6 +473,22 @@ _SIGNED_OTHERWISE = ("version-mismatch", "signature-invalid")
 
 _DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped")
 """Refusals that IF [NOT] EXISTS ignores: another request was faster."""
+
+
+def _already_committed(first: Committed) -> Problem:
+    detail = (
+        f"an earlier request has committed this statement as block {first.seq}, and rows of "
+        "RETURNING are sent only once: read the documents"
+    )
+    return Problem("already-committed", detail, tx=first.tx.hex())
+
+
+def _record(transaction: Transaction, ask: Ask, found: Answer) -> None:
+    """Add a statement to those that the journal gets."""
+    members = {} if ask.types is None else {"types": ask.types}
+    members |= {} if ask.postgres is None else ask.postgres.members()
+    sent = {"statement": ask.statement, **members} if members else ask.statement
+    transaction.add_statement(found.statement, canonicalize([sent, *ask.parameters]))
 
 
 def _without_totals(table: Table) -> Table:

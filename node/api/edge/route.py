@@ -50,6 +50,7 @@ class Call:
         "cors_headers",
         "counted_for",
         "is_legacy_repeat",
+        "is_postgres",
         "ledger_id",
         "method",
         "names",
@@ -93,6 +94,9 @@ class Call:
 
         self.is_legacy_repeat = False
         """Whether its Idempotency-Key was used in store format 5 or 6."""
+
+        self.is_postgres = False
+        """Whether it is about statements in PostgreSQL's dialect, whose problems have a SQLSTATE."""
 
         self.cors_headers: Mapping[str, str] | None = None
         """Set by node.api.edge.web_pages, if pages of other sites may call this path."""

@@ -266,6 +266,8 @@ class Dispatcher:
             problem.members["read_seq"] = call.read_seq
         if problem.slug == "outcome-unknown" and call.tx is not None:
             problem.members["tx"] = call.tx.hex()
+        if call.is_postgres:
+            problem.add_sqlstate()
         page = self.problem_page(call, problem)
         return problem_response_to(problem, call.request, call.request_id) if page is None else page
 

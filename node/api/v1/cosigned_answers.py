@@ -131,9 +131,12 @@ async def _ask_replica(
         as_of=as_of,
         scans=ask.scans,
     )
+    members = msgspec.to_builtins(body)
+    del members["dialect"], members["parameter_types"]  # Older nodes refuse them.
+    members |= {} if ask.postgres is None else ask.postgres.members()
     path = call.raw_path.partition("?")[0].rpartition("/")[0]
     target = f"{path}/signatures?consistency=snapshot&ledger_id={ledger_id.hex()}&min_seq={min_seq}"
-    return await forwarder.post_as(call, node_id, target, msgspec.json.encode(body))
+    return await forwarder.post_as(call, node_id, target, msgspec.json.encode(members))
 
 
 @ROUTES(

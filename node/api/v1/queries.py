@@ -25,7 +25,7 @@ from node.api.v1.schemas import QueryBody, SignedDocument, StatementBody
 from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
-from node.query.messages import Ask
+from node.query.messages import Ask, Postgres
 from node.service.query_workers import TakeRows
 from node.service.statements import Commit, Done, Statements
 from node.service.views import Views
@@ -36,6 +36,7 @@ from stele.format.names import OWN_LEDGERS
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
+from stele.wire.postgres import DIALECT, Description, TextRows
 from storage.commands import SignedOperation
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
@@ -103,7 +104,7 @@ async def post_query(
     views: Views,
     statements: Statements,
     gate: Gate,
-) -> WholeAnswer[QueryRows] | web.StreamResponse:
+) -> WholeAnswer[QueryRows | TextRows] | web.StreamResponse:
     """Run a PartiQL statement.
 
     A query reads all tables as of one block. A statement that writes creates one block, or none if it fails,
@@ -113,6 +114,9 @@ async def post_query(
     as lines `{"row": …}`. The last line is `{"rows": number, "read_seq": block}`, or `{"problem": …}` if the
     answer is incomplete. A row's line has `types` if they differ from those of the row before, and the last
     line may have `erased` and `warnings`.
+
+    In the dialect "postgres", the answer also has `columns` and `tag`, and its rows are arrays of texts. A
+    stream begins with the line `{"columns": …}`, and its last line has the `tag`.
     """
     in_lines = NDJSON in (call.header("Accept") or "")
     asked, canonical = await parse_statement(call, bodies, StatementBody)
@@ -123,6 +127,8 @@ async def post_query(
     sender, ask = HttpSender(call, statements.writer, gate.check), ask_of(asked)
     if changes:
         _check_present(call, query)
+        if asked.signed and ask.postgres is not None:
+            raise Problem("unsupported", "statements in PostgreSQL's dialect cannot be signed")
         repeat_key = idempotency_key(call)
         digest = b"" if repeat_key is None else request_digest(call, canonical)
         signed, context = signatures_of(asked.signed), sent_context(call)
@@ -131,12 +137,52 @@ async def post_query(
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
     if in_lines:
-        return await _streamed(call, config.node_id, partial(statements.stream, sender, view, ask))
+        return await streamed(call, config.node_id, partial(statements.stream, sender, view, ask))
     return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
 
 
+class DescribeBody(QueryBody, kw_only=True, frozen=True):
+    """A statement in the `dialect` "postgres", with its `parameter_types`. `parameters` are ignored."""
+
+
+@ROUTES(
+    "POST",
+    "/describe",
+    "The types.",
+    permission="verify",
+    by_table=True,
+    only_reads=True,
+    of_system_ledger=True,
+    body=DescribeBody,
+    body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
+    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    problems=("query-invalid", "query-too-large", "client-gone"),
+)
+async def describe_query(
+    call: Call, query: ViewQuery, bodies: Bodies, views: Views, statements: Statements, gate: Gate
+) -> WholeAnswer[Description]:
+    """Find the types of the parameters and columns of a statement in PostgreSQL's dialect. Nothing is run."""
+    asked, _ = await parse_statement(call, bodies, DescribeBody)
+    if not call.is_postgres:
+        raise Problem("invalid-field", f'only the dialect "{DIALECT}" can be described', field="dialect")
+    sender, view = HttpSender(call, statements.writer, gate.check), await views.view(call.reading(query))
+    ask = msgspec.structs.replace(ask_of(asked), parameters=[])
+    return WholeAnswer(await statements.describe(sender, view, ask), 200, {"Content-Type": JSON})
+
+
 async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
-    """As `Bodies.parse`, but parameters keep all their digits."""
+    """As `Bodies.parse`, but parameters keep all their digits, and must fit the dialect."""
+    body, canonical = await _parsed(call, bodies, kind)
+    call.is_postgres = body.dialect == DIALECT
+    for name in ("types", "strict") if call.is_postgres else ("parameter_types",):
+        if getattr(body, name):
+            raise Problem("invalid-field", f"{name} belongs to another dialect", field=name)
+    if call.is_postgres and not all(each is None or type(each) is str for each in body.parameters):
+        raise Problem("invalid-field", "parameters must be texts or nulls in this dialect", field="parameters")
+    return body, canonical
+
+
+async def _parsed(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
     try:
         return await bodies.parse(call, kind)
     except Problem as problem:
@@ -154,7 +200,8 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
 
 
 def ask_of(body: QueryBody) -> Ask:
-    return Ask(body.statement, list(body.parameters), [], strict=body.strict, types=body.types or None)
+    postgres = Postgres(body.parameter_types) if body.dialect == DIALECT else None
+    return Ask(body.statement, list(body.parameters), [], strict=body.strict, types=body.types or None, postgres=postgres)
 
 
 def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
@@ -164,15 +211,16 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
     }
 
 
-def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryRows]:
+def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryRows | TextRows]:
+    columns, lines = _columns_and_rows(done.lines) if done.tag else (b"", done.lines)
     if in_lines:
-        body = _rows_in_lines(done.lines) + _last_line(done.lines.count(b"\n"), done)
+        body = (columns and b"{%b}\n" % columns) + _rows_in_lines(lines) + _last_line(lines.count(b"\n"), done)
     else:
         named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
         body = b'{%b,"read_seq":%d%b}' % (
-            _rows_at_once(done.lines),
+            (columns and columns + b",") + _rows_at_once(lines),
             done.seq,
-            named + _erased_and_warnings(done),
+            named + _last_members(done),
         )
     headers = {"Content-Type": NDJSON if in_lines else JSON}
     if done.repeated:
@@ -193,14 +241,21 @@ def _rows_at_once(lines: bytes) -> bytes:
     return b'"rows":[%b]%b' % (b"\n".join(rows)[:-1].replace(b"\n", b","), member)
 
 
-def _erased_and_warnings(done: Done) -> bytes:
-    """The members `erased` and `warnings`."""
-    erased = b"" if done.erased is None else b',"erased":%d' % done.erased
-    return erased + b',"warnings":' + encode(done.warnings) if done.warnings else erased
+def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
+    """The member `columns` and the rows, from the first lines of an answer in PostgreSQL's dialect."""
+    columns, _, rows = lines.partition(b"\n")
+    return b'"columns":' + columns, rows
+
+
+def _last_members(done: Done) -> bytes:
+    """The members `tag`, `erased` and `warnings`."""
+    members = b',"tag":' + encode(done.tag) if done.tag else b""
+    members += b"" if done.erased is None else b',"erased":%d' % done.erased
+    return members + b',"warnings":' + encode(done.warnings) if done.warnings else members
 
 
 def _last_line(rows: int, done: Done) -> bytes:
-    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _erased_and_warnings(done))
+    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _last_members(done))
 
 
 def _rows_in_lines(lines: bytes) -> bytes:
@@ -217,9 +272,9 @@ def _check_present(call: Call, query: ViewQuery) -> None:
             raise Problem("invalid-parameter", "a statement cannot write to the past", field=name)
 
 
-async def _streamed(
+async def streamed(
     call: Call, node_id: str, run: Callable[[TakeRows], Awaitable[Done]]
-) -> web.StreamResponse:
+) -> WholeAnswer[QueryRows | TextRows] | web.StreamResponse:
     """Stream the rows.
 
     The answer begins with the first rows, so that most errors still get their own status.
@@ -229,18 +284,26 @@ async def _streamed(
 
     async def take(lines: bytes) -> None:
         nonlocal response, count
-        response = response or await begin_stream(call, node_id)
+        if response is None:
+            response = await begin_stream(call, node_id)
+            if call.is_postgres:
+                columns, lines = _columns_and_rows(lines)
+                await response.write(b"{%b}\n" % columns)
         if lines:
             count += lines.count(b"\n")
             await response.write(_rows_in_lines(lines))
 
     try:
         done = await run(take)
-        ending = _last_line(count, done)
+        if response is None and call.is_postgres:
+            return answer_rows(done, in_lines=True)
+        ending = _rows_in_lines(done.lines) + _last_line(count + done.lines.count(b"\n"), done)
     except Exception as error:
         problem = problem_of(error)
         if response is None or problem is None:
             raise
+        if call.is_postgres:
+            problem.add_sqlstate()
         ending = b'{"problem":%b}\n' % problem.encoded()
         drop_tracebacks(error)
     response = response or await begin_stream(call, node_id)

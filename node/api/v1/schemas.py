@@ -456,6 +456,9 @@ class QueryBody(Strict, kw_only=True, frozen=True):
 
     `parameters` replace the question marks in order, and `types` has their types by index. With `strict`, a
     wrong type or a missing field is an error instead of MISSING.
+
+    In the `dialect` "postgres", the statement has $1, $2 and so on, and `parameters` are texts or nulls.
+    `parameter_types` are names of PostgreSQL's types; the node infers those that are null or left out.
     """
 
     statement: Annotated[str, Meta(min_length=1, max_length=QUERY_SIZE_BYTES_MAX)]
@@ -464,6 +467,8 @@ class QueryBody(Strict, kw_only=True, frozen=True):
     ] = ()
     types: Types | UnsetType = UNSET
     strict: bool = False
+    dialect: Literal["partiql", "postgres"] = "partiql"
+    parameter_types: tuple[Annotated[str, Meta(max_length=63)] | None, ...] = ()
 
 
 class StatementBody(QueryBody, kw_only=True, frozen=True):

@@ -6,6 +6,7 @@ import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -22,13 +23,14 @@ from node.api.edge.gate import Gate
 from node.api.edge.openapi import moved_to_wire
 from node.api.edge.parameters import LedgerQuery, Limit
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Header, Routes
+from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content, Header, Routes
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
-from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of
+from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of, streamed
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
+from node.config import Config
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
@@ -38,9 +40,11 @@ from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
+from stele.query.syntax.tokens import may_change
 from stele.rules.errors import ConstraintViolated
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
+from stele.wire.postgres import TextRows
 from stele.wire.transactions import Begun, RevisionMade, SessionCommitted
 from storage.errors import TableDropped, TableUnknown
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
@@ -270,6 +274,8 @@ async def _first_read(
         # A failed read has also read something, on which the client may rely.
         if problem is None or problem.kind.retryable or problem.status in (401, 403):
             raise
+        if call.is_postgres:
+            problem.add_sqlstate()
         return b',"problem":' + problem.encoded(call.request_id)
     return b',"result":' + result
 
@@ -436,6 +442,7 @@ async def commit_session(
     is_replay = False
     try:
         async with transactions.of(call, query) as transaction:
+            call.is_postgres = transaction.postgres_now_us is not None
             try:
                 _put_all(call, transaction, body.puts)
             except (Problem, TableUnknown, TableDropped):
@@ -486,6 +493,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     permission="verify",
     by_table=True,
     headers=(_STEP,),
+    content=Content(NDJSON),
     body=QueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
@@ -496,6 +504,8 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
         "table-dropped",
         "transaction-too-large",
         "constraint-violation",
+        "unique-violation",
+        "write-once",
         "query-invalid",
         "query-too-large",
     ),
@@ -506,12 +516,22 @@ async def query_session(
     bodies: Bodies,
     transactions: OpenTransactions,
     statements: Statements,
-) -> WholeAnswer[QueryRows]:
-    """Run a PartiQL statement in a transaction."""
+    config: Config,
+) -> WholeAnswer[QueryRows | TextRows] | web.StreamResponse:
+    """Run a statement in a transaction.
+
+    In the dialect "postgres", a statement reports violated constraints at once, and `Accept:
+    application/x-ndjson` streams the rows of a query.
+    """
     asked, _ = await parse_statement(call, bodies, QueryBody)
     async with transactions.of(call, query) as transaction:
         _put_all(call, transaction, asked.puts)
-        return answer_rows(await statements.run_in(transactions.sender(call), transaction, ask_of(asked)))
+        sender, ask = transactions.sender(call), ask_of(asked)
+        in_lines = call.is_postgres and NDJSON in (call.header("Accept") or "")
+        if in_lines and not may_change(ask.statement):
+            run = partial(statements.stream, sender, transaction.view, ask, transaction=transaction)
+            return await streamed(call, config.node_id, run)
+        return answer_rows(await statements.run_in(sender, transaction, ask), in_lines=in_lines)
 
 
 def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:

@@ -14,6 +14,9 @@ SERIALIZATION_FAILURE: Final = "40001"
 OUTCOME_UNKNOWN: Final = "08007"
 """The write may have been committed. Not 40003, because programs retry after the whole class 40."""
 
+QUERY_CANCELED: Final = "57014"
+IN_TRANSACTION: Final = "25001"
+
 PAGE_RULE: Final = "page"
 """The `rule` of a problem whose query succeeds if its rows are streamed."""
 
@@ -51,6 +54,13 @@ class TextRows(Response, frozen=True):
     erased: Omitted[Count | None] = None
 
 
+def command_tag(command: str, rows: int) -> str:
+    """PostgreSQL's tag for a command that has returned or changed so many rows."""
+    if command == "INSERT":
+        return f"INSERT 0 {rows}"
+    return f"{command} {rows}" if command in ("SELECT", "UPDATE", "DELETE") else command
+
+
 _SLUGS_OF_SQLSTATE = {
     OUTCOME_UNKNOWN: "outcome-unknown already-committed",
     "0A000": "unsupported upgrade-incomplete route-unknown",
@@ -71,8 +81,8 @@ _SLUGS_OF_SQLSTATE = {
     "53100": "disk-space-short quota-exceeded",
     "54000": "query-too-large transaction-too-large body-too-large index-value-too-large table-limit "
     "index-limit nesting-too-deep",
-    "55000": "index-building check-incomplete ledger-importing ledger-time-ahead cosigners-unknown",
-    "57014": "client-gone",
+    "55000": "rule-refused index-building check-incomplete ledger-importing ledger-time-ahead cosigners-unknown",
+    QUERY_CANCELED: "client-gone",
     "XX001": "replicas-disagree split-view",
 }
 _OF_SLUG = {slug: state for state, slugs in _SLUGS_OF_SQLSTATE.items() for slug in slugs.split()}
@@ -80,6 +90,7 @@ _OF_RULE = {
     "not-null": "23502",
     "references": "23503",
     "key": "23505",
+    "primary-key": "23502",
     "type": "22000",
     "value": "22000",
     "closed": "42703",
@@ -90,6 +101,6 @@ def sqlstate_of_problem(slug: str, status: int, rule: str | None) -> str:
     """The SQLSTATE of a problem whose cause has none of its own."""
     if slug == "constraint-violation":
         return _OF_RULE.get(rule or "", "23514")  # Other rules are the names of checks.
-    if slug == "query-invalid" and rule in _OF_RULE:
+    if slug == "query-invalid" and rule is not None and rule in _OF_RULE:
         return _OF_RULE[rule]
     return _OF_SLUG.get(slug) or ("57P03" if status in (502, 503, 504) else "XX000")

@@ -8,7 +8,7 @@ import type { Moment } from "./journal.js";
 import { labelOf, parseSignature, splitNote, type VerifierKey } from "./note.js";
 import { NO_QUORUM, type TrustPolicy } from "./policy.js";
 import type { ProofVerifier } from "./proof.js";
-import { count, flag, list, object, oneOf, optional, readProved, struct, text } from "./shape.js";
+import { count, flag, list, nullable, object, oneOf, optional, readProved, struct, text } from "./shape.js";
 import { verifiesEd25519 } from "./webcrypto.js";
 
 const RESULT = ["columns", "rows", "row_types"];
@@ -16,7 +16,10 @@ const RESULT = ["columns", "rows", "row_types"];
 const values = list((value) => value as Json);
 const Proof = struct({ checkpoint: text, signatures: text });
 
-/** The answer as of block `read_seq`, whose time is `at`. `types` belong to the parameters. */
+/**
+ * The answer as of block `read_seq`, whose time is `at`. `types` belong to the parameters.
+ * The dialect "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts.
+ */
 export type AnswerReceipt = ReturnType<typeof AnswerReceipt>;
 const AnswerReceipt = struct({
   receipt: oneOf(3),
@@ -27,6 +30,7 @@ const AnswerReceipt = struct({
   statement: text,
   parameters: values,
   types: optional(object),
+  parameter_types: optional(list(nullable(text))),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,
@@ -35,6 +39,7 @@ const AnswerReceipt = struct({
   warnings: list(text),
   erased: count,
   columns: list(text),
+  column_types: optional(list(object)),
   rows: values,
   row_types: optional(object),
   proof: object,
@@ -87,6 +92,11 @@ export async function verifyAnswer(shown: unknown, verifier: ProofVerifier): Pro
   expect("ledger", verifier.origin, receipt.ledger);
   expect("ledger id", verifier.ledgerId, receipt.ledger_id);
   ensure(receipt.read_seq < checkpoint.size, "mismatch", "the block of the answer is after the checkpoint");
+  ensure(
+    receipt.dialect !== "postgres" || (receipt.column_types?.length ?? 0) === receipt.columns.length,
+    "malformed",
+    "receipt: column_types must have one type for each column",
+  );
   return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
 }
 
