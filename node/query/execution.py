@@ -11,12 +11,14 @@ from time import monotonic
 from typing import NamedTuple
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import limits
-from node.query.canonical_rows import canonical_result, check_repeatable
+from node.query.canonical_rows import canonical_result, canonical_texts, check_repeatable
 from node.query.codec import Codec, CodecName, codec
-from node.query.messages import Answer, Ask, Lacks, Read, Refusal, Rows, Write
+from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
+from node.query.postgres import PostgresCodec, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
@@ -37,6 +39,7 @@ from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration
 from stele.rules.errors import ConstraintViolated
 from stele.rules.value_types import Types
+from stele.wire.postgres import PAGE_RULE, command_tag
 
 _LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
 
@@ -59,17 +62,26 @@ codec_named = lru_cache(codec)
 
 
 class Prepared(NamedTuple):
-    """A plan, and its statement with the literals masked."""
+    """A plan, and its statement with the literals masked. One in PostgreSQL's dialect has its own codec."""
 
     plan: Plan
     shown: str
+    postgres: PostgresCodec | None = None
+
+    def codec(self, name: CodecName) -> Codec:
+        return self.postgres or codec_named(name)
 
 
 REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionError)
 """The errors of a statement that `refusal_of` explains."""
 
 
-def refusal_of(error: Exception) -> Refusal:
+def refusal_of(error: Exception, ask: Ask) -> Refusal:
+    refusal = _refusal_of(error)
+    return refusal if ask.postgres is None else with_sqlstate(refusal, error)
+
+
+def _refusal_of(error: Exception) -> Refusal:
     match error:
         case IndexMissing():
             return Refusal("query-too-large", str(error))
@@ -128,9 +140,11 @@ def _context(ask: Ask) -> RunContext:
 
 
 def prepare(
-    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, former: Former = ()
+    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, postgres: Postgres | None = None, former: Former = ()
 ) -> Prepared:
     """Plan a statement. Raises REFUSED."""
+    if postgres is not None:
+        return Prepared(*prepare_postgres(statement, tables, postgres, dict(former)))
     try:
         planned = plan(
             statement,
@@ -154,19 +168,25 @@ def execute(
 
     Raises REFUSED, and what `values`, `read_pages` and `send` raise.
     """
-    planned, shown = prepared
-    found = _Found(ask, values, send)
+    planned, shown, postgres = prepared
+    if postgres is not None and ask.describes:
+        return Answer(postgres.description)
+    found = _Found(ask, values, send, b"" if postgres is None else postgres.columns_line)
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
         found.send()
         return read_pages(wanted)
 
+    def tag(rows: int) -> str:
+        return "" if postgres is None else command_tag(postgres.command, rows)
+
     if ask.is_cosigned:
-        check_repeatable(ask.statement, planned)
-    planned.check_parameters(len(ask.parameters))
+        check_repeatable(ask.statement, planned, is_postgres=postgres is not None)
+    if postgres is None:
+        planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
     if planned.schema_change is not None:
-        return Answer(b"", schema_change=planned.schema_change)
+        return Answer(found.take(), schema_change=planned.schema_change, tag=tag(0))
     lacking = {each.table: each.missing_index for each in planned.readings if each.missing_index}
     if ask.scans:
         lacking = {}
@@ -183,20 +203,29 @@ def execute(
             changed = _changed(planned.changed(readers, parameters, context), ask, values)
             if isinstance(changed, Refusal):
                 return changed
+            if postgres is not None:
+                returned = changed.lines if postgres.columns else b""
+                rows_changed = changed.lines.count(b"\n")
+                changed = replace(changed, lines=found.take() + returned, tag=tag(rows_changed))
             return replace(
                 changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
             )
         rows = planned.rows(readers, parameters, context)
-        if ask.is_cosigned:
+        if ask.is_cosigned and postgres is not None:
+            names, texts = [each.name for each in postgres.columns], map(postgres.texts, found.counted(rows))
+            lines = canonical_texts(planned, names, texts)
+            lines = found.take() + lines
+        elif ask.is_cosigned:
             lines = canonical_result(planned, found.counted(rows))
         else:
             for value in rows:
                 found.add(value)
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
-        return Answer(lines, documents_read=context.rows, statement=shown, warnings=warnings, sources=sources)
+        return Answer(lines, documents_read=context.rows, statement=shown, warnings=warnings, sources=sources, tag=tag(found.rows))
     except _TooLarge as error:
-        return Refusal("query-too-large", str(error))
+        may_stream = isinstance(error, _PageFull) and postgres is not None and not ask.is_cosigned
+        return Refusal("query-too-large", str(error), rule=PAGE_RULE if may_stream else UNSET)
     finally:
         send(Read(_observed(planned.readings, readers)))
 
@@ -217,6 +246,10 @@ class _TooLarge(Exception):
     """The answer has too many rows or bytes."""
 
 
+class _PageFull(_TooLarge):
+    """The answer is too large only because it is not streamed."""
+
+
 class _Lines:
     """Encodes the rows of one answer as in `Rows`, without their line feeds."""
 
@@ -224,7 +257,7 @@ class _Lines:
         self._values = values
         self._types: Types = None
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
-        is_typed = ask.codec == "json" and (
+        is_typed = ask.codec == "json" and ask.postgres is None and (
             any(each.declaration is not None for each in ask.tables) or may_read_past(ask.statement)
         )
         self.of: Callable[[Value], bytes] = self._with_types if is_typed else values.row
@@ -238,7 +271,9 @@ class _Lines:
 class _Found:
     """Batches rows for the node."""
 
-    def __init__(self, ask: Ask, values: Codec, send: Send) -> None:
+    def __init__(self, ask: Ask, values: Codec, send: Send, head: bytes) -> None:
+        """`head` precedes the first rows."""
+        self._head = head
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
         self._line_of = values.row if ask.is_cosigned else _Lines(ask, values).of
@@ -247,7 +282,7 @@ class _Found:
         self._waiting: list[bytes] = []
         self._waiting_size_bytes = 0
         self._waiting_since_s = 0.0
-        self._rows = self._size_bytes = 0
+        self.rows = self._size_bytes = 0
 
     def counted(self, values: Iterable[Value]) -> Iterator[Value]:
         """Pass on rows within the limits, without sending them. Raises _TooLarge."""
@@ -259,12 +294,12 @@ class _Found:
         row = self._line_of(value)
         if len(row) > limits.PAGE_SIZE_BYTES_MAX:
             raise _TooLarge(f"a row has more than {limits.PAGE_SIZE_BYTES_MAX} bytes: select less")
-        self._rows += 1
+        self.rows += 1
         self._size_bytes += len(row) + 1
-        if self._rows > self._rows_max:
-            raise _TooLarge(f"the answer has more than {self._rows_max} rows: {self._less}")
+        if self.rows > self._rows_max:
+            raise _PageFull(f"the answer has more than {self._rows_max} rows: {self._less}")
         if self._size_bytes > self._size_bytes_max:
-            raise _TooLarge(f"the answer has more than {self._size_bytes_max} bytes: {self._less}")
+            raise _PageFull(f"the answer has more than {self._size_bytes_max} bytes: {self._less}")
         return row
 
     def add(self, value: Value) -> None:
@@ -284,8 +319,8 @@ class _Found:
 
     def take(self) -> bytes:
         """Remove and return the waiting rows, a line each."""
-        lines = b"".join([row + b"\n" for row in self._waiting])
-        self._waiting, self._waiting_size_bytes = [], 0
+        lines = self._head + b"".join([row + b"\n" for row in self._waiting])
+        self._head, self._waiting, self._waiting_size_bytes = b"", [], 0
         return lines
 
 

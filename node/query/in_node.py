@@ -17,8 +17,8 @@ from msgspec import msgpack
 
 from node.query.codec import Codec, CodecName
 from node.query.cost_limits import TooCostly, ValueBudget, cheap_names
-from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
-from node.query.messages import Answer, Ask, Lacks, Read, Refusal, Rows
+from node.query.execution import REFUSED, Prepared, execute, prepare, refusal_of, schemas_of
+from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows
 from node.query.reading import Page, Wanted
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
@@ -45,6 +45,7 @@ READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
 PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
 
 _ReadPage = Callable[[Wanted], Awaitable[Page]]
+_PlanKey = tuple[str, tuple[Table, ...], CodecName, bool, Postgres | None]
 _Key = TypeVar("_Key")
 _Kept = TypeVar("_Kept")
 
@@ -53,22 +54,21 @@ class InNode:
     """The statements that a worker has found cheap, and their plans."""
 
     def __init__(self) -> None:
-        self._names: OrderedDict[tuple[str, CodecName], frozenset[str]] = OrderedDict()
-        self._plans: OrderedDict[tuple[str, tuple[Table, ...], CodecName, bool], Prepared | None]
-        self._plans = OrderedDict()
+        self._names: OrderedDict[tuple[str, CodecName, Postgres | None], frozenset[str]] = OrderedDict()
+        self._plans: OrderedDict[_PlanKey, Prepared | None] = OrderedDict()
         self._planning_paid_s = 0.0
         """The time at which the planning so far is within PLANNING_SHARE."""
 
     def admit(self, ask: Ask, names: frozenset[str]) -> None:
         """Note a worker's `cheap_names`. The node plans the statement only if it comes again."""
-        _keep(self._names, (ask.statement, ask.codec), names, STATEMENTS_KEPT)
+        _keep(self._names, (ask.statement, ask.codec, ask.postgres), names, STATEMENTS_KEPT)
 
     def attempt(self, ask: Ask, read_page: _ReadPage) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
-        names = self._names.get((ask.statement, ask.codec))
+        names = self._names.get((ask.statement, ask.codec, ask.postgres))
         if names is None:
             return None
-        self._names.move_to_end((ask.statement, ask.codec))
+        self._names.move_to_end((ask.statement, ask.codec, ask.postgres))
         given = msgpack.encode((ask.parameters, ask.types))
         if len(given) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]:
             return None
@@ -77,7 +77,7 @@ class InNode:
         return None if prepared is None else Attempt(ask, prepared, tables, read_page)
 
     def _prepared(self, ask: Ask, schemas: tuple[Table, ...]) -> Prepared | None:
-        key = ask.statement, schemas, ask.codec, ask.strict
+        key = ask.statement, schemas, ask.codec, ask.strict, ask.postgres
         if key in self._plans:
             self._plans.move_to_end(key)
             return self._plans[key]
@@ -142,7 +142,7 @@ class Attempt:
         self._prepared = prepared
         self._tables = tables
         self._read_page = read_page
-        self._values = _BoundedCodec(codec_named(ask.codec))
+        self._values = _BoundedCodec(prepared.codec(ask.codec))
         self._read: list[tuple[Wanted, Page]] = []
         self._replayed = 0
 
@@ -172,7 +172,7 @@ class Attempt:
         except (MemoryError, RecursionError) as error:
             raise TooCostly from error  # A worker has other limits.
         except REFUSED as error:
-            return refusal_of(error)
+            return refusal_of(error, self._ask)
 
     def _replay(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         if self._replayed == len(self._read):

@@ -13,6 +13,7 @@ from node.query.codec import CodecName
 from node.query.reading import Page, Wanted
 from stele.query.plan.advice import Observed
 from stele.query.plan.past import Past
+from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
 from stele.wire.postgres import DIALECT
 
@@ -142,7 +143,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
 
     lines: bytes
     writes: list[Write] = []
-    schema_change: SchemaChange | None = None
+    schema_change: SchemaChange | SchemaSteps | None = None
     documents_read: int = 0
     """Only counted for the codec "ion"."""
 

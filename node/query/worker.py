@@ -30,7 +30,6 @@ from node.query.execution import (
     Former,
     Prepared,
     Send,
-    codec_named,
     execute,
     former_declarations,
     prepare,
@@ -38,7 +37,7 @@ from node.query.execution import (
     schemas_of,
     sources_of,
 )
-from node.query.messages import HEAD, Answer, Ask, Given, Refusal, Wants, framed
+from node.query.messages import HEAD, Answer, Ask, Given, Postgres, Refusal, Wants, framed
 from node.query.reading import Page, ReadPages, Wanted
 from stele.format.deprecation import moved
 from stele.query.syntax.schema import Table
@@ -116,10 +115,10 @@ def _run(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
         if may_read_past(ask.statement):
             ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
             former = former_declarations(ask, sources(ask.statement, schemas, ask.codec), read_pages)
-        prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, former)
-        found = execute(ask, prepared, ask.tables, codec_named(ask.codec), read_pages, send)
+        prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former)
+        found = execute(ask, prepared, ask.tables, prepared.codec(ask.codec), read_pages, send)
     except REFUSED as error:
-        return refusal_of(error)
+        return refusal_of(error, ask)
     return replace(found, cheap_names=names) if isinstance(found, Answer) else found
 
 
@@ -128,9 +127,9 @@ _sources = lru_cache(STATEMENTS_KEPT)(sources_of)
 
 @lru_cache(STATEMENTS_KEPT)
 def _planned(
-    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, former: Former
+    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, postgres: Postgres | None, former: Former
 ) -> tuple[Prepared, frozenset[str] | None]:
-    prepared = prepare(statement, tables, codec_name, strict, former)
+    prepared = prepare(statement, tables, codec_name, strict, postgres, former)
     return prepared, cheap_names(statement, prepared.plan)
 
 

@@ -43,6 +43,7 @@ from node.service.writer import (
 from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, is_table_id, table_name
+from stele.query.postgres.schema_steps import Redeclare, SchemaSteps
 from stele.query.syntax.declarations import altered
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
@@ -361,8 +362,31 @@ class Statements:
             raise _already_committed(first)
         return Done(found.lines, first.seq, repeated=True, tag=found.tag)
 
-    async def _define(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange) -> Done:
+    async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Done:
+        """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
+        seq = read.seq
+        for step in change.steps:
+            require(sender.principal, "define", read.ledger, step.table)
+            if isinstance(step, CreateIndex):
+                check_name(check_index, step.name, step.fields)
+        for step in change.steps:
+            if isinstance(step, Redeclare):
+                seq = await self.declaring.declare(
+                    sender, read.ledger, ledger_id, step.table, step.applied, step.write_once, step.tested
+                )
+            elif isinstance(step, CreateIndex):
+                origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
+                seq = (await self._create_index(sender, read, step, origin, waits=True)).seq
+            else:
+                seq = (await self._define(sender, read, ledger_id, step)).seq
+        return Done(b"", seq)
+
+    async def _define(
+        self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange | SchemaSteps
+    ) -> Done:
         """Execute a CREATE or DROP. Raises Problem."""
+        if isinstance(change, SchemaSteps):
+            return await self._define_all(sender, read, ledger_id, change)
         ledger = read.ledger
         if isinstance(change, UndropTable) and not is_table_id(change.table_id):
             dropped = self.views.store.view(ledger).table(change.table_id)
@@ -401,7 +425,9 @@ class Statements:
         info = self.views.store.view(ledger, seq).table(change.table)
         return Done(b"" if info is None else _row("tableId", info.id), seq)
 
-    async def _create_index(self, sender: Sender, read: View, change: CreateIndex, origin: Origin) -> Done:
+    async def _create_index(
+        self, sender: Sender, read: View, change: CreateIndex, origin: Origin, *, waits: bool = False
+    ) -> Done:
         ledger, store = read.ledger, self.views.store
         command = index_creation(ledger, change.table, change, origin)
         known = same_index(store.view(ledger), change.table, change)
@@ -415,19 +441,21 @@ class Statements:
             if known is None:
                 detail = f"index {change.name!r} exists with another definition: drop it, or use another name"
                 raise Problem("index-exists", detail)
-            await self._build(sender, command, known.created_seq)
+            await self._build(sender, command, known.created_seq, waits)
             return Done(b"", store.view(ledger).seq)
         block = committed(self.writer.accepted(command, outcome))
-        await self._build(sender, command, block.seq)
+        await self._build(sender, command, block.seq, waits)
         return self._defined(sender, read, change.table, block)
 
-    async def _build(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
-        """Wait until an index is ready, if it is unique or provable.
+    async def _build(
+        self, sender: Sender, command: commands.CreateIndex, created_seq: int, waits: bool
+    ) -> None:
+        """Wait until an index is ready, if it is unique or provable, or if the statement `waits`.
 
         Raises Problem if documents do not fit, after it has dropped the index, and if building takes long.
         """
         is_provable = isinstance(command, commands.CreateProvableIndex)
-        if not (command.unique or is_provable):
+        if not (waits or command.unique or is_provable):
             return
         cause = "a document does not fit it" if is_provable else "documents have equal values"
         state, detail = "building", ""

@@ -33,6 +33,7 @@ from node.service.writer import Signatures
 from stele.format.deprecation import moved
 from stele.format.errors import CanonicalError
 from stele.format.names import OWN_LEDGERS
+from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
@@ -120,7 +121,7 @@ async def post_query(
     """
     in_lines = NDJSON in (call.header("Accept") or "")
     asked, canonical = await parse_statement(call, bodies, StatementBody)
-    changes = may_change(asked.statement)
+    changes = writes(asked)
     if query.reads and (changes or in_lines):
         detail = "only queries can list what they read, and only in an answer that is not streamed"
         raise Problem("invalid-parameter", detail, field="reads")
@@ -197,6 +198,11 @@ async def _parsed(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, b
         raise field_problem(error) from error
     except (ValueError, RecursionError) as error:
         raise Problem("invalid-json", f"not JSON, or nested too deeply: {error}") from error
+
+
+def writes(body: QueryBody) -> bool:
+    """Whether a statement changes documents, tables or indexes."""
+    return (postgres_tokens.may_change if body.dialect == DIALECT else may_change)(body.statement)
 
 
 def ask_of(body: QueryBody) -> Ask:

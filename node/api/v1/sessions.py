@@ -27,7 +27,7 @@ from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
-from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of, streamed
+from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of, streamed, writes
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
@@ -40,7 +40,6 @@ from node.service.statements import Statements
 from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
-from stele.query.syntax.tokens import may_change
 from stele.rules.errors import ConstraintViolated
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
@@ -528,7 +527,7 @@ async def query_session(
         _put_all(call, transaction, asked.puts)
         sender, ask = transactions.sender(call), ask_of(asked)
         in_lines = call.is_postgres and NDJSON in (call.header("Accept") or "")
-        if in_lines and not may_change(ask.statement):
+        if in_lines and not writes(asked):
             run = partial(statements.stream, sender, transaction.view, ask, transaction=transaction)
             return await streamed(call, config.node_id, run)
         return answer_rows(await statements.run_in(sender, transaction, ask), in_lines=in_lines)

@@ -35,7 +35,8 @@ from stele.client.queries.cosigned import CosignedQuery
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.transport import retry
 from stele.client.transport.http import LEDGER_ID, Request
-from stele.query.syntax.tokens import DEFINING, first_word, may_change
+from stele.query.postgres.tokens import may_change
+from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.postgres import (
     DIALECT,
     OUTCOME_UNKNOWN,
