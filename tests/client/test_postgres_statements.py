@@ -1,0 +1,234 @@
+"""Statements in PostgreSQL's dialect, from the client through three nodes in this process."""
+
+# ruff: noqa: S608, F811
+
+import asyncio
+import json
+from contextlib import aclosing
+from itertools import count
+from unittest.mock import patch
+
+import pytest
+
+from node import limits
+from node.problems import Problem
+from node.service.query_workers import QueryWorkers
+from node.service.statements import Statements
+from node.service.writer import Writer
+from stele.client import Client, SteleError, verify_query_receipt
+from stele.client.queries.postgres import Statement, sqlstate_of
+from stele.verify import TrustPolicy, VerificationError
+from stele.wire.postgres import Column, Description
+from tests.client.test_cosigned_answers import cluster  # noqa: F401
+
+_numbers = count()
+MANY = "SELECT a.no FROM invoices a, invoices b"
+MANY_ROWS = 101**2
+
+
+@pytest.fixture
+async def client(cluster):
+    async with Client(cluster.nodes[0].url, token=cluster.token, trust=cluster.trust) as made:
+        yield made
+
+
+@pytest.fixture
+def sql(client):
+    return client.ledger("books").postgres()
+
+
+@pytest.fixture
+async def table(sql):
+    name = f"accounts{next(_numbers)}"
+    columns = "id int PRIMARY KEY, mail text, n int NOT NULL CHECK (n >= 0)"
+    assert await run(sql, f"CREATE TABLE {name} ({columns})") == ([], "CREATE TABLE")
+    assert await run(sql, f"INSERT INTO {name} VALUES (1, 'a', 10), (2, 'b', 20)") == ([], "INSERT 0 2")
+    return name
+
+
+async def run(target, text, *parameters, types=()):
+    parts = [each async for each in target.run(Statement(text, parameters, types))]
+    assert [each.tag is None for each in parts] == [True] * (len(parts) - 1) + [False]
+    return [row for each in parts for row in each.rows], parts[-1].tag
+
+
+async def failure(work):
+    with pytest.raises(SteleError) as raised:
+        await work
+    return raised.value
+
+
+async def sqlstate(work):
+    return sqlstate_of(await failure(work))
+
+
+def post(cluster, route, body, **headers):
+    headers |= {"Authorization": f"Bearer {cluster.token}"}
+    return cluster.nodes[0].ask("POST", f"/v1/ledgers/books/{route}", body, headers=headers)
+
+
+async def test_plans_are_kept_apart_by_dialect_and_types(client, sql):
+    for _ in range(3):
+        assert await run(sql, "SELECT $1 / 2", "7") == ([["3"]], "SELECT 1")
+        assert await run(sql, "SELECT $1 / 2", "7", types=["float8"]) == ([["3.5"]], "SELECT 1")
+        assert (await run(sql, "SELECT 7 / 2 AS n"))[0] == [["3"]]
+        assert await client.ledger("books").query("SELECT 7 / 2 AS n") == [{"n": 3.5}]
+
+
+async def test_describe_runs_nothing(sql, table):
+    found = await sql.describe(f"DELETE FROM {table} WHERE id > $1 RETURNING mail")
+    assert found == Description("DELETE", ("int4",), (Column("mail", "text"),))
+    assert (await run(sql, f"SELECT count(*) FROM {table}"))[0] == [["2"]]
+
+
+async def test_statements_by_key_need_no_worker(sql, table):
+    async def both(n):
+        assert await run(sql, f"UPDATE {table} SET n = n + $1 WHERE id = $2", "1", "1") == ([], "UPDATE 1")
+        found = await run(sql, f"SELECT id, mail, n FROM {table} WHERE id = $1", "1")
+        assert found == ([["1", "a", str(n)]], "SELECT 1")
+
+    await both(11)
+    with patch("node.query.in_node.PLANNING_BURST_S", 1e6):
+        with patch.object(QueryWorkers, "_in_worker", side_effect=AssertionError):
+            await both(12)
+
+
+async def test_rows_beyond_a_page_are_streamed_also_in_a_transaction(sql, table):
+    assert MANY_ROWS > limits.QUERY_ROWS_MAX
+    transaction = sql.begin()
+    await run(transaction, f"DELETE FROM {table} WHERE id = 1")
+    for target, text in ((sql, MANY), (transaction, f"{MANY}, {table} c")):
+        rows, tag = await run(target, text)
+        assert (len(rows), tag) == (MANY_ROWS, f"SELECT {MANY_ROWS}")
+    await transaction.commit()
+    assert (await run(sql, f"SELECT id FROM {table}"))[0] == [["2"]]
+
+
+async def test_closing_the_rows_ends_the_query(cluster, sql):
+    workers = cluster.nodes[0].node.services.cosigned_answers.statements.workers
+    async with aclosing(sql.run(Statement(f"{MANY}, invoices c, invoices d"))) as parts:
+        assert (await anext(parts)).columns[0].name == "no"
+        assert workers._running
+    async with asyncio.timeout(10):
+        while workers._running:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+async def test_a_conflict_is_40001_and_writes_nothing(sql, table):
+    transaction = sql.begin()
+    now = await run(transaction, "SELECT now()")
+    await run(transaction, f"UPDATE {table} SET n = n + 1 WHERE id = 1")
+    await run(sql, f"UPDATE {table} SET n = 5 WHERE id = 1")
+    assert await run(transaction, "SELECT now()") == now
+    assert await sqlstate(transaction.commit()) == "40001"
+    assert (await run(sql, f"SELECT n FROM {table} WHERE id = 1"))[0] == [["5"]]
+
+
+async def test_a_transaction_reports_violations_at_the_statement(client, sql, table):
+    await run(sql, f"CREATE UNIQUE INDEX {table}_mail ON {table} (mail)")
+    await run(sql, f"CREATE TABLE {table}_posts (id int PRIMARY KEY, account int REFERENCES {table})")
+    await client.ledger("books").query(f"CREATE TABLE {table}_once (id INT PRIMARY KEY, n INT) WRITE ONCE")
+    transaction = sql.begin()
+    for text, expected in (
+        ("UPDATE {} SET mail = 'c' WHERE id = 2", None),
+        ("INSERT INTO {} VALUES (3, 'b', 0), (4, NULL, 0), (5, NULL, 0)", None),
+        ("INSERT INTO {}_posts VALUES (1, 1), (2, 3), (3, NULL)", None),
+        ("INSERT INTO {}_once VALUES (1, 1)", None),
+        ("INSERT INTO {} VALUES (1, 'z', 0)", "23505"),
+        ("INSERT INTO {} VALUES (6, 'a', 0)", "23505"),
+        ("INSERT INTO {} VALUES (6, 'c', 0)", "23505"),
+        ("INSERT INTO {} VALUES (6, 'y', 0), (7, 'y', 0)", "23505"),
+        ("INSERT INTO {} VALUES (6, 'z', NULL)", "23502"),
+        ("INSERT INTO {} VALUES (6, 'z', -1)", "23514"),
+        ("INSERT INTO {}_posts VALUES (4, 9)", "23503"),
+        ("DELETE FROM {} WHERE id = 1", "23503"),
+        ("UPDATE {}_once SET n = 2", "42501"),
+        ("CREATE TABLE {}_new (n int)", "25001"),
+    ):
+        work = run(transaction, text.format(table))
+        assert await sqlstate(work) == expected if expected else await work, text
+    await transaction.commit()
+    assert (await run(sql, f"SELECT count(*) FROM {table}"))[0] == [["5"]]
+
+
+@pytest.mark.parametrize(("returning", "rows"), [("", []), (" RETURNING n", [["11"], ["21"]])])
+async def test_a_write_whose_answer_is_lost_happens_once(sql, table, returning, rows):
+    commit, attempts = Statements.commit, count()
+
+    async def losing(*arguments):
+        done = await commit(*arguments)
+        if not next(attempts):
+            raise Problem("outcome-unknown", "the leader was replaced")
+        return done
+
+    with patch.object(Statements, "commit", losing):
+        assert await run(sql, f"UPDATE {table} SET n = n + 1{returning}") == (rows, "UPDATE 2")
+    assert next(attempts) == 2
+    assert (await run(sql, f"SELECT sum(n) FROM {table}"))[0] == [["32"]]
+
+
+async def test_an_unknown_outcome_is_never_safe_to_retry(sql, table):
+    unknown = Problem("outcome-unknown", "the leader was replaced")
+    with patch.object(Statements, "commit", side_effect=[unknown, Problem("condition-failed", "conflict")]):
+        assert await sqlstate(run(sql, f"UPDATE {table} SET n = 0")) == "08007"
+    transaction = sql.begin()
+    await run(transaction, f"UPDATE {table} SET n = 0")
+    with patch.object(Writer, "commit_open", side_effect=[unknown, Problem("forbidden", "revoked")]):
+        assert await sqlstate(transaction.commit()) == "08007"
+    await transaction.abort()
+
+
+async def test_a_reader_learns_nothing_of_other_tables(cluster, client, table):
+    token = await client.create_token(name := f"reader{next(_numbers)}")
+    await client.grant(name, "reader", "books", tables=[table])
+    async with Client(cluster.nodes[0].url, token=token.token) as other:
+        sql = other.ledger("books").postgres()
+        assert (await run(sql, f"SELECT count(*) FROM {table}"))[0] == [["2"]]
+        for text in ("SELECT no FROM {}", "DELETE FROM {}", "INSERT INTO {} (x) VALUES (1)"):
+            for call in (sql.describe, lambda text: run(sql, text)):
+                hidden, absent = [await failure(call(text.format(each))) for each in ("invoices", "invoicez")]
+                assert (sqlstate_of(hidden), str(hidden)) == ("42P01", str(absent).replace("z", "s"))
+        assert await sqlstate(run(sql, f"UPDATE {table} SET n = 0")) == "42501"
+        assert await sqlstate(run(sql, "CREATE TABLE mine (n int)")) == "42501"
+
+
+async def test_reads_are_logged_and_the_journal_has_no_literals(cluster, client, sql, table):
+    await run(sql, "SELECT no AS logged FROM invoices")
+    assert "AS logged" in (cluster.root / "n0.jsonl").read_text()
+    await run(sql, f"UPDATE {table} SET mail = $$secret$$ || E'\\'secret'")
+    journal = cluster.nodes[0].node.services.cosigned_answers.views.store.journal("books")
+    information = journal.block(journal.size - 1).information
+    assert b"SET mail" in information
+    assert b"secret" not in information
+
+
+async def test_a_cosigned_answer_covers_dialect_and_types(cluster, sql):
+    statement = Statement("SELECT no, no / $1 AS no FROM invoices WHERE no = 7", ["2"], ["float8"])
+    part = await sql.cosigned(statement)
+    assert (part.rows, [each.type for each in part.columns]) == ([["7", "3.5"]], ["int8", "float8"])
+    assert len(part.cosigned_by) >= 2
+    receipt = post(cluster, "query/cosigned", statement.members()).body
+    policy = TrustPolicy.parse((cluster.root / "trust.policy").read_text())
+    assert verify_query_receipt(receipt, policy).rows == part.rows
+    for change in ({"dialect": "partiql"}, {"parameter_types": ["int4"]}, {"column_types": []}):
+        with pytest.raises(VerificationError):
+            verify_query_receipt(json.dumps(json.loads(receipt) | change).encode(), policy)
+    for text in ("SELECT now()", "SELECT current_date", "DELETE FROM invoices"):
+        assert await sqlstate(sql.cosigned(Statement(text))) == "0A000"
+
+
+@pytest.mark.parametrize(
+    ("members", "expected"),
+    [
+        ({"statement": "SELECT nothing FROM invoices"}, {"sqlstate": "42703", "position": 8}),
+        ({"statement": "SELECT $1::int", "parameters": ["x"]}, {"sqlstate": "22P02"}),
+        ({"statement": "SELECT $1::int"}, {"sqlstate": "08P01"}),
+        ({"parameters": [1]}, {"field": "parameters"}),
+        ({"strict": True}, {"field": "strict"}),
+        ({"parameter_types": ["nothing"]}, {"status": 422}),
+        ({"dialect": "partiql", "parameter_types": ["int4"]}, {"field": "parameter_types"}),
+    ],
+)
+def test_problems_say_what_is_wrong(cluster, members, expected):
+    problem = post(cluster, "query", {"dialect": "postgres", "statement": "SELECT 1"} | members).json
+    assert {name: problem.get(name) for name in expected} == expected
