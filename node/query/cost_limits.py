@@ -53,6 +53,7 @@ class ValueBudget:
                 each = each.whole
             if isinstance(each, str):
                 self._length -= len(each)
+                each = each.strip()
                 if each[-1:].isdigit() or each[-1:] == ".":  # Beside a decimal, a text can be a number.
                     _check_number(decimal_in(each) or 0)
             elif isinstance(each, (int, float, Decimal)):

@@ -18,7 +18,7 @@ from node import limits
 from node.query.canonical_rows import canonical_result, canonical_texts, check_repeatable
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
-from node.query.postgres import PostgresCodec, prepare_postgres, with_sqlstate
+from node.query.postgres import Described, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
@@ -30,6 +30,7 @@ from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
 from stele.query.plan.past import Past
 from stele.query.plan.statement import Plan, past_sources, plan
+from stele.query.postgres.statement import past_sources as postgres_sources
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past, without_literals
@@ -62,14 +63,11 @@ codec_named = lru_cache(codec)
 
 
 class Prepared(NamedTuple):
-    """A plan, and its statement with the literals masked. One in PostgreSQL's dialect has its own codec."""
+    """A plan, and its statement with the literals masked. One in PostgreSQL's dialect is described."""
 
     plan: Plan
     shown: str
-    postgres: PostgresCodec | None = None
-
-    def codec(self, name: CodecName) -> Codec:
-        return self.postgres or codec_named(name)
+    postgres: Described | None = None
 
 
 REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionError)
@@ -125,14 +123,13 @@ def former_declarations(ask: Ask, sources: Sources, read_pages: ReadPages) -> Fo
     return tuple(found)
 
 
-def sources_of(statement: str, tables: Sequence[Table], codec_name: CodecName) -> Sources:
+def sources_of(statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None) -> Sources:
     """The past sources of a statement. Raises REFUSED."""
-    return past_sources(
-        statement,
-        [each.name for each in tables if each.may_read and not each.is_dropped],
-        codec_named(codec_name).literals,
-        dropped=[each.name for each in tables if each.may_read and each.is_dropped],
-    )
+    names = [each.name for each in tables if each.may_read and not each.is_dropped]
+    dropped = [each.name for each in tables if each.may_read and each.is_dropped]
+    if postgres is not None:
+        return postgres_sources(statement, names, parameter_types=postgres.parameter_types, dropped=dropped)
+    return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
 
 def _context(ask: Ask) -> RunContext:
@@ -170,7 +167,7 @@ def execute(
     """
     planned, shown, postgres = prepared
     if postgres is not None and ask.describes:
-        return Answer(postgres.description)
+        return Answer(msgspec.json.encode(postgres.description))
     found = _Found(ask, values, send, b"" if postgres is None else postgres.columns_line)
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
@@ -178,12 +175,11 @@ def execute(
         return read_pages(wanted)
 
     def tag(rows: int) -> str:
-        return "" if postgres is None else command_tag(postgres.command, rows)
+        return "" if postgres is None else command_tag(postgres.description.command, rows)
 
     if ask.is_cosigned:
         check_repeatable(ask.statement, planned, is_postgres=postgres is not None)
-    if postgres is None:
-        planned.check_parameters(len(ask.parameters))
+    planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
     if planned.schema_change is not None:
         return Answer(found.take(), schema_change=planned.schema_change, tag=tag(0))
@@ -204,7 +200,7 @@ def execute(
             if isinstance(changed, Refusal):
                 return changed
             if postgres is not None:
-                returned = changed.lines if postgres.columns else b""
+                returned = changed.lines if postgres.description.columns else b""
                 rows_changed = changed.lines.count(b"\n")
                 changed = replace(changed, lines=found.take() + returned, tag=tag(rows_changed))
             return replace(
@@ -212,9 +208,8 @@ def execute(
             )
         rows = planned.rows(readers, parameters, context)
         if ask.is_cosigned and postgres is not None:
-            names, texts = [each.name for each in postgres.columns], map(postgres.texts, found.counted(rows))
-            lines = canonical_texts(planned, names, texts)
-            lines = found.take() + lines
+            names = [each.name for each in postgres.description.columns]
+            lines = postgres.columns_line + canonical_texts(planned, names, found.counted(rows))
         elif ask.is_cosigned:
             lines = canonical_result(planned, found.counted(rows))
         else:

@@ -17,7 +17,7 @@ from msgspec import msgpack
 
 from node.query.codec import Codec, CodecName
 from node.query.cost_limits import TooCostly, ValueBudget, cheap_names
-from node.query.execution import REFUSED, Prepared, execute, prepare, refusal_of, schemas_of
+from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
 from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows
 from node.query.reading import Page, Wanted
 from stele.query.syntax.schema import Table
@@ -142,7 +142,7 @@ class Attempt:
         self._prepared = prepared
         self._tables = tables
         self._read_page = read_page
-        self._values = _BoundedCodec(prepared.codec(ask.codec))
+        self._values = _BoundedCodec(codec_named(ask.codec))
         self._read: list[tuple[Wanted, Page]] = []
         self._replayed = 0
 

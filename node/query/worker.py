@@ -30,6 +30,7 @@ from node.query.execution import (
     Former,
     Prepared,
     Send,
+    codec_named,
     execute,
     former_declarations,
     prepare,
@@ -114,9 +115,9 @@ def _run(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
     try:
         if may_read_past(ask.statement):
             ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
-            former = former_declarations(ask, sources(ask.statement, schemas, ask.codec), read_pages)
+            former = former_declarations(ask, sources(ask.statement, schemas, ask.codec, ask.postgres), read_pages)
         prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former)
-        found = execute(ask, prepared, ask.tables, prepared.codec(ask.codec), read_pages, send)
+        found = execute(ask, prepared, ask.tables, codec_named(ask.codec), read_pages, send)
     except REFUSED as error:
         return refusal_of(error, ask)
     return replace(found, cheap_names=names) if isinstance(found, Answer) else found

@@ -5,6 +5,7 @@
 import asyncio
 import json
 from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
 from itertools import count
 from unittest.mock import patch
 
@@ -127,7 +128,8 @@ async def test_a_conflict_is_40001_and_writes_nothing(sql, table):
 async def test_a_transaction_reports_violations_at_the_statement(client, sql, table):
     await run(sql, f"CREATE UNIQUE INDEX {table}_mail ON {table} (mail)")
     await run(sql, f"CREATE TABLE {table}_posts (id int PRIMARY KEY, account int REFERENCES {table})")
-    await client.ledger("books").query(f"CREATE TABLE {table}_once (id INT PRIMARY KEY, n INT) WRITE ONCE")
+    once = f"CREATE TABLE {table}_once (id INT PRIMARY KEY, n INT) WITH (write_once = TRUE)"
+    await client.ledger("books").query(once)
     transaction = sql.begin()
     for text, expected in (
         ("UPDATE {} SET mail = 'c' WHERE id = 2", None),
@@ -179,9 +181,9 @@ async def test_an_unknown_outcome_is_never_safe_to_retry(sql, table):
 
 
 async def test_a_reader_learns_nothing_of_other_tables(cluster, client, table):
-    token = await client.create_token(name := f"reader{next(_numbers)}")
-    await client.grant(name, "reader", "books", tables=[table])
-    async with Client(cluster.nodes[0].url, token=token.token) as other:
+    token = await client.create_token("ada", datetime.now(UTC) + timedelta(hours=1))
+    await client.add_grant("ada", "reader", ledger="books", table=table)
+    async with Client(cluster.nodes[0].url, token=token) as other:
         sql = other.ledger("books").postgres()
         assert (await run(sql, f"SELECT count(*) FROM {table}"))[0] == [["2"]]
         for text in ("SELECT no FROM {}", "DELETE FROM {}", "INSERT INTO {} (x) VALUES (1)"):

@@ -1,0 +1,51 @@
+"""Plans in PostgreSQL's dialect as the node needs them: their descriptions, and their errors."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import UNSET
+from msgspec.json import encode
+from msgspec.structs import replace
+
+from node.query.messages import Postgres, Refusal
+from stele.query.plan.statement import Plan
+from stele.query.postgres.sqlstates import Failed, Invalid
+from stele.query.postgres.statement import plan
+from stele.query.postgres.tokens import without_literals
+from stele.query.syntax.schema import Table
+from stele.rules.declaration import Declaration
+from stele.wire.postgres import Column, Description
+
+
+class Described(NamedTuple):
+    """A description, and the first line of an answer."""
+
+    description: Description
+    columns_line: bytes
+
+
+def prepare_postgres(
+    statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, Declaration | None]
+) -> tuple[Plan, str, Described]:
+    """A plan, its statement with the literals masked, and its description. Raises QueryError."""
+    planned = plan(
+        statement,
+        [each.name for each in tables if each.may_read and not each.is_dropped],
+        [each.name for each in tables if each.may_write and not each.is_dropped],
+        {each.name: each.indexes for each in tables},
+        parameter_types=postgres.parameter_types,
+        dropped=[each.name for each in tables if each.may_read and each.is_dropped],
+        declarations={each.name: each.declaration for each in tables} | dict(former),
+    )
+    columns = tuple([Column(*each) for each in planned.columns])
+    description = Description(planned.command, planned.parameter_names, columns)
+    return planned, without_literals(statement), Described(description, encode(columns) + b"\n")
+
+
+def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
+    """Add what the error knows. Other refusals get the SQLSTATE of their kind when they become problems."""
+    if isinstance(error, Invalid):
+        return replace(refusal, sqlstate=error.sqlstate, position=error.at + 1 if error.at else UNSET)
+    return replace(refusal, sqlstate=error.sqlstate) if isinstance(error, Failed) else refusal
