@@ -224,7 +224,9 @@ class Problem(Exception):
     def add_sqlstate(self) -> None:
         """Give the problem of a statement in PostgreSQL's dialect a SQLSTATE, unless it has one."""
         if not self.members.get("sqlstate"):
-            self.members["sqlstate"] = sqlstate_of_problem(self.slug, self.status, self.members.get("rule") or None)
+            self.members["sqlstate"] = sqlstate_of_problem(
+                self.slug, self.status, self.members.get("rule") or None
+            )
 
     @property
     def status(self) -> int:

@@ -63,7 +63,9 @@ def canonical_result(plan: Plan, values: Iterable[Value]) -> bytes:
 def canonical_texts(plan: Plan, columns: list[str], rows: Iterable[list[str | None]]) -> bytes:
     """As `canonical_result`, for rows in PostgreSQL's dialect."""
     is_ordered = plan.query is not None and plan.query.is_ordered
-    return canonicalize({"columns": columns, "rows": [*rows] if is_ordered else sorted(rows, key=canonicalize)})
+    return canonicalize(
+        {"columns": columns, "rows": [*rows] if is_ordered else sorted(rows, key=canonicalize)}
+    )
 
 
 def _sort_key(found: tuple[Any, _Shape]) -> tuple[bytes, str]:

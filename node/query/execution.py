@@ -18,7 +18,7 @@ from node import limits
 from node.query.canonical_rows import canonical_result, canonical_texts, check_repeatable
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Ask, Lacks, Postgres, Read, Refusal, Rows, Write
-from node.query.postgres import Described, prepare_postgres, with_sqlstate
+from node.query.postgres import Described, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
@@ -30,7 +30,6 @@ from stele.query.plan.changes import Change
 from stele.query.plan.explain import Reading
 from stele.query.plan.past import Past
 from stele.query.plan.statement import Plan, past_sources, plan
-from stele.query.postgres.statement import past_sources as postgres_sources
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past, without_literals
@@ -123,11 +122,15 @@ def former_declarations(ask: Ask, sources: Sources, read_pages: ReadPages) -> Fo
     return tuple(found)
 
 
-def sources_of(statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None) -> Sources:
+def sources_of(
+    statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None
+) -> Sources:
     """The past sources of a statement. Raises REFUSED."""
     names = [each.name for each in tables if each.may_read and not each.is_dropped]
     dropped = [each.name for each in tables if each.may_read and each.is_dropped]
     if postgres is not None:
+        from stele.query.postgres.statement import past_sources as postgres_sources
+
         return postgres_sources(statement, names, parameter_types=postgres.parameter_types, dropped=dropped)
     return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
@@ -137,7 +140,12 @@ def _context(ask: Ask) -> RunContext:
 
 
 def prepare(
-    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, postgres: Postgres | None = None, former: Former = ()
+    statement: str,
+    tables: Sequence[Table],
+    codec_name: CodecName,
+    strict: bool,
+    postgres: Postgres | None = None,
+    former: Former = (),
 ) -> Prepared:
     """Plan a statement. Raises REFUSED."""
     if postgres is not None:
@@ -178,7 +186,7 @@ def execute(
         return "" if postgres is None else command_tag(postgres.description.command, rows)
 
     if ask.is_cosigned:
-        check_repeatable(ask.statement, planned, is_postgres=postgres is not None)
+        check_repeatable(ask.statement, planned) if postgres is None else check_repeatable_postgres(planned)
     planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
     if planned.schema_change is not None:
@@ -217,7 +225,14 @@ def execute(
                 found.add(value)
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
-        return Answer(lines, documents_read=context.rows, statement=shown, warnings=warnings, sources=sources, tag=tag(found.rows))
+        return Answer(
+            lines,
+            documents_read=context.rows,
+            statement=shown,
+            warnings=warnings,
+            sources=sources,
+            tag=tag(found.rows),
+        )
     except _TooLarge as error:
         may_stream = isinstance(error, _PageFull) and postgres is not None and not ask.is_cosigned
         return Refusal("query-too-large", str(error), rule=PAGE_RULE if may_stream else UNSET)
@@ -252,8 +267,10 @@ class _Lines:
         self._values = values
         self._types: Types = None
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
-        is_typed = ask.codec == "json" and ask.postgres is None and (
-            any(each.declaration is not None for each in ask.tables) or may_read_past(ask.statement)
+        is_typed = (
+            ask.codec == "json"
+            and ask.postgres is None
+            and (any(each.declaration is not None for each in ask.tables) or may_read_past(ask.statement))
         )
         self.of: Callable[[Value], bytes] = self._with_types if is_typed else values.row
 

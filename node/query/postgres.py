@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from node.query.messages import Postgres, Refusal
 from stele.query.plan.statement import Plan
-from stele.query.postgres.sqlstates import Failed, Invalid
-from stele.query.postgres.statement import plan
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid
 from stele.query.postgres.tokens import without_literals
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
@@ -30,6 +29,9 @@ def prepare_postgres(
     statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, Declaration | None]
 ) -> tuple[Plan, str, Described]:
     """A plan, its statement with the literals masked, and its description. Raises QueryError."""
+    # Imported on demand: not all nodes need it, and it loads slowly.
+    from stele.query.postgres.statement import plan
+
     planned = plan(
         statement,
         [each.name for each in tables if each.may_read and not each.is_dropped],
@@ -49,3 +51,9 @@ def with_sqlstate(refusal: Refusal, error: Exception) -> Refusal:
     if isinstance(error, Invalid):
         return replace(refusal, sqlstate=error.sqlstate, position=error.at + 1 if error.at else UNSET)
     return replace(refusal, sqlstate=error.sqlstate) if isinstance(error, Failed) else refusal
+
+
+def check_repeatable_postgres(plan: Plan) -> None:
+    """Raise QueryError unless every replica can give the statement's answer."""
+    if plan.changes is not None or plan.schema_change is not None:
+        raise Invalid(NOT_SUPPORTED, "only a query can be cosigned, not a statement that writes")

@@ -115,7 +115,9 @@ def _run(ask: Ask, read_pages: ReadPages, send: Send) -> Answer | Refusal:
     try:
         if may_read_past(ask.statement):
             ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
-            former = former_declarations(ask, sources(ask.statement, schemas, ask.codec, ask.postgres), read_pages)
+            former = former_declarations(
+                ask, sources(ask.statement, schemas, ask.codec, ask.postgres), read_pages
+            )
         prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former)
         found = execute(ask, prepared, ask.tables, codec_named(ask.codec), read_pages, send)
     except REFUSED as error:
@@ -128,7 +130,12 @@ _sources = lru_cache(STATEMENTS_KEPT)(sources_of)
 
 @lru_cache(STATEMENTS_KEPT)
 def _planned(
-    statement: str, tables: Sequence[Table], codec_name: CodecName, strict: bool, postgres: Postgres | None, former: Former
+    statement: str,
+    tables: Sequence[Table],
+    codec_name: CodecName,
+    strict: bool,
+    postgres: Postgres | None,
+    former: Former,
 ) -> tuple[Prepared, frozenset[str] | None]:
     prepared = prepare(statement, tables, codec_name, strict, postgres, former)
     return prepared, cheap_names(statement, prepared.plan)

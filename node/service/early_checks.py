@@ -30,7 +30,9 @@ CHECKS_AT_ONCE = 32
 _Written = Mapping[str, bytes | None]
 
 
-async def check_writes(reads: Reads, by: Principal, transaction: Transaction, writes: Sequence[Write]) -> None:
+async def check_writes(
+    reads: Reads, by: Principal, transaction: Transaction, writes: Sequence[Write]
+) -> None:
     """Raise Problem if the commit would refuse the writes of a statement, which are not made yet."""
     steps = _Checks(by, transaction, writes).steps()
     try:

@@ -121,7 +121,14 @@ class QueryWorkers:
             for each in attempt.sent:
                 await self._note(each, ask, take)
         if isinstance(found, Refusal):
-            raise Problem(found.kind, found.message, field=found.field, rule=found.rule, sqlstate=found.sqlstate, position=found.position)
+            raise Problem(
+                found.kind,
+                found.message,
+                field=found.field,
+                rule=found.rule,
+                sqlstate=found.sqlstate,
+                position=found.position,
+            )
         return found
 
     async def whole(self, ask: Ask, read_page: ReadPage) -> Answer:

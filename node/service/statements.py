@@ -169,7 +169,9 @@ class Statements:
             await reads.check()
         return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
 
-    async def stream(self, sender: Sender, view: View, ask: Ask, take: TakeRows, transaction: Transaction | None = None) -> Done:
+    async def stream(
+        self, sender: Sender, view: View, ask: Ask, take: TakeRows, transaction: Transaction | None = None
+    ) -> Done:
         """As `query`, but pass any number of rows to `take` as they are found.
 
         In PostgreSQL's dialect, the last rows are in the result, so that a short one needs no stream.
@@ -229,7 +231,9 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         return found
 
-    async def _run(self, sender: Sender, transaction: Transaction, ask: Ask, *, checks_early: bool = False) -> Answer:
+    async def _run(
+        self, sender: Sender, transaction: Transaction, ask: Ask, *, checks_early: bool = False
+    ) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction)
             with reads.tables() as tables:

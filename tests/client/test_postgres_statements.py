@@ -89,9 +89,9 @@ async def test_statements_by_key_need_no_worker(sql, table):
         assert found == ([["1", "a", str(n)]], "SELECT 1")
 
     await both(11)
-    with patch("node.query.in_node.PLANNING_BURST_S", 1e6):
-        with patch.object(QueryWorkers, "_in_worker", side_effect=AssertionError):
-            await both(12)
+    no_worker = patch.object(QueryWorkers, "_in_worker", side_effect=AssertionError)
+    with patch("node.query.in_node.PLANNING_BURST_S", 1e6), no_worker:
+        await both(12)
 
 
 async def test_rows_beyond_a_page_are_streamed_also_in_a_transaction(sql, table):

@@ -179,7 +179,9 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
         if getattr(body, name):
             raise Problem("invalid-field", f"{name} belongs to another dialect", field=name)
     if call.is_postgres and not all(each is None or type(each) is str for each in body.parameters):
-        raise Problem("invalid-field", "parameters must be texts or nulls in this dialect", field="parameters")
+        raise Problem(
+            "invalid-field", "parameters must be texts or nulls in this dialect", field="parameters"
+        )
     return body, canonical
 
 
@@ -207,7 +209,14 @@ def writes(body: QueryBody) -> bool:
 
 def ask_of(body: QueryBody) -> Ask:
     postgres = Postgres(body.parameter_types) if body.dialect == DIALECT else None
-    return Ask(body.statement, list(body.parameters), [], strict=body.strict, types=body.types or None, postgres=postgres)
+    return Ask(
+        body.statement,
+        list(body.parameters),
+        [],
+        strict=body.strict,
+        types=body.types or None,
+        postgres=postgres,
+    )
 
 
 def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
@@ -220,7 +229,9 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
 def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryRows | TextRows]:
     columns, lines = _columns_and_rows(done.lines) if done.tag else (b"", done.lines)
     if in_lines:
-        body = (columns and b"{%b}\n" % columns) + _rows_in_lines(lines) + _last_line(lines.count(b"\n"), done)
+        body = (
+            (columns and b"{%b}\n" % columns) + _rows_in_lines(lines) + _last_line(lines.count(b"\n"), done)
+        )
     else:
         named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
         body = b'{%b,"read_seq":%d%b}' % (

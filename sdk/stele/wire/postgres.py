@@ -81,7 +81,8 @@ _SLUGS_OF_SQLSTATE = {
     "53100": "disk-space-short quota-exceeded",
     "54000": "query-too-large transaction-too-large body-too-large index-value-too-large table-limit "
     "index-limit nesting-too-deep",
-    "55000": "rule-refused index-building check-incomplete ledger-importing ledger-time-ahead cosigners-unknown",
+    "55000": "rule-refused index-building check-incomplete ledger-importing ledger-time-ahead "
+    "cosigners-unknown",
     QUERY_CANCELED: "client-gone",
     "XX001": "replicas-disagree split-view",
 }
