@@ -59,7 +59,7 @@ class _Column:
             fact = f"field {text} needs a precision and a scale for provable index {index!r}"
             raise RuleBroken("rule-refused", fact)
         # ALTER TABLE can lower the precision or length, and older revisions keep their entries.
-        field = field.released_form
+        field = field if field.subtype == "int8" else field.released_form
         if field.type == "DECIMAL":
             field = msgspec.structs.replace(field, precision=PRECISION_MAX)
         self.field: Field = field

@@ -181,6 +181,8 @@ _OF_FIELDS = {
 
 def of_field(field: Field) -> Type:
     """The type of a declared field. Objects are jsonb, as are arrays of anything but declared scalars."""
+    if field.subtype:
+        return Type(field.subtype, field.length + _HEADER if field.length else -1)
     if field.type == "DECIMAL":
         return type_named("numeric", (field.precision, field.scale))
     if field.items is not None and field.items.type not in ("OBJECT", "ARRAY"):

@@ -21,7 +21,7 @@ from stele.query.postgres.types import Typed, of_field
 from stele.query.postgres.write_parser import Assignment, Insert, OnConflict, Update, Write
 from stele.query.syntax import tree
 from stele.query.syntax.schema import Table
-from stele.query.values.model import MISSING, Value
+from stele.query.values.model import Value
 from stele.query.values.routines import Routine
 from stele.rules.declaration import Field
 
@@ -189,7 +189,7 @@ class _Writes:
         names = [each.name for each in fields]
         if self._is_declared:
             return tree.Call(
-                Routine(f"SET {', '.join(names)}", partial(_with_fields, names)),
+                Routine(f"SET {', '.join(names)}", partial(_with_fields, names), "all"),
                 (read(self._source), *values),
             )
         if names != ["data"]:
@@ -203,5 +203,5 @@ def _with_key(source: tree.Source) -> tree.Source:
 
 def _with_fields(names: Sequence[str], document: Value, *values: Value) -> Value:
     return document | {
-        name: None if each is MISSING else each for name, each in zip(names, values, strict=True)
+        name: each for name, each in zip(names, values, strict=True)
     }
