@@ -45,7 +45,7 @@ def changed(text: str, tables: Mapping[str, Table], parameters: Sequence[Value] 
 class _Naive(QueryPlanner):
     def __init__(self, text: str, dialect: Dialect) -> None:
         super().__init__(Binder(text, dialect), Steps(), {}, {})
-        self.sources = _NaiveSources(self.compiler, self.steps, {}, {})
+        self.sources = _NaiveSources(self.compiler, self.steps, {}, {}, self.sources._streamed)
 
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
         query = self.query(node, scope)

@@ -11,6 +11,7 @@ from cyclopts.validators import Number
 
 from stele.cli.connection import SESSION, Session
 from stele.cli.exits import Exit, complain
+from stele.cli.key_secret import read_key_secret
 from stele.cli.running import needing_extra
 from stele.client import TrustPolicy
 
@@ -35,8 +36,6 @@ def compare_database(
     key_secret_file
         That of the source, if it has one.
     """
-    from stele.cli.sources import read_key_secret
-
     with needing_extra("postgres"):
         from stele.source.compare import Comparison, compare
     secret = read_key_secret(key_secret_file)

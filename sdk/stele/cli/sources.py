@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Annotated
 from cyclopts import App, Parameter
 
 from stele.cli.connection import SESSION, Flag, Session
-from stele.cli.exits import InputError, UsageError, complain, print_error_line
+from stele.cli.exits import UsageError, complain, print_error_line
+from stele.cli.key_secret import read_key_secret
 from stele.cli.progress import TERMINAL
 from stele.cli.running import needing_extra, run_until_stopped
 from stele.cli.source_compare import compare_database
 from stele.client import TrustPolicy
-from stele.files import NotPrivate, read_private
 from stele.source.errors import NotReady
 
 if TYPE_CHECKING:
@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
 source_app = App(name="source", help="Record the changes of a PostgreSQL database in a ledger.")
 source_app.command(compare_database, name="compare")
-
-_SECRET_SIZE_BYTES_MIN = 16
-_SECRET_SIZE_BYTES_MAX = 4096
 
 Names = Annotated[tuple[str, ...], Parameter(negative="")]
 
@@ -151,16 +148,3 @@ async def _run(
 def _check_slot(slot: str | None) -> None:
     if slot is not None and not re.fullmatch("[a-z_][a-z0-9_]{0,62}", slot):
         raise UsageError("--slot needs 1 to 63 characters a-z 0-9 _, not beginning with a digit")
-
-
-def read_key_secret(path: Path | None) -> bytes | None:
-    """The secret of `--key-secret-file`. Raises InputError."""
-    if path is None:
-        return None
-    try:
-        secret = read_private(path, _SECRET_SIZE_BYTES_MAX).strip()
-    except NotPrivate as error:
-        raise InputError(str(error)) from error
-    if len(secret) < _SECRET_SIZE_BYTES_MIN:
-        raise InputError(f"{path} needs a secret of at least {_SECRET_SIZE_BYTES_MIN} bytes")
-    return secret

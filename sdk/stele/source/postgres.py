@@ -254,7 +254,8 @@ class _Run:
     async def _save_start(self, settings: Settings, gap: Gap | None) -> None:
         """Take the ledger over. Without a usable slot, the position is none until a new one exists."""
         source, state = self._source, self._recorder.state
-        position, context = None, None
+        position = None
+        context: dict[str, object] | None = None
         if gap is not None:
             settings = replace(
                 _all_pending(settings), cause="gap", is_rewound=gap.is_rewound or settings.is_rewound

@@ -39,7 +39,7 @@ VALUES = st.recursive(
 
 
 def reader() -> LineReader:
-    return LineReader("cars", check_table, lambda: "made", lambda count: [b"s" * 32] * count)
+    return LineReader("cars", check_table, lambda table, payload: "made", lambda count: [b"s" * 32] * count)
 
 
 def read(line: bytes) -> Operation:
