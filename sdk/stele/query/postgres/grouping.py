@@ -25,7 +25,7 @@ def group_keys(
             name = next((each.name for each in holder.columns if _reads(each.value.node, node)), "?column?")
             message = (
                 f'column "{holder.name}.{name}" must appear in the GROUP BY clause or be used in an aggregate '
-                "function"
+                "aggregate function"
             )
             raise Invalid("42803", message, at)
         keys[node] = None
