@@ -53,7 +53,7 @@ def _decimal(field: Field, encoded: bytes) -> Value:
         is_negative = encoded < _ZERO
         size = bytes([0xFF - each for each in encoded[1:-1]]) if is_negative else encoded[1:-1]
         number = Decimal(f"{'-' * is_negative}0.{size[1:].decode()}e{size[0] - _EXPONENT_BIAS + 1}")
-    return DeclaredDecimal(f"{number:.{field.scale}f}")
+    return int(number) if field.subtype == "int8" else DeclaredDecimal(f"{number:.{field.scale}f}")
 
 
 def _time(field: Field, encoded: bytes) -> Value:

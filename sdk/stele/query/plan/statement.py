@@ -20,6 +20,7 @@ from stele.query.plan.changes import Change, ChangeCompiler, Changes
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.past import Past, Snapshot, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
+from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
 from stele.query.syntax.tree import (
@@ -56,7 +57,7 @@ class Plan:
     """Past states to read, by their names in the plan."""
 
     changes: Changes | None = None
-    schema_change: SchemaChange | None = None
+    schema_change: SchemaChange | SchemaSteps | None = None
     readings: Sequence[Reading] = ()
     """How the plan reads tables."""
 

@@ -77,7 +77,11 @@ class Totals(NamedTuple):
         if not count:
             return None
         total: Value = units
-        if (summed := self.match.summed) is not None and summed.field.type == "DECIMAL":
+        if (
+            (summed := self.match.summed) is not None
+            and summed.field.type == "DECIMAL"
+            and summed.field.subtype != "int8"
+        ):
             total = (Decimal if dialect.is_ion else DeclaredDecimal)(f"{units}e-{summed.field.scale}")
         return total if function == "SUM" else mean(dialect.dividend(total), count)
 

@@ -144,10 +144,7 @@ class ExpressionAnalyzer:
     def _cast(self, node: syntax.Cast, scope: Scope) -> Typed:
         type_ = self.type_of(node.type)
         if isinstance(node.operand, syntax.Array) and type_.is_array:
-            items = [
-                casts.coerce(each, type_.element, "explicit") for each in self.each(node.operand.items, scope)
-            ]
-            return Typed(operators.array_of(items, node.at, type_).node, type_)
+            return operators.array_of(self.each(node.operand.items, scope), node.at, type_)
         return casts.coerce(self.expression(node.operand, scope), type_, "explicit")
 
     def _subscript(self, node: syntax.Subscript, scope: Scope) -> Typed:
@@ -284,7 +281,7 @@ class ExpressionAnalyzer:
             raise Invalid("42809", f"{node.name} needs an argument or *", node.at)
         arguments = self.each(node.arguments, scope)
         order = [
-            (casts.settled(self.expression(each.expression, scope)), each.descending, each.nulls_first)
+            (casts.settled(self.expression(each.expression, scope)), each.descending, each.has_nulls_first)
             for each in node.order
         ]
         where = node.filter and self.condition(node.filter, scope, "FILTER")

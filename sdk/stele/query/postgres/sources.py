@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 
 from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, operators, syntax
@@ -13,7 +12,6 @@ from stele.query.postgres.scopes import Column, Namespace, Range, Relation, Scop
 from stele.query.postgres.sqlstates import (
     INVALID_ARGUMENT,
     LIMIT_EXCEEDED,
-    WRONG_TYPE,
     Failed,
     Invalid,
     unsupported,
@@ -30,11 +28,8 @@ from stele.query.postgres.types import (
     of_field,
 )
 from stele.query.syntax import tree
-from stele.query.values.decimals import DeclaredDecimal
-from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.routines import Routine
-from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
 
 SERIES_LENGTH_MAX = 1_000_000
@@ -42,15 +37,6 @@ SERIES_LENGTH_MAX = 1_000_000
 From = tree.Source | tree.Join
 
 _METADATA = {"id": TEXT, "version": INT8, "txTime": TIMESTAMPTZ, "txId": TEXT}
-_HELD: dict[str, tuple[type, ...]] = {
-    "STRING": (str,),
-    "INT": (int,),
-    "FLOAT": (int, float),
-    "BOOL": (bool,),
-    "DECIMAL": (DeclaredDecimal,),
-    "DATE": (Timestamp,),
-    "TIMESTAMP": (Timestamp,),
-}
 
 
 class SourceAnalyzer(ExpressionAnalyzer):
@@ -186,9 +172,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
         name, given = node.call.name, self.each(node.call.arguments, scope)
         types = {each.type.name for each in given} - {UNKNOWN.name}
         if name == "unnest" and len(given) == 1 and given[0].type.is_array:
-            type_, rows = given[0].type.element.bare, Routine("unnest", lambda array: array or [])
+            type_, rows = given[0].type.element.bare, Routine("unnest", lambda array: array or [], "all")
         elif name == "generate_series" and len(given) in (2, 3) and types - {"int2"} and types <= {*INTEGERS}:
-            type_, rows = Type(max(types)), Routine("generate_series", _series)
+            type_, rows = Type(max(types)), Routine("generate_series", _series, "all")
             given = [casts.coerce(each, type_, "implicit") for each in given]
         else:
             raise unsupported(
@@ -247,21 +233,7 @@ def _merged(node: syntax.Join, sides: Sequence[Typed]) -> Typed:
 
 
 def _of_revision(source: tree.Source, field: Field) -> Typed:
-    """A declared field of a revision, which may be older than the declaration."""
-    fitting = Routine(f"{field.name} of a revision", partial(_fitting, field))
-    return casts.column(tree.Call(fitting, (read(source, "data", field.name),)), of_field(field))
-
-
-def _fitting(field: Field, value: Value) -> Value:
-    if value is None or of_field(field) == JSONB:
-        return value
-    if field.items is not None and type(value) is list:
-        return [_fitting(field.items, each) for each in value]
-    if type(value) not in _HELD.get(field.type, ()):
-        raise Failed(
-            WRONG_TYPE, f"a revision has a value that is not of type {of_field(field)}: read it with ->>"
-        )
-    return value
+    return casts.column(read(source, "data", field.name), of_field(field), may_be_older=True)
 
 
 def _series(start: int | None, stop: int | None, step: int | None = 1) -> list[int]:

@@ -14,19 +14,21 @@ from stele.query.bind.binder import Binder
 from stele.query.bind.dialect import POSTGRES
 from stele.query.bind.scope import Scope as EngineScope
 from stele.query.execute.run import Row, Run, RunContext
-from stele.query.plan.changes import Change
+from stele.query.plan.changes import Change, ChangeCompiler
 from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
-from stele.query.postgres import text_forms
+from stele.query.postgres import syntax, text_forms
+from stele.query.postgres.definitions import definition
 from stele.query.postgres.queries import QueryAnalyzer
-from stele.query.postgres.query_parser import QueryParser
 from stele.query.postgres.scopes import Column, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
 from stele.query.postgres.types import UNKNOWN
+from stele.query.postgres.write_parser import Insert, Update, WriteParser
+from stele.query.postgres.writes import write
 from stele.query.syntax import tree
-from stele.query.syntax.schema import Index
+from stele.query.syntax.schema import Index, Table
 from stele.query.values.model import Value
 from stele.query.values.names import words
 from stele.rules.declaration import Declaration
@@ -34,6 +36,7 @@ from stele.rules.declaration import Declaration
 Texts = Sequence[str | None]
 _Readers = Sequence[Callable[[str], Value]]
 
+_DEFINING = ("CREATE", "ALTER", "DROP")
 _OTHER_COMMANDS = words(
     "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMENT COMMIT COPY DEALLOCATE DECLARE DISCARD DO END "
     "EXECUTE EXPLAIN FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
@@ -101,10 +104,33 @@ def plan(
         text, parameter_types, tables, declarations, writable=writable, dropped=[*dropped]
     )
     parser = _parser(text)
-    query = parser.query()
-    parser.finish()
+    indexes = indexes or {}
+    schemas = (
+        Table(
+            name,
+            tuple(indexes.get(name, ())),
+            name in tables,
+            name in writable,
+            declaration=declarations.get(name),
+        )
+        for name in dict.fromkeys((*tables, *writable))
+    )
+    if parser.next_is(*_DEFINING):
+        steps, tag = definition(text, schemas)
+        made = PostgresPlan(0, _no_rows, schema_change=steps, command=tag)
+        return _described(made, (), analyzer, _planner(analyzer, {}))
+    query = _statement(parser)
+    if not isinstance(query, syntax.Query):
+        node, columns = write(analyzer, query, schemas)
+        planner = _planner(analyzer, indexes)
+        changes = ChangeCompiler(planner.sources, writable).compile(
+            cast("tree.Insert | tree.Update | tree.Delete", node),
+            EngineScope((*tables, *analyzer.past_tables)),
+        )
+        made = PostgresPlan(0, _no_rows, changes=changes, tree=node, command=query.command)
+        return _described(made, columns, analyzer, planner)
     node, columns = analyzer.query(query, Scope())
-    planner = _planner(analyzer, indexes or {})
+    planner = _planner(analyzer, indexes)
     found = planner.query(
         cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
     )
@@ -120,18 +146,30 @@ def past_sources(
 ) -> Mapping[str, Callable[[Row], Past]]:
     """The past states that a statement reads, whose declarations `plan` needs. Raises QueryInvalid."""
     parser = _parser(text)
-    parser.query()
+    if not parser.next_is(*_DEFINING):
+        _statement(parser)
     analyzer = QueryAnalyzer(text, parameter_types, [*tables], {}, dropped=[*dropped])
     for each in parser.past_tables.values():
         analyzer.note_past(each)
     return _past(analyzer)
 
 
-def _parser(text: str) -> QueryParser:
-    parser = QueryParser(text)
+def _parser(text: str) -> WriteParser:
+    parser = WriteParser(text)
     if parser.next_is(*_OTHER_COMMANDS):
         raise parser.unsupported(parser.token.word)
     return parser
+
+
+def _statement(parser: WriteParser) -> syntax.Query | Insert | Update:
+    named = parser.with_clause()
+    found = parser.write(named) if parser.next_is("INSERT", "UPDATE", "DELETE") else parser.query(named)
+    parser.finish()
+    return found
+
+
+def _no_rows(row: Row) -> Value:
+    raise TypeError("the statement has no answer of its own: it changes documents, tables or indexes")
 
 
 def _planner(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> QueryPlanner:

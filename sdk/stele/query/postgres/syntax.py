@@ -145,6 +145,10 @@ class Sort(Node):
     descending: bool = False
     nulls_first: bool | None = None
 
+    @property
+    def has_nulls_first(self) -> bool:
+        return self.descending if self.nulls_first is None else self.nulls_first
+
 
 @dataclass(frozen=True, slots=True)
 class FrameBound(Node):

@@ -26,18 +26,18 @@ FUNCTION_WORDS = words(
 """As RESERVED, but they can name a function."""
 
 _LETTER = r"A-Za-z_\x80-\U0010ffff"
-_CONTINUED = r"'[ \t\f]*+(?:--[^\n\r]*+)?[\n\r](?:[ \t\n\r\f]++|--[^\n\r]*+[\n\r])*+'"
+_CONTINUED = r"'[ \t\f]*(?:--[^\n\r]*)?[\n\r](?:[ \t\n\r\f]|--[^\n\r]*[\n\r])*'"
 """Two texts with a line break between them are one."""
 
 _TOKEN = re.compile(
     rf"""(?P<space>[ \t\n\r\f]+|--[^\n\r]*)
     |(?P<comment>/\*)
     |(?P<number>(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?)
-    |[eE]'(?P<escaped>(?:[^'\\]++|\\.|''|{_CONTINUED})*+)'
+    |[eE]'(?P<escaped>(?:[^'\\]|\\.|''|{_CONTINUED})*)'
     |(?P<prefixed>[bBxXnN]'|[uU]&['"])
     |(?P<name>(?![eE]')[{_LETTER}][{_LETTER}0-9$]*)
-    |'(?P<text>(?:[^']++|''|{_CONTINUED})*+)'
-    |"(?P<quoted>(?:[^"]++|"")*+)"
+    |'(?P<text>(?:[^']|''|{_CONTINUED})*)'
+    |"(?P<quoted>(?:[^"]|"")*)"
     |(?P<parameter>\$[0-9]+)
     |(?P<dollar>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$)
     |(?P<mark>::|[(),.;:\[\]])
