@@ -25,7 +25,8 @@ from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document as Members
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
-from stele.rules.table import IndexDefinition
+from stele.rules.table import IndexDefinition, TableEntry
+from stele.rules.writes import check_revision
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
 from storage.index.definition import surveyed
@@ -97,8 +98,6 @@ class Transaction:
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
         """The time of its first statement in PostgreSQL's dialect, which now() gives in all of them."""
-        self.unique_entries: dict[tuple[str, int], dict[str, tuple[bytes, bytes]]] = {}
-        """A cache for early_checks.py: by table, index and key, a written document and its entry."""
         self._view = view
         self._reads = ReadSet()
         self._writes: dict[str, dict[str, bytes | None]] = {}
@@ -309,9 +308,13 @@ class Transaction:
     def writes_to(self, table: str) -> bool:
         return table in self._writes
 
-    def writes_of(self, table: str) -> Mapping[str, bytes | None]:
-        """The documents that it has written to a table, by key; None for a deleted one."""
-        return self._writes.get(table, {})
+    def check_write_once(self, table: str, key: str, document: bytes | None) -> None:
+        """Raise RuleBroken if the table is write-once, and the commit would refuse this write."""
+        found = self._view.table(table)
+        if found is not None and found.write_once_seq is not None:
+            entry = TableEntry(table, "active", write_once_seq=found.write_once_seq)
+            is_first = key not in self._writes.get(table, {}) and self._view.get(table, key) is None
+            check_revision(entry, "delete" if document is None else "put", key, b"", is_first=is_first)
 
     def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
         """A copy of an index's survey that has also seen the transaction's writes."""

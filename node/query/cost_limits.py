@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from decimal import Decimal
 
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan
+from stele.query.postgres.tokens import tokenize
 from stele.query.syntax import tree
 from stele.query.values.decimals import decimal_in
 from stele.query.values.model import Exact, Value
-from stele.query.values.names import fold
+from stele.query.values.names import fold, words
+from stele.query.values.routines import Routine
 
 STATEMENT_LENGTH_MAX = 512
 TREE_NODES_MAX = 64
+LOWERED_NODES_MAX = 192
+"""In PostgreSQL's dialect, where `*` is expanded, and each column is a path with a name of its own."""
 
 VALUES_MAX = 256
 TEXT_LENGTH_MAX = 32 << 10
@@ -32,6 +36,8 @@ _PARTS = (
     *(tree.Object, tree.Collection, tree.Operation, tree.IsType),
 )
 _OPERATORS = frozenset(("=", "<>", "!=", "<", "<=", ">", ">=", "AND", "OR", "NOT", "+", "-", "*", "/"))
+_POSTGRES_MARKS = _OPERATORS | {"(", ")", ",", ".", ";", "::"}
+_BEFORE_BRACKETS = words("AND CAST COALESCE CONFLICT NOT NOW OR RETURNING SELECT VALUES WHERE")
 
 
 class TooCostly(Exception):
@@ -93,6 +99,10 @@ def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
         return None
     if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_is_lookup, plan.readings)):
         return None
+    types: Sequence[str] | None = getattr(plan, "parameter_names", None)  # Only in PostgreSQL's dialect.
+    if types is not None and not _is_cheap_postgres(statement, types):
+        return None
+    nodes_max = TREE_NODES_MAX if types is None else LOWERED_NODES_MAX
     nodes: list[tree.Node] = [root]
     allowance = ValueBudget()
     for node in nodes:
@@ -103,9 +113,31 @@ def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
                 return None
         else:
             nodes += tree.outermost(tuple([getattr(node, each.name) for each in fields(node)]), tree.Node)
-        if len(nodes) > TREE_NODES_MAX or not (node is root or _is_allowed(node, root)):
+        is_judged = node is root or (types is not None and _is_resolved_call(node))
+        if len(nodes) > nodes_max or not (is_judged or _is_allowed(node, root)):
             return None
     return frozenset([fold(each.text) for each in nodes if isinstance(each, tree.Name)])
+
+
+def _is_cheap_postgres(statement: str, parameter_types: Sequence[str]) -> bool:
+    """Judge functions and operators by the text, because planning already computes those of constants."""
+    if any(each.startswith(("_", "json")) for each in parameter_types):
+        return False
+    tokens = tokenize(statement)
+    for place, token in enumerate(tokens[:-1]):
+        if token.kind == "operator":
+            is_cheap = token.value in _POSTGRES_MARKS or token.value.startswith("$")
+        elif tokens[place + 1].word == "(":
+            is_cheap = token.word in _BEFORE_BRACKETS or tokens[place - 1].word == "INTO"
+        else:
+            is_cheap = token.value not in ("json", "jsonb", "array") or token.kind == "text"
+        if not is_cheap:
+            return False
+    return True
+
+
+def _is_resolved_call(node: tree.Node) -> bool:
+    return isinstance(node, tree.Call) and (isinstance(node.function, Routine) or node.function == "UTCNOW")
 
 
 def _is_lookup(reading: Reading) -> bool:
@@ -116,7 +148,7 @@ def _is_lookup(reading: Reading) -> bool:
 
 def _is_allowed(node: tree.Node, root: tree.Node) -> bool:
     if isinstance(node, tree.Source):
-        is_only = node is getattr(root, "source", None)
+        is_only = any(node is getattr(root, each, None) for each in ("source", "target", "excluded"))
         return is_only and isinstance(node.expression, tree.Name) and not node.unpivot
     if isinstance(node, tree.Operation):
         return node.operator in _OPERATORS

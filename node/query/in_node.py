@@ -24,6 +24,7 @@ from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
 from stele.rules.declaration import Declaration
+from stele.rules.references import references_of
 from stele.rules.value_types import Types
 
 STATEMENTS_KEPT = 1_024
@@ -73,6 +74,8 @@ class InNode:
         if len(given) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]:
             return None
         tables = [each for each in ask.tables if fold(each.name) in names]
+        if ask.postgres is not None and ask.writes_max:
+            tables = _with_linked(tables, ask.tables)
         prepared = self._prepared(ask, schemas_of(tables))
         return None if prepared is None else Attempt(ask, prepared, tables, read_page)
 
@@ -98,6 +101,17 @@ class InNode:
         self._planning_paid_s = max(self._planning_paid_s, now_s) + (thread_time() - began_s) / PLANNING_SHARE
         _keep(self._plans, key, prepared, PLANS_KEPT)
         return prepared
+
+
+def _with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
+    """Add the tables that references link to `named`: a write in PostgreSQL's dialect checks these."""
+    names = {each.name for each in named}
+    wanted = names | {link.table for each in named for link in references_of(each.declaration)}
+    return [
+        each
+        for each in tables
+        if each.name in wanted or any(link.table in names for link in references_of(each.declaration))
+    ]
 
 
 def _keep(cache: OrderedDict[_Key, _Kept], key: _Key, value: _Kept, count_max: int) -> None:

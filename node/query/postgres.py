@@ -13,6 +13,7 @@ from node.query.messages import Postgres, Refusal
 from stele.query.plan.statement import Plan
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid
 from stele.query.postgres.tokens import without_literals
+from stele.query.repeatable import changing_call
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
 from stele.wire.postgres import Column, Description
@@ -57,3 +58,6 @@ def check_repeatable_postgres(plan: Plan) -> None:
     """Raise QueryError unless every replica can give the statement's answer."""
     if plan.changes is not None or plan.schema_change is not None:
         raise Invalid(NOT_SUPPORTED, "only a query can be cosigned, not a statement that writes")
+    if (name := changing_call((plan.tree, *getattr(plan, "moments", ())))) is not None:
+        what = "the time" if name == "UTCNOW" else f"{name}()"
+        raise Invalid(NOT_SUPPORTED, f"all replicas must give the same rows: pass {what} as a parameter")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -19,9 +19,8 @@ from node.access.roles import Principal, require
 from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
-from node.query.messages import Answer, Ask
+from node.query.messages import Answer, Ask, Write
 from node.service.declaring import Declaring
-from node.service.early_checks import check_writes
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
@@ -57,6 +56,7 @@ from stele.query.syntax.schema import (
     UndropTable,
 )
 from stele.query.syntax.tree import Delete, Insert, Update
+from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import IndexInvalid
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from storage import commands
@@ -209,7 +209,7 @@ class Statements:
         transaction itself has become too large.
         """
         ask = self._in_transaction(transaction, ask)
-        found = await self._run(sender, transaction, ask, checks_early=ask.postgres is not None)
+        found = await self._run(sender, transaction, ask)
         if found.schema_change is not None:
             detail = "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
             raise Problem("query-invalid", detail, sqlstate=UNSET if ask.postgres is None else IN_TRANSACTION)
@@ -231,9 +231,7 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         return found
 
-    async def _run(
-        self, sender: Sender, transaction: Transaction, ask: Ask, *, checks_early: bool = False
-    ) -> Answer:
+    async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction)
             with reads.tables() as tables:
@@ -242,8 +240,8 @@ class Statements:
         found = await self.writer.read_in_turn(transaction, sender.principal, read)
         await sender.check()
         check_permissions(sender.principal, transaction)
-        if checks_early and found.writes:
-            await check_writes(self.views.reads, sender.principal, transaction, found.writes)
+        if ask.postgres is not None:
+            _check_write_once(transaction, found.writes)
         for each in found.writes:
             transaction.write(each.table, each.key, each.document)
         _record(transaction, ask, found)
@@ -513,6 +511,15 @@ def _already_committed(first: Committed) -> Problem:
         "RETURNING are sent only once: read the documents"
     )
     return Problem("already-committed", detail, tx=first.tx.hex())
+
+
+def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None:
+    """Raise Problem at the statement, and not only at the commit. The engine checks the other constraints."""
+    try:
+        for each in writes:
+            transaction.check_write_once(each.table, each.key, each.document)
+    except RuleBroken as error:
+        raise Problem(error.code, str(error)) from error
 
 
 def _record(transaction: Transaction, ask: Ask, found: Answer) -> None:

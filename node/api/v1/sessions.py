@@ -503,7 +503,6 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
         "table-dropped",
         "transaction-too-large",
         "constraint-violation",
-        "unique-violation",
         "write-once",
         "query-invalid",
         "query-too-large",

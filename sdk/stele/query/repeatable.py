@@ -10,7 +10,12 @@ from stele.query.values.functions import FUNCTIONS
 def changing_function(statement: str) -> str | None:
     """A function in the statement that reads the clock or the transaction. Raises QueryInvalid."""
     tree, _, past_tables = parse(statement)
-    calls: list[Call] = [*outermost((tree, *past_tables.values()), Call)]
+    return changing_call((tree, *past_tables.values()))
+
+
+def changing_call(nodes: tuple[object, ...]) -> str | None:
+    """As `changing_function`, for trees."""
+    calls: list[Call] = [*outermost(nodes, Call)]
     while calls:
         call = calls.pop()
         function = FUNCTIONS.get(call.function)
