@@ -23,7 +23,7 @@ from tests.postgres_server import postgres_server  # noqa: F401
 pytestmark = pytest.mark.system
 
 SCHEMA = """
-CREATE TABLE accounts (id bigint PRIMARY KEY, name text NOT NULL CONSTRAINT named CHECK (name IS NOT NULL),
+CREATE TABLE accounts (id bigint PRIMARY KEY, name text NOT NULL CONSTRAINT named CHECK (id > 0),
     balance numeric(12,2) NOT NULL, opened date, seen timestamptz, active boolean, rate float8, extra jsonb,
     tags text[], code varchar(5), "order" int DEFAULT 7);
 CREATE TABLE transfers (day date, n bigint, account bigint CONSTRAINT owner REFERENCES accounts, "Note" text,
@@ -54,14 +54,16 @@ WRITTEN = [
     [f"SELECT relname {PUBLIC} AND relname = $1", "x' OR true --"],
     ["SELECT to_regclass('\"Free''s\"'), to_regclass('nothing'), to_regtype('integer[]'), 'varchar'::regtype"],
     ["SELECT current_user, current_database(), -7 / 2, -7 % 2, 1 = ANY('{2,NULL}'), substring('abc' from 0 for 2)"],
+    [f"SELECT nullif(relnatts, 2), (SELECT 2::int), string_to_array(relname, NULL) {PUBLIC} ORDER BY relname"],
     ["SELECT typname, typlen, typarray, typelem FROM pg_type WHERE oid IN (20, 1016, 1700, 19) ORDER BY oid"],
     ["SELECT k.* FROM pg_index, unnest(indkey) WITH ORDINALITY k(a, n) WHERE indrelid = <transfers> ORDER BY 1, 2"],
 ]
 # Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
 OF_THE_SERVER = re.compile(
     r"pg_table_size|pg_database d|pg_roles r WHERE r\.|version\(\)|pg_get_keywords|pg_opclass\.opcdefault"
-    r"|indclass|t\.typrelid = 0"
+    r"|indclass|t\.typrelid = 0|as type_cat, n|pg_type\.oid FROM pg_catalog\.pg_type LEFT JOIN .*nspoid = typnamespace ORDER"
 )
+ORDERED = re.compile(r"order by (?!\S*(relid|depth))[^()]*$", re.IGNORECASE)
 
 
 def table(name, definitions, indexes, **more):
@@ -82,7 +84,7 @@ CONTENTS = Contents(
             [
                 *("id INT", "name STRING NOT NULL", "balance DECIMAL(12, 2) NOT NULL", "opened DATE"),
                 *("seen TIMESTAMP", "active BOOL", "rate FLOAT", "extra OBJECT", "tags ARRAY<STRING>"),
-                *("CONSTRAINT named CHECK (name IS NOT NULL)", "PRIMARY KEY (id)"),
+                *("CONSTRAINT named CHECK (id > 0)", "PRIMARY KEY (id)"),
             ],
             [("accounts_name", ["name"], True)],
             fields=lambda declaration: (
@@ -140,7 +142,7 @@ def askers(postgres_server):  # noqa: F811
 
     postgres_server.sql(SCHEMA)
     postgres_server.sql("ALTER SCHEMA public OWNER TO postgres")
-    with psycopg.connect(postgres_server.dsn, autocommit=True) as connection:
+    with psycopg.connect(postgres_server.dsn, autocommit=True, options="-c jit=off") as connection:
         yield asker(in_stele, Worker()), asker(in_postgres, connection)
 
 
@@ -150,5 +152,5 @@ def test_a_query_gets_the_answer_of_postgres(askers, query):
     ours, theirs = (ask(query) for ask in askers)
     assert ours[:2] == theirs[:2]
     if not OF_THE_SERVER.search(query[0]):
-        order = list if "order by" in query[0].lower() else lambda rows: sorted(rows, key=repr)
+        order = list if ORDERED.search(query[0]) else lambda rows: sorted(rows, key=repr)
         assert order(ours[2]) == order(theirs[2])

@@ -77,10 +77,12 @@ class Names:
         return self.outer.column(source, name)
 
 
-def name_of(node: exp.Expr | None) -> str:
+def name_of(node: exp.Expr | str | None) -> str:
     """An identifier or the name of a function, folded unless it is quoted."""
     if node is None:
         return ""
+    if not isinstance(node, exp.Expr):
+        raise unsupported(f"the name {node}")
     return node.name if node.args.get("quoted") else folded(node.name)
 
 
@@ -104,12 +106,20 @@ def heading(node: exp.Expr) -> str:
             return heading(node.args["default"])
         case exp.Subquery() if isinstance(query := node.unnest(), exp.Select):
             first = query.expressions[0]
-            return name_of(first.args.get("alias")) or heading(first) or "?column?"
+            return name_of(first.args.get("alias")) or title(first)
         case exp.Array() | exp.Exists() | exp.Substring() | exp.Unnest():
             return node.key
         case exp.Trim():
             return {"LEADING": "ltrim", "TRAILING": "rtrim"}.get(node.args.get("position") or "", "btrim")
     return _KEYWORD_FUNCTIONS.get(type(node), "")
+
+
+def title(node: exp.Expr) -> str:
+    """The name of an output column without an alias."""
+    bare = node.unnest()
+    if isinstance(bare, exp.Cast):
+        return heading(node) or (type_named(bare.to.args["kind"]) or "").lstrip("_")
+    return heading(node) or ("case" if isinstance(bare, exp.Case) else "?column?")
 
 
 class Expressions(ABC):

@@ -86,7 +86,10 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "upper(text) text": "translate({0}, 'abcdefghijklmnopqrstuvwxyz', 'ABCDEFGHIJKLMNOPQRSTUVWXYZ')",
     "quote_ident(text) text": _QUOTE_IDENT,
     "replace(text text text) text": "replace({0}, {1}, {2})",
-    "string_to_array(text text) _text": "if({0} = '', [], if({1} = '', [{0}], string_split({0}, {1})))",
+    "string_to_array(text text) _text": (
+        "CASE WHEN {0} = '' THEN [] WHEN {1} = '' AND {0} IS NOT NULL THEN [{0}] "
+        "ELSE string_split({0}, coalesce({1}, '')) END"
+    ),
     "substring(text int4) text": "substring({0}, if({1} < 1, 1, {1}))",
     "substring(text int4 int4) text": (
         "substring({0}, if({1} < 1, 1, {1}), CASE WHEN {2} < 0 THEN error('negative substring length') "
@@ -131,7 +134,8 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
             return Value(f"coalesce({', '.join(converted(rows, each, kind).sql for each in arguments)})", kind)
         case "nullif", [first, second]:
             kind = common_type(arguments)
-            return Value(f"nullif({converted(rows, first, kind).sql}, {converted(rows, second, kind).sql})", kind)
+            result = kind if first.type == UNKNOWN else "text" if first.type == "varchar" else first.type
+            return Value(f"nullif({converted(rows, first, kind).sql}, {converted(rows, second, kind).sql})", result)
         case "json_build_object", _ if arguments and len(arguments) % 2 == 0:
             return _json_object(rows, arguments)
         case "to_regclass" | "to_regtype" | "to_regnamespace", [text] if text.type in (UNKNOWN, *STRINGS):
@@ -205,6 +209,8 @@ def _json_object(rows: Rows, arguments: Sequence[Value]) -> Value:
     if other := {each.type for each in arguments} - {UNKNOWN, "bool", *INTEGERS[:3], *STRINGS}:
         raise unsupported(f"JSON of the type {min(other)}")
     given = [converted(rows, each, "text") if each.type == UNKNOWN else each for each in arguments]
+    if any(each.type not in STRINGS for each in given[::2]):
+        raise unsupported("a key of JSON that is not a text")
     texts = [f"coalesce(to_json({each.sql})::VARCHAR, 'null')" for each in given]
     members = " || ', ' || ".join(f"{a} || ' : ' || {b}" for a, b in zip(texts[::2], texts[1::2], strict=True))
     return Value(f"('{{' || {members} || '}}')", "json")

@@ -7,7 +7,7 @@ from itertools import count
 
 from sqlglot import exp
 
-from stele.gateway.catalogue.expressions import Expressions, Names, Query, Visible, heading, name_of, only
+from stele.gateway.catalogue.expressions import Expressions, Names, Query, Visible, heading, name_of, only, title
 from stele.gateway.catalogue.functions import SETS
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.relations import RELATIONS
@@ -128,9 +128,8 @@ class Queries(Expressions):
             if not found or (not source and any(each.is_hidden for each in found)):
                 raise unsupported("* without a relation, or with USING,")
             return [(each.name, each.value) for each in found]
-        value, bare = self.value(node, names), node.unnest()
-        default = value.type.lstrip("_") if isinstance(bare, exp.Cast) else "?column?"
-        return [(heading(node) or ("case" if isinstance(bare, exp.Case) else default), value)]
+        value = self.value(node, names)
+        return [(title(node), value)]
 
     def _order_by(self, node: exp.Expr, outputs: Outputs, names: Names) -> str:
         if (order := node.args.get("order")) is None:

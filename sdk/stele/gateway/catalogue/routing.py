@@ -23,9 +23,10 @@ _CLAUSES = frozenset("where group having order limit offset fetch window union i
 _QUERIES = ("select", "with", "table", "values")
 
 _may_concern = re.compile(
-    r"pg_|information_schema|current_[cdrsu]|session_user|version\s*\(|reg[ctn]|format_type|_description",
+    r"pg_|information_schema|current_(?:cat|data|role|sch|set|user)|session_user|version\s*\(|reg[ctn]|format_type|_description",
     re.IGNORECASE,
 ).search
+_writes = re.compile(r"\s*(?:insert|update|delete)\b", re.IGNORECASE).match
 _token = re.compile(
     r"""\s+ | --[^\n\r]* | (?P<comment>/\*)
     | (?P<text>[eE]'(?:[^'\\]++|\\.|'')*+'? | '[^']*+'?) | (?P<dollar>\$(?:[^\W\d]\w*+)?\$)
@@ -52,7 +53,7 @@ class _Level:
 
 def is_catalogue_query(statement: str) -> bool:
     """Whether one statement is a query of the catalogue. Raises CatalogueError if it also reads a table."""
-    if not _may_concern(statement):
+    if _writes(statement) or not _may_concern(statement):
         return False
     tokens = _tokens(statement)
     first = next((text for kind, text in tokens if (kind, text) != ("sign", "(")), "")
@@ -113,7 +114,7 @@ def _common_tables(tokens: list[Token]) -> Iterator[str]:
                 while _is_name(tokens[after]) or tokens[after] == ("sign", ","):
                     after += 1
                 after += 1
-            if [text for _, text in tokens[after : after + 2]] in (["as", "("], ["as", "materialized"]):
+            if [text for _, text in tokens[after : after + 2]] in (["as", "("], ["as", "materialized"], ["as", "not"]):
                 yield tokens[place + 1][1]
 
 

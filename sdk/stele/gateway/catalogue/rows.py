@@ -112,7 +112,7 @@ class Rows:
 
     def _add_types(self) -> None:
         for name, each in TYPES.items():
-            element = element_of(name)
+            element = "char" if name == "name" else element_of(name)
             self._add(
                 "pg_type", oid=each.oid, typname=name, typnamespace=11, typowner=_OWNER, typlen=each.length,
                 typbyval=0 < each.length <= 8, typtype="p" if name == "unknown" else "b",
@@ -156,6 +156,9 @@ class Rows:
         if not columns:
             columns, key = [_Column("key", TEXT, not_null=True), _Column("data", JSONB)], ("key",)
         return _Table(info, self._oid(info.id), columns, key, self._oid(info.id, "key"))
+
+    def _shown(self, table: _Table) -> str:
+        return self.texts["regclass", table.oid, 0]
 
     def _place(self, table: _Table) -> Row:
         return {"table_catalog": self.contents.database, "table_schema": "public", "table_name": table.info.name}
@@ -205,7 +208,7 @@ class Rows:
         numbers = table.numbers([each[0] if len(each) == 1 else "" for each in paths])
         parts = [_path_text(each) for each in paths]
         columns = [table.columns[each - 1] if each else _Column("expr", JSONB) for each in numbers]
-        self._add_class("public", name, oid, [_Column(*each[:2]) for each in columns], relkind="i", relam=_BTREE)
+        self._add_class("public", name, oid, [_Column(*each[:2]) for each in columns], relkind="i", relam=_BTREE, relpages=1)
         self._add(
             "pg_index", indexrelid=oid, indrelid=table.oid, indnatts=len(paths), indnkeyatts=len(paths),
             indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
@@ -214,10 +217,10 @@ class Rows:
             indexprs=", ".join(part for part, each in zip(parts, numbers, strict=True) if not each) or None,
         )  # fmt: skip
         start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
-        end = f"USING btree ({', '.join(parts)})"
-        definition = f"{start} public.{quote_ident(table.info.name)} {end}"
+        enclosed = [part if each else f"({part})" for part, each in zip(parts, numbers, strict=True)]
+        definition = f"{start} public.{quote_ident(table.info.name)} USING btree ({', '.join(enclosed)})"
         self.texts["index", oid, 0] = definition
-        self.texts["index", oid, -1] = f"{start} {self.texts['regclass', table.oid, 0]} {end}"
+        self.texts["index", oid, -1] = f"{start} {self._shown(table)} USING btree ({', '.join(parts)})"
         self.texts |= {("index", oid, number): part for number, part in enumerate(parts, 1)}
         self._add(
             "pg_indexes", schemaname="public", tablename=table.info.name, indexname=name, indexdef=definition
@@ -236,7 +239,7 @@ class Rows:
             # A foreign key needs whole columns, and a target with as many that the principal may read.
             if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
                 continue
-            text = f"({_listed(names)}) REFERENCES {self.texts['regclass', target.oid, 0]}({_listed(target.key)})"
+            text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(target.key)})"
             self._add_constraint(
                 table, reference.name, "f", text, names, conindid=target.key_oid, confrelid=target.oid,
                 confkey=target.numbers(target.key), confupdtype="a", confdeltype="a", confmatchtype="s",

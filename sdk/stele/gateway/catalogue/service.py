@@ -110,7 +110,7 @@ class Catalogue:
             if isinstance(error, TimeoutError):
                 raise CatalogueError("57014", f"a catalogue query may take {self._timeout_s:g} s") from None
             if isinstance(error, asyncio.IncompleteReadError | OSError):
-                raise CatalogueError("53200", "the catalogue's worker ended, probably out of memory") from error
+                raise CatalogueError("XX000", "the catalogue's worker ended during this query") from error
             raise
 
 

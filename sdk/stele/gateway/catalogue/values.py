@@ -110,13 +110,14 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
         return Value(f"CAST({sql} AS {stored})", kind, value.text if kind in STRINGS[-3:] else None)
     if source in STRINGS and kind in STRINGS:
         return Value(f"left({sql}, 1)", kind) if explicit and kind == "char" else Value(sql, kind, value.text)
-    if explicit and source in REFERENCES and kind in STRINGS:
+    if explicit and source in REFERENCES and kind in ("name", "varchar", "text"):
         return Value(f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind)
     if explicit and source in STRINGS and kind in REFERENCES:
         found = f"(SELECT min(oid) FROM texts WHERE function = '{kind}' AND text = {sql})"
         return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
     is_plain = (source in INTEGERS and kind in NUMBERS) or (source, kind) == ("float4", "float8")
-    is_plain |= explicit and source in (*INTEGERS, "bool") and kind in (*STRINGS, "int4")
+    is_plain |= explicit and source in INTEGERS and kind in ("name", "varchar", "text")
+    is_plain |= explicit and source == "bool" and kind in ("int4", "varchar", "text")
     is_plain |= explicit and (source, kind) == ("float4", "int8")
     if is_plain:
         return Value(f"CAST({sql} AS {stored})", kind)

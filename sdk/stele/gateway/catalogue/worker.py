@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import resource
+import signal
 import sys
 from typing import Any
 
@@ -26,6 +27,8 @@ MEMORY_BYTES = 1 << 30
 """Of the process. DuckDB's own limit does not cover all that it allocates."""
 RESULT_LENGTH_MAX = 32 << 20
 """Characters in all rows, with one more for each value."""
+_ORPHAN_TIMEOUT_S = 60
+"""Ends a query whose gateway has died, and so cannot kill this process."""
 _FETCH_ROWS = 2048
 _CONFIG: dict[str, Any] = {
     "threads": 1,
@@ -134,7 +137,9 @@ def main() -> None:
     worker = Worker()
     _send(b"")
     for line in sys.stdin.buffer:
+        signal.alarm(_ORPHAN_TIMEOUT_S)
         _send(msgspec.json.encode(worker.reply(msgspec.json.decode(line, type=Request))))
+        signal.alarm(0)
 
 
 if __name__ == "__main__":
