@@ -1,7 +1,7 @@
 """PostgreSQL's jsonb.
 
-A value is as in a decoded document, where numbers may also be Decimal. A JSON null that is not inside an array
-or object is NULL, since None is SQL's null.
+A value is as in a decoded document, where numbers may also be Decimal. A JSON null that is not inside an
+array or object is NULL, since None is SQL's null.
 """
 
 from __future__ import annotations

@@ -224,7 +224,7 @@ def _comparison(name: str, left: Typed, right: Typed, at: int) -> Typed:
 
 
 def among(left: Typed, items: Sequence[Typed], at: int = 0) -> Typed:
-    """`left IN (items)`. As in PostgreSQL, several constants get one type, and the rest are compared singly."""
+    """`left IN (items)`. Several constants get one type, and the rest are compared singly."""
     constants = [each for each in items if not any(names_in(each.node))]
     single, parts = items, []
     if len(constants) > 1 and _have_common_type([left, *constants]):

@@ -56,7 +56,7 @@ SECOND_DIGITS = 6
 
 
 class Type(NamedTuple):
-    """`name` is as in pg_type, and `modifier` as in pg_attribute. An array has the modifier of its elements."""
+    """`name` is as in pg_type, and `modifier` as in pg_attribute. An array has its elements' modifier."""
 
     name: str
     modifier: int = -1
