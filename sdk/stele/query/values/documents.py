@@ -58,7 +58,7 @@ def _of_field(field: Field) -> _Read | None:
 
 
 def _of_scalar(field: Field) -> _Read:
-    fits, typed = is_stored(field), _READERS[field.type]
+    fits, typed = is_stored(field), int if field.subtype == "int8" else _READERS[field.type]
 
     def of_scalar(value: Value) -> Value:
         try:

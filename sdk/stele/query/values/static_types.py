@@ -83,7 +83,7 @@ def of_declaration(declaration: Declaration) -> Type:
 
 def _of_field(field: Field, name: str, *, is_closed: bool) -> Type:
     return Type(
-        field.type,
+        "INT" if field.subtype == "int8" else field.type,
         is_declared=True,
         name=name,
         precision=field.precision,
