@@ -21,7 +21,7 @@ TIMES = (
     "2024-02-29 23:59:59.9999995|2023-01-31 12:00:00.5|1999-12-31 23:59:59.5+05:30|2000-01-01|2021-01-03T01:02:03Z"
     "|0001-01-01|9999-12-31 24:00|1969-07-20 20:17:40.123456-08|2020-03-01 +00|1900-3-4 1:2:3.000123"
 )
-TEXTS = "|a| a b |Zebra ß|äÖ€😀|a_b%|a\\b|2020-01-01T00:00:00Z|12|,|a,b,,c|b|NULL|it's \"x\""
+TEXTS = '|a| a b |Zebra ß|äÖ€😀|a_b%|a\\b|2020-01-01T00:00:00Z|12|,|a,b,,c|b|NULL|it\'s "x"'
 EDGES = {
     "bool": "t|f",
     "int2": "0|1|-1|7|32767|-32768",
@@ -49,7 +49,9 @@ UNITS = (
     "microseconds|MS|second|minute|hour|day|week|month|quarter|year|decade|century|millennium|dow|isodow|doy|isoyear"
     "|epoch|timezone|eon"
 )
-PATTERNS = "|a|^a.b|b$|^$|(a|b)+,|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
+PATTERNS = (
+    "|a|^a.b|b$|^$|(a|b)+,|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
+)
 SPECIAL = {
     **dict.fromkeys(("extract", "date_part", "date_trunc"), (0, UNITS)),
     "timezone": (0, "UTC"),
@@ -58,7 +60,13 @@ SPECIAL = {
         '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI',
     ),
 }
-MODIFIED = [("numeric", (4, 1)), ("numeric", (2, 2)), ("varchar", (2,)), ("bpchar", (4,)), ("timestamptz", (0,))]
+MODIFIED = [
+    ("numeric", (4, 1)),
+    ("numeric", (2, 2)),
+    ("varchar", (2,)),
+    ("bpchar", (4,)),
+    ("timestamptz", (0,)),
+]
 JUDGE = """
 CREATE OR REPLACE FUNCTION judged(expression text) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE found text[];
@@ -105,7 +113,9 @@ def cast(value, type_):
 
 
 def of_casts():
-    targets = [Type(each) for each in EDGES if each != "bpchar"] + [types.type_named(*each) for each in MODIFIED]
+    targets = [Type(each) for each in EDGES if each != "bpchar"] + [
+        types.type_named(*each) for each in MODIFIED
+    ]
     for name, target in itertools.product(EDGES, targets):
         yield from (cast(each, target) for (each,) in some([edges(name)], CASES_PER_ENTRY // 3))
     for name in EDGES.keys() - {"bpchar"}:

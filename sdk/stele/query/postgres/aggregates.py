@@ -56,7 +56,7 @@ _TAKEN = {
 }
 _ADDITIONS: dict[Type, Callable[[Any, Any], Value]] = {
     FLOAT8: floats.ARITHMETIC["+"],
-    FLOAT4: lambda left, right: floats.real(floats.widened(left) + floats.widened(right)),
+    FLOAT4: lambda left, right: floats.real(float(left) + right),
     INTERVAL: intervals.added,
 }
 

@@ -78,20 +78,19 @@ def for_each(convert: Convert) -> Convert:
 
 
 def _of_number(source: str, target: str) -> Convert:
-    exact: Convert = floats.widened if source == "float4" else same
     if target in INTEGERS:
         if source in INTEGERS:
             return same if NUMBERS.index(source) < NUMBERS.index(target) else numeric.in_range(target)
-        whole = then(numeric.rounded, int) if source == "numeric" else then(exact, round)
+        whole = then(numeric.rounded, int) if source == "numeric" else round
         return then(whole, numeric.in_range(target))
     if source == "numeric":
         return then(decimal_text, partial(floats.read, target))
     if target == "numeric" and source in FLOATS:
-        return lambda value: numeric.read_numeric(f"{exact(value):.{floats.DIGITS[source]}g}")
+        return lambda value: numeric.read_numeric(f"{value:.{floats.DIGITS[source]}g}")
     if target == "numeric":
         return numeric.numeric
     if target == "float8":
-        return floats.widened if source == "float4" else float
+        return float
     return floats.real if source == "float8" else lambda value: floats.nearest_real(value, float(value))
 
 
@@ -217,22 +216,10 @@ def number_literal(text: str, at: int = 0) -> Typed:
     return found
 
 
-_OF_STORED: dict[str, Convert] = {
-    "jsonb": jsonb.of_document,
-    "bpchar": lambda text: text.rstrip(" "),
-    "float4": floats.real,
-}
-
-
-def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
-    """A field of a stored document. `may_be_older`: it may have been written under another declaration."""
-    convert = _OF_STORED.get(type_.element.name, same)
-    if may_be_older:
-        convert = then(partial(text_forms.checked, type_.element), convert)
-    if type_.is_array and convert is not same:
-        convert = then(partial(text_forms.checked, type_), for_each(convert))
+def column(node: Node, type_: Type) -> Typed:
+    """A field of a stored document."""
     found = Typed(node, type_)
-    return found if convert is same else applied("column", convert, [found], type_, node.at)
+    return applied("column", jsonb.of_document, [found], type_, node.at) if type_.name == "jsonb" else found
 
 
 def _stored_float(value: float) -> float:

@@ -1,7 +1,7 @@
 """PostgreSQL's real and double precision, without NaN and infinity.
 
-A real is held as the float with its shortest digits, so that a document has 0.1 for it. `widened` gives its
-exact value. Documents hold whole floats as integers, so any argument may be an int.
+A real is held as the float with its exact value. Documents hold whole floats as integers, so any argument may
+be an int.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def checked(value: float, may_be_zero: bool = True) -> float:
     return value
 
 
-def widened(value: float) -> float:
+def _single(value: float) -> float:
     try:
         return float(_SINGLE.unpack(_SINGLE.pack(value))[0])
     except OverflowError:
@@ -41,7 +41,7 @@ def widened(value: float) -> float:
 
 def real(value: float) -> float:
     """The nearest real."""
-    return float(_shortest("float4", checked(widened(value), not value)))
+    return checked(_single(value), not value)
 
 
 def _shortest(name: str, value: float) -> Decimal:
@@ -62,7 +62,7 @@ def _shortest(name: str, value: float) -> Decimal:
 
 
 def write(name: str, value: float) -> str:
-    digits = _shortest(name, widened(value) if name == "float4" else float(value)).normalize(EXACT)
+    digits = _shortest(name, float(value)).normalize(EXACT)
     if _FIXED_EXPONENT_MIN <= digits.adjusted() < DIGITS[name]:
         return f"{digits:f}"
     return f"{digits.scaleb(-digits.adjusted(), EXACT):f}e{digits.adjusted():+03}"
@@ -81,7 +81,7 @@ def read(name: str, text: str) -> float:
 def nearest_real(exact: str | int, near: float) -> float:
     """The real for a number whose nearest float is `near`. Rounding twice could go the wrong way at a tie."""
     up, down = math.nextafter(near, math.inf), math.nextafter(near, -math.inf)
-    if near and widened(up) != widened(down) and Decimal(exact) != Decimal(near):
+    if near and _single(up) != _single(down) and Decimal(exact) != Decimal(near):
         near = up if Decimal(exact) > Decimal(near) else down
     return real(near)
 

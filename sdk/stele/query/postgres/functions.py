@@ -53,7 +53,6 @@ _CLOCKS = {
     "now": TIMESTAMPTZ,
     "current_timestamp": TIMESTAMPTZ,
     "transaction_timestamp": TIMESTAMPTZ,
-    "statement_timestamp": TIMESTAMPTZ,
     "localtimestamp": TIMESTAMP,
     "current_date": DATE,
 }
@@ -124,7 +123,7 @@ def _of_texts() -> Iterator[_Entry]:
         for side in "lr":
             yield f"{side}pad", f"text int4 {more} -> text", partial(texts.padded, side)
     yield "left", "text int4 -> text", lambda text, count: text[:count]
-    yield "right", "text int4 -> text", lambda text, count: text[-count:] if count else ""
+    yield "right", "text int4 -> text", texts.last
     yield "position strpos", "text text -> int4", lambda text, part: text.find(part) + 1
     yield "starts_with", "text text -> bool", str.startswith
     yield "repeat", "text int4 -> text", texts.repeated
@@ -190,11 +189,10 @@ def _null_if(name: str, arguments: Sequence[Typed], at: int) -> Typed:
         each if each.type.name == type_.name else coerce(each, type_)
         for each, type_ in zip(arguments, types, strict=True)
     )
-    first, second = (floats.widened if each.name == "float4" else same for each in types)
 
     def compute(value: Value, other: Value) -> Value:
         is_known = value is not None and other is not None
-        return None if is_known and order_key(first(value)) == order_key(second(other)) else value
+        return None if is_known and order_key(value) == order_key(other) else value
 
     return applied(name, compute, (left, right), left.type, at, "all")
 
@@ -259,7 +257,7 @@ def _typed(value: Typed, at: int) -> Typed:
 
 def _of_array(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     array, *rest = arguments
-    if not _typed(array, at).type.is_array:
+    if not array.type.is_array:
         raise undefined(name, arguments, at)
     if name in ("array_append", "array_cat"):
         (other,) = rest

@@ -94,7 +94,9 @@ def negated(value: Interval) -> Interval:
 
 def scaled(apply: Callable[[float, float], float], value: Interval, factor: float) -> Interval:
     """Multiply or divide. Fractions of months become days, and those of days become time."""
-    months, days, time_us = (apply(each, factor) for each in (value.months, value.days, value.time_us))
+    months, days, time_us = (apply(float(each), factor) for each in (value.months, value.days, value.time_us))
+    if max(abs(months), abs(days), abs(time_us)) > 1 << 63:
+        raise Failed(TIME_OUT_OF_RANGE, "interval out of range")
     more_days = round((months - int(months)) * MONTH_DAYS * SECOND_US) / SECOND_US
     more_s = round((days - int(days) + more_days - int(more_days)) * DAY_S * SECOND_US) / SECOND_US
     whole_days = int(more_s / DAY_S)
@@ -146,8 +148,11 @@ def read(text: str) -> Interval:
         units += ["millisecond", "microsecond"]
     if len(set(units)) < len(units):
         raise invalid_text("interval", text, INVALID_TIME)
-    for each in quantities:
-        total = added(total, _of_quantity(*each))
+    try:
+        for each in quantities:
+            total = added(total, _of_quantity(*each))
+    except Failed:
+        raise Failed("22015", f'interval field value out of range: "{text}"') from None
     return negated(total) if is_past else total
 
 

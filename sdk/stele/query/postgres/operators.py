@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial, reduce
 from itertools import product
-from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, xor
+from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, truediv, xor
 
 from stele.query.postgres import floats, intervals, jsonb, numeric, regex, text_forms, texts, times
 from stele.query.postgres.casts import (
@@ -50,12 +50,6 @@ def _negative(value: Value) -> Value:
     return numeric.numeric(value.copy_negate())
 
 
-def _of_floats(compute: Binary, left: str, right: str) -> Binary:
-    first, second = (floats.widened if each == "float4" else same for each in (left, right))
-    result = floats.real if left == right == "float4" else same
-    return lambda one, other: result(compute(first(one), second(other)))
-
-
 def _swapped(compute: Binary) -> Binary:
     return lambda left, right: compute(right, left)
 
@@ -72,7 +66,8 @@ def _of_numbers() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
         yield "~", f"{each} -> {each}", invert
     for left, right in product(FLOATS, FLOATS):
         for name, compute in floats.ARITHMETIC.items():
-            yield name, f"{left} {right} -> {max(left, right)}", _of_floats(compute, left, right)
+            rounding = floats.real if left == right == "float4" else same
+            yield name, f"{left} {right} -> {max(left, right)}", then(compute, rounding)
     for each in FLOATS:
         yield "-", f"{each} -> {each}", then(float, neg)
     for each in NUMBERS:
@@ -111,9 +106,13 @@ def _of_times() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
         lambda left, right: intervals.added(left, intervals.negated(right)),
     )
     yield "-", "interval -> interval", intervals.negated
-    yield "*", "interval float8 -> interval", partial(intervals.scaled, floats.ARITHMETIC["*"])
-    yield "*", "float8 interval -> interval", _swapped(partial(intervals.scaled, floats.ARITHMETIC["*"]))
-    yield "/", "interval float8 -> interval", partial(intervals.scaled, floats.ARITHMETIC["/"])
+    yield "*", "interval float8 -> interval", partial(intervals.scaled, mul)
+    yield "*", "float8 interval -> interval", _swapped(partial(intervals.scaled, mul))
+    yield (
+        "/",
+        "interval float8 -> interval",
+        lambda span, by: intervals.scaled(truediv, span, numeric.nonzero(by)),
+    )
 
 
 def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
@@ -191,9 +190,6 @@ def compared_types(left: Typed, right: Typed, at: int, name: str = "=") -> tuple
 def comparable(left: Typed, right: Typed, at: int = 0, name: str = "=") -> tuple[Typed, Typed]:
     """Both sides as values that the engine compares as PostgreSQL does."""
     first, second = compared_types(left, right, at, name)
-    if first != second and first.name in FLOATS:
-        left, right, first = coerce(left, first), coerce(right, second), Type("float8")
-        second = first
     return _for_comparison(left, first), _for_comparison(right, second)
 
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import re
 
-from stele.query.postgres.sqlstates import INVALID_ARGUMENT, LIMIT_EXCEEDED, TEXT_TOO_LONG, Failed
+from stele.query.postgres.sqlstates import (
+    INVALID_ARGUMENT,
+    LIMIT_EXCEEDED,
+    TEXT_TOO_LONG,
+    Failed,
+    unsupported_value,
+)
 from stele.query.postgres.types import Type
 from stele.query.values.like import matcher
 from stele.query.values.operators import TEXT_SIZE_MAX
@@ -57,6 +63,13 @@ def substring(text: str, start: int, length: int | None = None) -> str:
     if length is not None and length < 0:
         raise Failed("22011", "negative substring length not allowed")
     return text[max(start, 1) - 1 : None if length is None else max(start + length, 1) - 1]
+
+
+def last(text: str, count: int) -> str:
+    """A negative count is that of the characters to leave out."""
+    if count == -(1 << 31):
+        raise unsupported_value("this count, which overflows in PostgreSQL,")
+    return text[-count:] if count else ""
 
 
 def overlay(text: str, other: str, start: int, length: int | None = None) -> str:
