@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from uuid import uuid4
+
 from msgspec.structs import replace
 
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid, unsupported
-from stele.query.postgres.types import BOOL, SECOND_DIGITS, UNKNOWN, Type, Typed, of_field, type_named
-from stele.query.syntax.tree import Literal_
+from stele.query.postgres.types import BOOL, SECOND_DIGITS, UNKNOWN, UUID, Type, Typed, of_field, type_named
+from stele.query.syntax.tree import Call, Literal_
+from stele.query.values.routines import Routine
 from stele.rules.declaration import PRECISION_MAX, Field
 from stele.rules.subtypes import SUBTYPES
 
@@ -69,7 +72,9 @@ def default_of(field: Field) -> Typed:
     parser = ExpressionParser(field.default or "NULL")
     node = parser.expression()
     parser.finish()
-    if isinstance(node, syntax.Call) and node == syntax.Call(node.name, label=node.label):
+    if node == syntax.Call("gen_random_uuid"):  # Queries lack it, because they must be repeatable.
+        return Typed(Call(Routine("gen_random_uuid()", lambda: str(uuid4()), "all"), ()), UUID)
+    if isinstance(node, syntax.Call) and node == syntax.Call(node.name):
         return functions.call(node.name, [], 0)
     if (found := constant(node)) is None:
         raise unsupported("a DEFAULT other than a constant or a function without arguments, such as now(),")
