@@ -216,10 +216,15 @@ def number_literal(text: str, at: int = 0) -> Typed:
     return found
 
 
-def column(node: Node, type_: Type) -> Typed:
-    """A field of a stored document."""
+def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
+    """A field of a stored document. `may_be_older`: it may have been written under another declaration."""
     found = Typed(node, type_)
-    return applied("column", jsonb.of_document, [found], type_, node.at) if type_.name == "jsonb" else found
+    if type_.name != "jsonb" and not may_be_older:
+        return found
+    convert: Convert = jsonb.of_document if type_.name == "jsonb" else partial(text_forms.checked, type_)
+    if type_.is_array:
+        convert = then(convert, for_each(partial(text_forms.checked, type_.element)))
+    return applied("column", convert, [found], type_, node.at)
 
 
 def _stored_float(value: float) -> float:

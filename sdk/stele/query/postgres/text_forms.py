@@ -110,7 +110,7 @@ _HELD_AS: dict[str, tuple[type, ...]] = {
 }
 
 
-def _checked(type_: Type, value: Value) -> Value:
+def checked(type_: Type, value: Value) -> Value:
     """Raise Failed for a value of another type, which is older than the declaration of its field."""
     if type_.name != "jsonb" and type(value) not in _HELD_AS.get(type_.name, (list,)):
         raise Failed(WRONG_TYPE, f"a value of type {type_} is stored as {kind_of(value)}")
@@ -139,7 +139,7 @@ def writer(type_: Type) -> Callable[[Value], str | None]:
     def written(value: Value) -> str | None:
         if type(value) in held_as:
             return write(value)
-        return None if value is None or value is MISSING else write(_checked(type_, value))
+        return None if value is None or value is MISSING else write(checked(type_, value))
 
     return written
 
