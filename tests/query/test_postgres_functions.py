@@ -6,10 +6,11 @@ Calls with constants are computed when they are resolved, so no statement is nee
 import itertools
 import os
 import random
+from pathlib import Path
 
 import pytest
 
-from stele.query.postgres import casts, functions, operators, text_forms, types
+from stele.query.postgres import aggregates, casts, functions, operators, text_forms, types
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid
 from stele.query.postgres.types import UNKNOWN, Type, Typed
 from stele.query.syntax.tree import Literal_
@@ -18,7 +19,8 @@ from tests.postgres_server import postgres_server  # noqa: F401
 CASES_PER_ENTRY = int(os.environ.get("STELE_TEST_CASES", "12"))
 
 TIMES = (
-    "2024-02-29 23:59:59.9999995|2023-01-31 12:00:00.5|1999-12-31 23:59:59.5+05:30|2000-01-01|2021-01-03T01:02:03Z"
+    "2024-02-29 23:59:59.9999995|2023-01-31 12:00:00.5"
+    "|1999-12-31 23:59:59.5+05:30|2000-01-01|2021-01-03T01:02:03Z"
     "|0001-01-01|9999-12-31 24:00|1969-07-20 20:17:40.123456-08|2020-03-01 +00|1900-3-4 1:2:3.000123"
 )
 TEXTS = '|a| a b |Zebra ß|äÖ€😀|a_b%|a\\b|2020-01-01T00:00:00Z|12|,|a,b,,c|b|NULL|it\'s "x"'
@@ -27,7 +29,8 @@ EDGES = {
     "int2": "0|1|-1|7|32767|-32768",
     "int4": "0|1|-1|2|3|-2|10|65|2147483647|-2147483648",
     "int8": "0|-1|3|9007199254740993|9223372036854775807|-9223372036854775808|16777217",
-    "numeric": "0|0.00|1|-2.5|0.5|10.50|3|9999|10000|0.0001|0.00009999|-123456789.987654321|1e25|1e-30|2147483647.5",
+    "numeric": ("0|0.00|1|-2.5|0.5|10.50|3|9999|10000|0.0001"
+"|0.00009999|-123456789.987654321|1e25|1e-30|2147483647.5"),
     "float4": "0|-0|0.1|2.5|-3.5|1e6|123456|16777216|3.4e38|1e-45|1.17549435e-38|33554448|0.00001",
     "float8": "0|-0|0.1|2.5|-3.5|1e15|123456789012345.6|1e23|1.7e308|5e-324|0.0001|1e-5|7|2147483647.5",
     "text": TEXTS,
@@ -36,28 +39,33 @@ EDGES = {
     "date": TIMES,
     "timestamp": TIMES,
     "timestamptz": TIMES,
-    "interval": "0|1 mon|30 days|-1 year 2 mons -3 days 04:05:06.7|1.5 years 2.25 weeks|25:00|1 -0:00:01.5|P1Y2M3DT4H5.5S"
+    "interval": ("0|1 mon|30 days|-1 year 2 mons -3 days 04:05:06.7"
+"|1.5 years 2.25 weeks|25:00|1 -0:00:01.5|P1Y2M3DT4H5.5S")
     "|@ 3 hours 1 min ago|1.33 mons 0.7 days|-1.5 s|1234 years|1 day 2 ms",
-    "jsonb": 'null|1.50|"a"|true|[]|{}|[1,"a",null,[2],{"a":1}]|{"b":1e2,"a":null,"aa":{"a":[1,"é\\n\\u007f"]}}|[1]|{"a":1}|1',
+    "jsonb": ('null|1.50|"a"|true|[]|{}|[1,"a",null,[2],{"a":1}]'
+'|{"b":1e2,"a":null,"aa":{"a":[1,"é\\n\\u007f"]}}|[1]|{"a":1}|1'),
     "uuid": "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11|{00000000000000000000000000000001}",
     "_text": '{}|{a}|{aa,a,-1}|{ a b ,"",NULL,"null","\\"\\\\"}|{4,a}|{0}',
     "_int4": "{}|{1}|{1,2,NULL}|{2,1}",
     "_numeric": "{1.0}|{1.55,NULL}",
 }
-WRONG = "| |x|1x|1.5| +12 |-|1e3|.5|5.|1e400|1e-400|99999999999999999999|tr|o|OFF|2023-02-29|2020-13-01|{1,}|{|[1,]|{a,{b}}|1 day 1 day"
+WRONG = ("| |x|1x|1.5| +12 |-|1e3|.5|5.|1e400|1e-400|99999999999999999999"
+"|tr|o|OFF|2023-02-29|2020-13-01|{1,}|{|[1,]|{a,{b}}|1 day 1 day")
 UNITS = (
-    "microseconds|MS|second|minute|hour|day|week|month|quarter|year|decade|century|millennium|dow|isodow|doy|isoyear"
+    "microseconds|MS|second|minute|hour|day|week|month"
+    "|quarter|year|decade|century|millennium|dow|isodow|doy|isoyear"
     "|epoch|timezone|eon"
 )
 PATTERNS = (
-    "|a|^a.b|b$|^$|(a|b)+,|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
+    "|a|^a.b|b$|^$|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
 )
 SPECIAL = {
     **dict.fromkeys(("extract", "date_part", "date_trunc"), (0, UNITS)),
     "timezone": (0, "UTC"),
     "to_char": (
         1,
-        '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI',
+        '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM'
+        '|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI',
     ),
 }
 MODIFIED = [
@@ -136,7 +144,7 @@ def of_lists():
 
 
 def of_patterns():
-    regular = [each.replace("/", "|") for each in PATTERNS.replace("a|b", "a/b").split("|")]
+    regular = [*PATTERNS.split("|"), "(a|b)+,", "^(a|)$"]
     likes = ["", "%", "_", "a\\_b\\%", "%\\b", "%\\\\%", "z%ß", "Ä%", "_ _%", "a"]
     for names, patterns in ((("~", "!~*"), regular), (("~~*",), likes)):
         for name in names:
@@ -149,7 +157,7 @@ def of_mixed_types():
     choose = random.Random(60)
     values = [each for name in [*EDGES, *["unknown"] * 3, "int4"] for each in edges(name)[1:4]]
     counts = {
-        **{name: (2,) for name in ("=", "<", ">=", "IS DISTINCT FROM", "&&")},
+        **dict.fromkeys(("=", "<", ">=", "IS DISTINCT FROM", "&&"), (2,)),
         **{
             name: [len(each.parameters) for each in signatures]
             for name, signatures in [*operators.OPERATORS.items(), *functions.FUNCTIONS.items()]
@@ -211,3 +219,9 @@ def test_large_work_is_refused(name, arguments):
 def test_a_regular_expression_does_not_backtrack():
     _, resolve = called("~", [constant("text", "a" * 1000), constant("text", "(a*)*b")])
     assert answer(resolve) == ["16", "f"]
+
+
+def test_the_manual_lists_every_function():
+    page = (Path(__file__).parents[2] / "docs/reference/postgres-sql.md").read_text()
+    names = {*functions.FUNCTIONS, *functions.GENERIC, *aggregates.AGGREGATES, *aggregates.WINDOW_FUNCTIONS}
+    assert not {each for each in names if f"`{each}`" not in page}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import re
+import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
@@ -37,12 +38,14 @@ from stele.query.postgres.types import (
     TIMESTAMP,
     TIMESTAMPTZ,
     UNKNOWN,
+    UUID,
     Type,
     Typed,
 )
 from stele.query.syntax.tree import Call, Literal_
 from stele.query.values.model import Value
 from stele.query.values.order import order_key
+from stele.query.values.routines import Routine
 from stele.rules.declaration import folded
 
 _Entry = tuple[str, str, Callable[..., Value] | None]
@@ -310,6 +313,16 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     if name == "trunc" and [each.type for each in arguments] == [UNKNOWN]:  # It also takes MAC addresses.
         raise Invalid("42725", "function trunc(unknown) is not unique: add a cast", at)
     return resolved(name, FUNCTIONS.get(name, ()), arguments, at)
+
+
+def default_call(name: str) -> Typed:
+    """A function without arguments as a DEFAULT.
+
+    Only that can be random, because the engine may evaluate other expressions once, or several times a row.
+    """
+    if name == "gen_random_uuid":
+        return Typed(Call(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)
+    return call(name, ())
 
 
 def interval_literal(text: str, unit: str | None, at: int = 0) -> Typed:
