@@ -13,6 +13,7 @@ from node.access.read_log import ReadLog
 from stele.format.api_token import without_secrets
 from stele.format.names import table_name
 from stele.format.times import format_time
+from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import without_literals
 
 LINE_KEYS_MAX = 1_000
@@ -41,6 +42,8 @@ class ReadNotes:
         self.log = log
         self._request = request
         self._pending: dict[tuple[str, str], _Read] = {}
+        self.is_postgres = False
+        """Whether the statement is in PostgreSQL's dialect, which writes literals differently."""
         self._statement: str | None = None
         self._masked: str | None = None
         self._examined: dict[str, set[str] | None] = {}
@@ -102,10 +105,9 @@ class ReadNotes:
         pending, self._pending = self._pending, {}
         if self._statement is not None and self._masked is None:
             is_short = len(self._statement) <= _MASKED_AT_ONCE_LENGTH_MAX
+            mask = postgres_tokens.without_literals if self.is_postgres else without_literals
             self._masked = (
-                without_literals(self._statement)
-                if is_short
-                else await asyncio.to_thread(without_literals, self._statement)
+                mask(self._statement) if is_short else await asyncio.to_thread(mask, self._statement)
             )
         head = {"time": format_time(time.time_ns() // 1_000), "node": self.log.node_id, **self._request()}
         tail = {} if self._masked is None else {"statement": self._masked}

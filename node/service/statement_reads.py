@@ -15,6 +15,7 @@ from node.access.roles import require
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
 from node.problems import Problem
+from node.query.messages import Ask
 from node.query.reading import Page, Wanted, history_after
 from node.service.authors import Authors
 from node.service.query_workers import ReadPage
@@ -99,20 +100,21 @@ class StatementReads:
                 survey = self.transaction.with_writes(wanted.table, index, survey)
         return Page([], contents=survey.contents)
 
-    def pages_for(self, statement: str) -> ReadPage:
+    def pages_for(self, ask: Ask) -> ReadPage:
         """`page`, which also notes the documents for the log of reads."""
         notes = self.sender.read_notes
         if notes is None:
             return self.page
+        notes.is_postgres = ask.postgres is not None
 
         async def noted(wanted: Wanted) -> Page:
             page = await self.page(wanted)
             if page.documents and wanted.table not in INFORMATION_SCHEMA:
                 is_scan = wanted.key is None and wanted.index is None and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
-                notes.examined(self.view.ledger, self._table(wanted.table), statement, keys)
+                notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, keys)
             elif page.subtotals or (page.total and page.total[0]):  # The keys of its documents are not known.
-                notes.examined(self.view.ledger, self._table(wanted.table), statement, None)
+                notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, None)
             return page
 
         return noted

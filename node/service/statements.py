@@ -140,7 +140,7 @@ class Statements:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
         reads = StatementReads(sender, self.views, view)
         with reads.tables() as tables:
-            read_page = reads.pages_for(ask.statement)
+            read_page = reads.pages_for(ask)
             named = NamedReads(tables, read_page) if names_reads else None
             if names_reads:  # A count or sum must read the documents, too.
                 tables = [_without_totals(each) for each in tables]
@@ -164,7 +164,7 @@ class Statements:
             ledger_id = b"" if ask.scans else reads.view.ledger_id
             ask = replace(_in_one_page(ask), tables=tables, ledger_id=ledger_id, is_cosigned=True)
             async with reads.sender.unless_gone():
-                found = await self.workers.whole(ask, reads.pages_for(ask.statement))
+                found = await self.workers.whole(ask, reads.pages_for(ask))
             erased = await reads.erased(found.sources)
             await reads.check()
         return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
@@ -187,7 +187,7 @@ class Statements:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
             async with sender.unless_gone():
                 run = self.workers.answer if ask.postgres is None else self.workers.run
-                found = await run(ask, reads.pages_for(ask.statement), take_permitted)
+                found = await run(ask, reads.pages_for(ask), take_permitted)
             erased, last = await reads.erased(found.sources), b""
             if ask.postgres is not None:
                 await reads.check()
@@ -226,7 +226,7 @@ class Statements:
             ledger_id=reads.view.ledger_id,
         )
         async with reads.sender.unless_gone():
-            found = await self.workers.whole(ask, reads.pages_for(ask.statement))
+            found = await self.workers.whole(ask, reads.pages_for(ask))
         if (notes := reads.sender.read_notes) is not None:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         return found

@@ -20,7 +20,7 @@ from stele.client import Client, SteleError, verify_query_receipt
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.verify import TrustPolicy, VerificationError
 from stele.wire.postgres import Column, Description
-from tests.client.test_cosigned_answers import cluster  # noqa: F401
+from tests.client.test_cosigned_answers import answers, cluster  # noqa: F401
 
 _numbers = count()
 MANY = "SELECT a.no FROM invoices a, invoices b"
@@ -68,22 +68,31 @@ def post(cluster, route, body, **headers):
     return cluster.nodes[0].ask("POST", f"/v1/ledgers/books/{route}", body, headers=headers)
 
 
-async def test_plans_are_kept_apart_by_dialect_and_types(client, sql):
+async def test_plans_are_kept_apart_by_dialect_and_types(client, sql, table):
     for _ in range(3):
         assert await run(sql, "SELECT $1 / 2", "7") == ([["3"]], "SELECT 1")
         assert await run(sql, "SELECT $1 / 2", "7", types=["float8"]) == ([["3.5"]], "SELECT 1")
-        assert (await run(sql, "SELECT 7 / 2 AS n"))[0] == [["3"]]
-        assert await client.ledger("books").query("SELECT 7 / 2 AS n") == [{"n": 3.5}]
+        text = f"SELECT CAST(10.5 AS INT) AS n FROM {table} WHERE id = 1"
+        assert (await run(sql, text))[0] == [["11"]]
+        assert await client.ledger("books").query(text) == [{"n": 10}]
 
 
 async def test_describe_runs_nothing(sql, table):
     found = await sql.describe(f"DELETE FROM {table} WHERE id > $1 RETURNING mail")
     assert found == Description("DELETE", ("int4",), (Column("mail", "text"),))
     assert (await run(sql, f"SELECT count(*) FROM {table}"))[0] == [["2"]]
+    past = await sql.describe(f"SELECT mail FROM {table} AS OF SEQ $1")
+    assert past == Description("SELECT", ("int8",), (Column("mail", "text"),))
 
 
 async def test_statements_by_key_need_no_worker(sql, table):
+    await run(sql, f"CREATE TABLE {table}_posts (id int PRIMARY KEY, account int REFERENCES {table})")
+
     async def both(n):
+        transaction, insert = sql.begin(), f"INSERT INTO {table}_posts VALUES ($1, $2)"
+        assert await run(transaction, insert, str(n), "1") == ([], "INSERT 0 1")
+        assert await sqlstate(run(transaction, insert, "0", "9")) == "23503"
+        await transaction.commit()
         assert await run(sql, f"UPDATE {table} SET n = n + $1 WHERE id = $2", "1", "1") == ([], "UPDATE 1")
         found = await run(sql, f"SELECT id, mail, n FROM {table} WHERE id = $1", "1")
         assert found == ([["1", "a", str(n)]], "SELECT 1")
@@ -106,12 +115,14 @@ async def test_rows_beyond_a_page_are_streamed_also_in_a_transaction(sql, table)
 
 
 async def test_closing_the_rows_ends_the_query(cluster, sql):
-    workers = cluster.nodes[0].node.services.cosigned_answers.statements.workers
+    def is_running():
+        return any(answers(each).statements.workers._running for each in cluster.nodes)
+
     async with aclosing(sql.run(Statement(f"{MANY}, invoices c, invoices d"))) as parts:
         assert (await anext(parts)).columns[0].name == "no"
-        assert workers._running
+        assert is_running()
     async with asyncio.timeout(10):
-        while workers._running:  # noqa: ASYNC110
+        while is_running():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
 
@@ -194,11 +205,13 @@ async def test_a_reader_learns_nothing_of_other_tables(cluster, client, table):
         assert await sqlstate(run(sql, "CREATE TABLE mine (n int)")) == "42501"
 
 
-async def test_reads_are_logged_and_the_journal_has_no_literals(cluster, client, sql, table):
-    await run(sql, "SELECT no AS logged FROM invoices")
-    assert "AS logged" in (cluster.root / "n0.jsonl").read_text()
+async def test_reads_are_logged_and_the_journal_has_no_literals(cluster, sql, table):
+    await run(sql, "SELECT $$secret$$ AS logged FROM invoices")
+    assert any("SELECT ? AS logged" in each.read_text() for each in cluster.root.glob("*.jsonl"))
     await run(sql, f"UPDATE {table} SET mail = $$secret$$ || E'\\'secret'")
-    journal = cluster.nodes[0].node.services.cosigned_answers.views.store.journal("books")
+    journal = max(
+        (answers(each).views.store.journal("books") for each in cluster.nodes), key=lambda each: each.size
+    )
     information = journal.block(journal.size - 1).information
     assert b"SET mail" in information
     assert b"secret" not in information
