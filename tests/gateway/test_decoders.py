@@ -1,0 +1,125 @@
+"""The decoders take any input: they return a value or raise Refusal."""
+
+import random
+import struct
+from contextlib import suppress
+
+import pytest
+from pygwire import messages as pg
+
+from stele.gateway import binary
+from stele.gateway.commands import command_of
+from stele.gateway.errors import Refusal
+from stele.gateway.messages import decode, startup_parameters
+from stele.gateway.scanning import parameter_count, split
+from stele.gateway.settings import Settings
+
+MESSAGES = [
+    pg.Query("SELECT 'é'"),
+    pg.Parse("s", "SELECT $1", [23, 0]),
+    pg.Bind("p", "s", [1, 0, 0], [b"\0\0\0\1", None, b""], [1]),
+    pg.Describe("S", "s"),
+    pg.Execute("p", 7),
+    pg.Close("P", "p"),
+    pg.Sync(),
+]
+VALUES = {
+    "bool": "t",
+    "int8": "-7",
+    "float4": "1.5",
+    "numeric": "-12345.06700",
+    "date": "2026-02-28",
+    "timestamptz": "1999-12-31 23:59:59.500000+00",
+    "interval": "-14 mons +3 days -04:05:06.700000",
+    "jsonb": '{"a": 1}',
+    "uuid": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11",
+    "_numeric": '{"1.50",NULL}',
+    "_text": r'{"a,\"b\\","NULL","",NULL}',
+}
+
+
+def damaged(chance, content):
+    content = bytearray(content)
+    for _ in range(chance.randint(1, 3)):
+        at = chance.randint(0, len(content))
+        piece = chance.choice([b"", b"\0", b"\xff" * 4, b"\x7f\xff", b"\x80", chance.randbytes(2)])
+        content[at : at + chance.choice([0, len(piece), 1])] = piece
+    return bytes(content)
+
+
+@pytest.mark.parametrize("message", MESSAGES, ids=lambda each: type(each).__name__)
+def test_a_damaged_message_is_refused_or_read_exactly(message):
+    kind, chance = message.identifier.decode(), random.Random(1)
+    assert decode(kind, message.encode()) == message
+    for _ in range(2000):
+        content = damaged(chance, message.encode())
+        with suppress(Refusal):
+            startup_parameters(content)
+        with suppress(Refusal):
+            assert decode(kind, content).encode() == content or kind == "E"  # A negative limit means none.
+
+
+def test_a_negative_length_does_not_read_a_value_twice():
+    values = struct.pack("!i4si", 4, b"abcd", -12)
+    with pytest.raises(Refusal):
+        decode("B", b"\0\0\0\0" + struct.pack("!H", 1000) + values + b"\0\0")
+
+
+@pytest.mark.parametrize(("name", "text"), VALUES.items())
+def test_a_damaged_binary_value_is_refused_or_is_a_text(name, text):
+    content, chance = binary.encoder(name)(text), random.Random(2)
+    assert binary.decode(name, content) == text
+    for _ in range(1000):
+        with suppress(Refusal):
+            assert b"\0" not in binary.decode(name, damaged(chance, content)).encode()
+
+
+def test_small_numerics_cannot_fill_the_memory():
+    huge = struct.pack("!ihhHHH", 10, 1, 32767, 0, 0, 1)
+    with pytest.raises(Refusal) as refused:
+        binary.decode("_numeric", struct.pack("!iiIii", 1, 0, 1700, 100_000, 1) + huge * 100_000)
+    assert refused.value.sqlstate == "54000"
+
+
+@pytest.mark.parametrize(
+    "first",
+    [
+        "a ';''$3'",
+        'a ";""$3"',
+        r"a E'\';$3'",
+        r"like'\'",
+        "a $$;$3$$",
+        "a $x$ $$; $x$",
+        "a$$ b$3",
+        "a --;$3\n",
+    ],
+)
+def test_quotes_and_comments_hide_semicolons_and_parameters(first):
+    text = f"; /* ; /* ; */ ; */ {first};b $2;-- c"
+    assert split(text) == [(text.index(first), first), (text.index("b $2"), "b $2")]
+    assert parameter_count(text) == 2
+
+
+def test_any_words_are_a_command_or_refused():
+    chance = random.Random(3)
+    firsts = (
+        "begin start commit rollback savepoint release set reset show discard deallocate close select".split()
+    )
+    others = """to = , . ( ) ; ' " $$ /* */ -- - 1 $1 $0 'on' E'\\' all local session transaction time zone default
+        isolation level read only and chain set_config version current_setting stele_receipt null true as :: é
+        """.split()
+    accepted = 0
+    for _ in range(10_000):
+        text = " ".join([chance.choice(firsts), *chance.choices(others, k=chance.randint(0, 6))])
+        with suppress(Refusal):
+            accepted += sum(command_of(each) is not None for _, each in split(text))
+    assert accepted > 500
+
+
+def test_any_value_of_a_setting_is_taken_or_refused():
+    settings, chance = Settings("me", has_policy=True), random.Random(4)
+    for name, default in settings.values.current.items():
+        for _ in range(50):
+            with suppress(Refusal):
+                settings.set(name, damaged(chance, default.encode()).decode(errors="replace"))
+    assert (settings["TimeZone"], settings["DateStyle"]) == ("UTC", "ISO, MDY")
