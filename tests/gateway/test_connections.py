@@ -206,9 +206,7 @@ def test_reads_are_cosigned_on_request_and_receipts_verify(
     with running_gateway(stele_endpoint, "--policy", policy) as gateway:
         dsn = gateway.database(stele_ledger_name).dsn
         with psycopg.connect(dsn, autocommit=True, options="-c stele.cosigned=on") as connection:
-            assert connection.execute('SELECT data FROM t WHERE key = %s', ["k"]).fetchall() == [
-                ({"a": 1},)
-            ]
+            assert connection.execute("SELECT data FROM t WHERE key = %s", ["k"]).fetchall() == [({"a": 1},)]
             with pytest.raises(psycopg.Error):  # Replicas cannot agree on the time.
                 connection.execute("SELECT now()")
             [receipt] = connection.execute("SELECT stele_receipt(%s, %s)", ["t", "k"]).fetchone()

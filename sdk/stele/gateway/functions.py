@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from stele.gateway.session import Session
 
 _VOID_OID = 2278
+_FIRST_CALL_LENGTH_MAX = 4_096
 _KEYWORDS = ("current_catalog", "current_role", "current_schema", "current_user", "session_user", "user")
 _FUNCTIONS: dict[str, tuple[str, tuple[str, ...], int]] = {
     # name: result type, argument types, number of required arguments
@@ -40,7 +41,7 @@ class _Call(NamedTuple):
 
 def selection_of(statement: str) -> Command | None:
     """None for any other SELECT. Raises Refusal."""
-    if not _may_call(statement):
+    if not _may_call(statement, 0, _FIRST_CALL_LENGTH_MAX):
         return None
     words = Words(statement)
     words.expect("select")

@@ -15,11 +15,13 @@ _QUOTED = r"""
     | (?P<escaped>[eE]'(?:[^'\\]++|\\.|'')*+'?) | (?P<text>'(?:[^']++|'')*+') | (?P<name>"(?:[^"]++|"")*+")
     | (?P<parameter>\$[0-9]{1,9}+) | (?P<open>['"].*+)"""
 _next_token = re.compile(
-    _QUOTED + r"| (?P<word>[^\W\d][\w$]*+) | (?P<number>[0-9][0-9.]*+) | (?P<sign>::|\S)", re.X | re.S
-).search
+    rf"\s*+ (?: {_QUOTED} | (?P<word>[^\W\d][\w$]*+) | (?P<number>[0-9][0-9.]*+) | (?P<sign>::|.) )",
+    re.X | re.S,
+).match
+_UNMARKED = r"""[^-/$'";\w]++ | (?![eE]')[^\W\d][\w$]*+ | \d++ | -(?!-) | /(?!\*)"""
 _next_mark = re.compile(
-    r"(?=[-/$'\";eE]) (?!(?<=[\w$])[$eE]) (?:" + _QUOTED + r"| (?P<sign>;))", re.X | re.S
-).search
+    rf"(?:{_UNMARKED})*+ (?: {_QUOTED} | (?P<sign>;) | (?P<stray>\$) )", re.X | re.S
+).match
 """Skips words and numbers, of which a long INSERT has many."""
 _comment_mark = re.compile(r"/\*|\*/").search
 
@@ -34,9 +36,10 @@ class Token(NamedTuple):
 
 def tokens(text: str, *, only_marks: bool = False) -> Iterator[Token]:
     """`only_marks`: omit words, numbers and all signs but semicolons. Raises Refusal."""
-    search, at = _next_mark if only_marks else _next_token, 0
-    while found := search(text, at):
-        kind, content, at = found.lastgroup or "", found[0], found.end()
+    match, at = _next_mark if only_marks else _next_token, 0
+    while found := match(text, at):
+        name = kind = found.lastgroup or ""
+        content, at = found[name], found.end()
         if kind == "comment":
             at = _comment_end(text, at)
             continue
@@ -51,7 +54,7 @@ def tokens(text: str, *, only_marks: bool = False) -> Iterator[Token]:
         elif kind == "word":
             content = content.lower()
         if kind != "space":
-            yield Token(kind, content, found.start())
+            yield Token(kind, content, found.start(name))
 
 
 def _comment_end(text: str, at: int) -> int:
