@@ -61,7 +61,8 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         return None
     if field.subtype and field.subtype == other.subtype:
         length = field.length and other.length and max(field.length, other.length)
-        return replace(field, not_null=False, length=length)
+        digits = field.digits if field.digits == other.digits else None
+        return replace(field, not_null=False, length=length, digits=digits)
     if field.type == "DECIMAL":
         return Field("DECIMAL", field.name, precision=PRECISION_MAX, scale=max(field.scale, other.scale))
     others = {each.name: each for each in other.fields}

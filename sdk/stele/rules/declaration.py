@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 import msgspec
-from msgspec.structs import replace
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
@@ -33,8 +32,11 @@ ION = "$ion"
 """The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
 
 Type = Literal["STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"]
-Subtype = Literal["", "int2", "int4", "int8", "numeric", "float4", "varchar", "bpchar", "uuid", "timestamp"]
-"""A type of PostgreSQL that has fewer values than the field's `Type` (stele.rules.subtypes)."""
+Subtype = Literal[
+    "", "int2", "int4", "int8", "numeric", "float4", "varchar", "bpchar", "uuid",
+    "timestamp", "timestamptz", "jsonb",
+]  # fmt: skip
+"""A type of PostgreSQL whose values differ from those of the field's `Type` (stele.rules.subtypes)."""
 Operator = Literal[
     "field", "sum",
     "number", "text", "true", "false",
@@ -63,15 +65,16 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     subtype: Subtype = ""
     length: int = 0
     """The most characters of a varchar or bpchar; 0 for any number."""
+    digits: int | None = None
+    """The most decimals of a second in a timestamp or timestamptz."""
     default: str = ""
     """An expression for INSERT in the PostgreSQL dialect. Other writes ignore it."""
 
     @property
     def released_form(self) -> Field:
         fields, items = tuple([each.released_form for each in self.fields]), self.items
-        return replace(
-            self, fields=fields, items=items and items.released_form, subtype="", length=0, default=""
-        )
+        common = self.type, self.name, self.not_null, self.precision, self.scale
+        return Field(*common, fields, items and items.released_form)
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -149,6 +149,8 @@ def _needs_no_conversion(field: Field) -> _Test:
 
 
 def _test(field: Field, is_closed: bool) -> _Test:
+    if field.subtype == "jsonb":
+        return lambda value: True
     if field.type == "OBJECT":
         return _object_test(field.fields, is_closed and bool(field.fields))
     return _array_test(field.items, is_closed) if field.type == "ARRAY" else is_stored(field)

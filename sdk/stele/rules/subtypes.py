@@ -1,7 +1,8 @@
-"""The types of PostgreSQL that narrow a declared type. Journals depend on these rules.
+"""The types of PostgreSQL that a declared field remembers. Journals depend on these rules.
 
 A bigint is a DECIMAL(19, 0), because JSON numbers lack its range. A numeric without precision keeps the scale
 of each value. A bpchar is stored without its padding, and a timestamp without time zone as if it were in UTC.
+A jsonb is an OBJECT that may be any JSON value.
 """
 
 from __future__ import annotations
@@ -30,9 +31,12 @@ SUBTYPES: dict[Subtype, Field] = {
         Field("STRING", subtype="bpchar"),
         Field("STRING", subtype="uuid"),
         Field("TIMESTAMP", subtype="timestamp"),
+        Field("TIMESTAMP", subtype="timestamptz"),
+        Field("OBJECT", subtype="jsonb"),
     )
 }
 
+_SECOND_DIGITS = 6
 _BITS = {"int2": 16, "int4": 32, "int8": 64}
 _FLOAT4 = struct.Struct("<f")
 _FLOAT4_MAX = (2 - 2**-23) * 2**127
@@ -40,12 +44,17 @@ _is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
 
 
 def is_well_formed(field: Field) -> bool:
-    """Whether a field's subtype and length fit its other members."""
+    """Whether a field's subtype, length and digits fit its other members."""
     if not field.subtype:
-        return not field.length
+        return not field.length and field.digits is None
     length_max = LENGTH_MAX if field.subtype in ("varchar", "bpchar") else 0
-    bare = replace(field, name="", not_null=False, length=0, default="")
-    return bare == SUBTYPES[field.subtype] and 0 <= field.length <= length_max
+    bare = replace(field, name="", not_null=False, length=0, digits=None, default="")
+    digits = range(_SECOND_DIGITS + 1 if field.type == "TIMESTAMP" else 0)
+    return (
+        field.digits in (None, *digits)
+        and bare == SUBTYPES[field.subtype]
+        and 0 <= field.length <= length_max
+    )
 
 
 def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
@@ -62,6 +71,9 @@ def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
         case "bpchar":
             fact = f"has more than {length} characters, or ends with a space"
             return lambda value: len(value) <= length and not value.endswith(" "), fact
+        case "timestamp" | "timestamptz" if field.digits is not None:
+            zeros = "0" * (_SECOND_DIGITS - field.digits) + "Z"
+            return lambda value: value.endswith(zeros), f"has more than {field.digits} decimals of a second"
         case "uuid":
             return _is_uuid, "is not a UUID in lower case with hyphens"
     return None

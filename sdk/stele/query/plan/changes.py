@@ -67,27 +67,30 @@ class Merge(Insert):
     """An INSERT whose dialect `resolve`s the rows of `value` to changes.
 
     RETURNING sees a new document as `target`. `updated` sees the stored one as `target`, and the proposed one
-    as `excluded`. Both have a variable for the key.
+    as `excluded`. Both have a variable for the key. `related` are the tables that its constraints need.
     """
 
     target: Source
     excluded: Source
     updated: Node
     resolve: Callable[[Iterable[Value], Row, Updated], Iterator[Change]] = field(compare=False)
+    related: tuple[Name, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedUpdate(Update):
-    """An UPDATE whose changes pass through its dialect's `check`."""
+    """An UPDATE whose changes pass through its dialect's `check`, which needs the `related` tables."""
 
     check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
+    related: tuple[Name, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedDelete(Delete):
-    """A DELETE whose changes pass through its dialect's `check`."""
+    """A DELETE whose changes pass through its dialect's `check`, which needs the `related` tables."""
 
     check: Callable[[Iterable[Change], Row], Iterator[Change]] = field(compare=False)
+    related: tuple[Name, ...]
 
 
 class ChangeCompiler:

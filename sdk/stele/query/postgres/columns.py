@@ -2,30 +2,29 @@
 
 from __future__ import annotations
 
-from uuid import uuid4
+from typing import cast
 
 from msgspec.structs import replace
 
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid, unsupported
-from stele.query.postgres.types import BOOL, SECOND_DIGITS, UNKNOWN, UUID, Type, Typed, of_field, type_named
-from stele.query.syntax.tree import Call, Literal_
-from stele.query.values.routines import Routine
-from stele.rules.declaration import PRECISION_MAX, Field
+from stele.query.postgres.types import BOOL, UNKNOWN, Type, Typed, of_field, type_named
+from stele.query.syntax.tree import Literal_
+from stele.rules.declaration import PRECISION_MAX, Field, Subtype
 from stele.rules.subtypes import SUBTYPES
 
 _FIELDS = {
+    **{str(name): each for name, each in SUBTYPES.items()},
+    # Released verifiers know these.
     "text": Field("STRING"),
     "bool": Field("BOOL"),
     "float8": Field("FLOAT"),
     "date": Field("DATE"),
     "timestamptz": Field("TIMESTAMP"),
-    "jsonb": Field("OBJECT"),
-    **{str(name): each for name, each in SUBTYPES.items()},
 }
 _SERIALS = ("serial", "bigserial", "smallserial", "serial2", "serial4", "serial8")
-NO_SEQUENCES = "there are no sequences: give each row its number, or declare the column as uuid DEFAULT gen_random_uuid()"
+NO_SEQUENCES = "there are no sequences: give each row its number, or write uuid DEFAULT gen_random_uuid()"
 
 
 def type_of(name: syntax.TypeName) -> Type:
@@ -48,8 +47,8 @@ def field_of(type_: Type, at: int) -> Field:
             return Field("DECIMAL", precision=precision, scale=scale)
         case "varchar" | "bpchar", (length,):
             return replace(found, length=length)
-        case "timestamp" | "timestamptz", (digits,) if digits == SECOND_DIGITS:
-            return found
+        case "timestamp" | "timestamptz", (digits,):
+            return replace(SUBTYPES[cast("Subtype", type_.name)], digits=digits)
         case name, () if name != "bpchar":
             return found
     raise unsupported(f"a column of type {type_}", at)
@@ -72,10 +71,8 @@ def default_of(field: Field) -> Typed:
     parser = ExpressionParser(field.default or "NULL")
     node = parser.expression()
     parser.finish()
-    if node == syntax.Call("gen_random_uuid"):  # Queries lack it, because they must be repeatable.
-        return Typed(Call(Routine("gen_random_uuid()", lambda: str(uuid4()), "all"), ()), UUID)
     if isinstance(node, syntax.Call) and node == syntax.Call(node.name):
-        return functions.call(node.name, [], 0)
+        return functions.default_call(node.name)
     if (found := constant(node)) is None:
         raise unsupported("a DEFAULT other than a constant or a function without arguments, such as now(),")
     return found

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change, Updated
 from stele.query.postgres.constraints import NOT_NULL_VIOLATION, Constraints, Unique, mark_of
-from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.values.model import MISSING, Value
 from stele.rules.keys import document_key
 
@@ -63,4 +63,6 @@ class Insertion:
             return None, {each.name: value for each, value in zip(declaration.fields, values, strict=True)}
         if None in values:
             raise Failed(NOT_NULL_VIOLATION, 'the columns "key" and "data" cannot be null')
+        if not isinstance(values[1], dict):
+            raise unsupported_value("a document that is not an object")
         return values[0], values[1]

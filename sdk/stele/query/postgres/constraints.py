@@ -88,6 +88,12 @@ class Constraints:
             if each.may_read and not each.is_dropped
         )
 
+    @property
+    def related(self) -> list[str]:
+        """The tables that it references, and one that references it."""
+        referrers = self._references.referrers.get(self.table.name, ())[:1]
+        return [*[each.table for each in self._declaration.references], *[each.name for each, _ in referrers]]
+
     def valid(self, document: Value) -> Valid:
         """Check what depends on a document alone. Raises Failed."""
         try:

@@ -181,6 +181,8 @@ _OF_FIELDS = {
 
 def of_field(field: Field) -> Type:
     """The type of a declared field. Objects are jsonb, as are arrays of anything but declared scalars."""
+    if field.digits is not None:
+        return Type(field.subtype, field.digits)
     if field.subtype:
         return Type(field.subtype, field.length + _HEADER if field.length else -1)
     if field.type == "DECIMAL":

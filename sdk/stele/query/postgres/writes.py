@@ -44,6 +44,7 @@ class _Writes:
         declared = table.declaration.fields if table.declaration else ()
         self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
         self._constraints = Constraints(table, tables.values())
+        self._related = tuple(map(exact, self._constraints.related))
         self._outer = analyzer.with_queries(node.named, Scope())
         self._source, self._own = analyzer.table(node.table.name, node.table.alias)
 
@@ -108,6 +109,7 @@ class _Writes:
             excluded=_with_key(excluded),
             updated=updated,
             resolve=insertion.changes,
+            related=self._related,
             at=node.at,
         )
         return Relation(found, columns)
@@ -176,10 +178,12 @@ class _Writes:
         check = partial(self._constraints.checked, columns={name.text for name, _ in node.assignments})
         common: dict[str, Any] = {"where": where, "returning": returning, "others": others, "check": check}
         if not node.assignments:
-            return Relation(CheckedDelete(self._source, **common, at=node.at), columns)
+            return Relation(CheckedDelete(self._source, **common, related=self._related, at=node.at), columns)
         whole: Any = read(self._source)
         edit = tree.Assign(whole, self._document(node.assignments, scope.within("UPDATE")), at=node.at)
-        return Relation(CheckedUpdate(self._source, (edit,), **common, at=node.at), columns)
+        return Relation(
+            CheckedUpdate(self._source, (edit,), **common, related=self._related, at=node.at), columns
+        )
 
     def _document(self, assignments: Sequence[Assignment], scope: Scope) -> tree.Node:
         """The changed document after SET."""
@@ -202,6 +206,4 @@ def _with_key(source: tree.Source) -> tree.Source:
 
 
 def _with_fields(names: Sequence[str], document: Value, *values: Value) -> Value:
-    return document | {
-        name: each for name, each in zip(names, values, strict=True)
-    }
+    return document | {name: each for name, each in zip(names, values, strict=True)}

@@ -27,6 +27,10 @@ const Field = struct({
   scale: optional(count),
   fields: optional(list(nestedField)),
   items: optional(nestedField),
+  subtype: optional(text),
+  length: optional(count),
+  digits: optional(count),
+  default: optional(text),
 });
 
 export const Declaration = struct({
