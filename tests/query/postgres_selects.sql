@@ -4,7 +4,7 @@ SELECT 2 + 3 * 4 ^ 2, -2 ^ 2, 1 < 2 IS NULL, NOT 1 = 2 AND false, 'a' || 1 + 2, 
 SELECT 1 < 2 < 3
 SELECT 1x
 SELECT 'open
-SELECT DATE '2026-12-24', timestamp with time zone '2026-12-24 10:00+01', numeric(4, 1) '1.25', char 'abc'
+SELECT DATE '2026-12-24', timestamp with time zone '2026-12-24 10:00+01', numeric(4, 1) '1.25', char(4) 'abc'
 SELECT DATE '2026-12-24' + INTERVAL '3' MONTH, '1'::double precision, CAST('1' AS character varying(3))
 SELECT ID, "id" AS "Id", public.t.id, t.id x, id AS select, id value FROM public.T
 SELECT "ID" FROM t
