@@ -208,13 +208,16 @@ def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
     compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))
     known = {index: text_forms.reader(each) for index, each in analyzer.parameters.items() if each != UNKNOWN}
 
-    def past(source: Callable[[Row], Past], row: Row) -> Past:
+    def past(source: Callable[[Row], Past], node: tree.PastTable, row: Row) -> Past:
         given = row[0].parameters
+        if not given and any(tree.outermost(node.moments, tree.Parameter)):
+            # A description has no values, and assumes the present declaration.
+            return past_of(replace(node, moments=()), compiler, scope, analyzer.dropped)(row)
         values = [each if each is None else known.get(index, str)(each) for index, each in enumerate(given)]
         return source((Run({}, values, row[0].context),))
 
     return {
-        name: partial(past, past_of(each, compiler, scope, analyzer.dropped))
+        name: partial(past, past_of(each, compiler, scope, analyzer.dropped), each)
         for name, each in analyzer.past_tables.items()
     }
 
