@@ -84,3 +84,12 @@ SELECT id FROM t WHERE $1 IS NULL
 SELECT $2::int
 SELECT $1 UNION SELECT amount FROM t
 VALUES ($1, $2), (1, 'a')
+SELECT id, count(*) OVER (w) FROM t WINDOW w AS (ORDER BY id ROWS 1 PRECEDING)
+SELECT 1 COLLATE "C"
+SELECT name COLLATE "C", 1 AS aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaéb FROM t
+SELECT id FROM t FOR UPDATE OF nothing
+SELECT t.id FROM t LEFT JOIN u USING (id) FOR UPDATE
+SELECT t.id FROM t LEFT JOIN u USING (id) FOR SHARE OF t
+SELECT 1::"integer"
+SELECT sum(n + 1.0), sum(n + 1.00), max(1), max(1.0), array_agg(n ORDER BY n DESC) FROM t
+SELECT id, (SELECT count(*) FROM u JOIN (SELECT * FROM u WHERE u.id < t.id) x ON u.id = x.id) FROM t

@@ -46,7 +46,7 @@ def test_answers_and_parameter_types_are_those_of_postgresql(postgres):  # noqa:
     from psycopg import pq
 
     for name, rows in ROWS.items():
-        postgres.sql(f'CREATE TABLE {name} (id int8 PRIMARY KEY, n int8, name text, amount numeric(8, 2))')
+        postgres.sql(f"CREATE TABLE {name} (id int8 PRIMARY KEY, n int8, name text, amount numeric(8, 2))")
         for row in rows:
             postgres.sql(f"INSERT INTO {name} ({', '.join(row)}) VALUES %s", [(*row.values(),)])  # noqa: S608
     judge = pq.PGconn.connect(f"{postgres.dsn}?options=-cTimeZone%3DUTC".encode())

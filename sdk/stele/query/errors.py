@@ -39,16 +39,6 @@ class KeyExists(EvaluationFailed):
     """INSERT gives a document the key of another one."""
 
 
-class SeveralRows(EvaluationFailed):
-    """A subquery that stands for one value has several rows, in PostgreSQL's dialect."""
-
-    sqlstate = "21000"
-
-    def __init__(self) -> None:
-        super().__init__("more than one row returned by a subquery used as an expression")
-        self.is_placed = True
-
-
 def suggestion(name: str, known: Iterable[str]) -> str:
     """The end of the error for a misspelt name; empty if no known one is similar."""
     return "".join(f"; did you mean {each}?" for each in get_close_matches(name, [*known], 1))

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stele.query.bind.scope import Scope
-from stele.query.errors import SeveralRows
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import UNBOUND, Evaluate, Row, Unbound
+from stele.query.postgres.sqlstates import Failed
 from stele.query.syntax.tree import Call, Field, Path, Select, SetOperation
 from stele.query.values.model import MISSING, Value
 
@@ -39,7 +39,7 @@ class TypedCompiler(Compiler):
         def only(row: Row) -> Value:
             rows = found(row)
             if len(rows) > 1:
-                raise SeveralRows
+                raise Failed("21000", "more than one row returned by a subquery used as an expression")
             return next(iter(rows[0].values()), None) if rows else None
 
         return only

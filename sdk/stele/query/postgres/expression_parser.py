@@ -138,7 +138,7 @@ class ExpressionParser(TokenReader):
             self.take_schema("pg_catalog")
             if self.label().text not in ("C", "POSIX", "default"):
                 raise self.unsupported('a collation other than "C"', at)
-            return left
+            return syntax.Collated(left, at=at)
         if self.next_is(*_QUANTIFIERS):
             return self._quantified(word, left, at)
         return Operator(word, (left, self._right(power)), at=at)
@@ -361,7 +361,8 @@ class ExpressionParser(TokenReader):
             found = replace(found, filter=self.expression())
             self.need(")")
         if self.take("OVER"):
-            over = self.window() if self.next_is("(") else syntax.Window(self.name().text, at=at)
+            is_name = not self.next_is("(")
+            over = syntax.Window(self.name().text, is_enclosed=False, at=at) if is_name else self.window()
             found = replace(found, over=over)
         return found
 

@@ -57,6 +57,7 @@ class ExpressionAnalyzer:
             syntax.Subquery: self._subquery,
             syntax.Case: self._case,
             syntax.Cast: self._cast,
+            syntax.Collated: self._collated,
             syntax.Array: lambda node, scope: operators.array_of(self.each(node.items, scope), node.at),
             syntax.Subscript: self._subscript,
             syntax.Call: self._call,
@@ -146,6 +147,12 @@ class ExpressionAnalyzer:
         if isinstance(node.operand, syntax.Array) and type_.is_array:
             return operators.array_of(self.each(node.operand.items, scope), node.at, type_)
         return casts.coerce(self.expression(node.operand, scope), type_, "explicit")
+
+    def _collated(self, node: syntax.Collated, scope: Scope) -> Typed:
+        found = self.expression(node.operand, scope)
+        if found.type != UNKNOWN and found.type.element.category != "S":
+            raise Invalid(WRONG_TYPE, f"collations are not supported by type {found.type}", node.at)
+        return found
 
     def _subscript(self, node: syntax.Subscript, scope: Scope) -> Typed:
         operand, index = self.each((node.operand, node.index), scope)
@@ -331,6 +338,8 @@ class ExpressionAnalyzer:
 
     def label(self, node: syntax.Node) -> str:
         """The name of the column of an analyzed expression without AS."""
+        if isinstance(node, syntax.Collated):
+            return self.label(node.operand)
         weak = "case" if isinstance(node, syntax.Case) else "?column?"
         return self._own_label(node) or (node.type.name if isinstance(node, syntax.Cast) else weak)
 
@@ -340,7 +349,7 @@ class ExpressionAnalyzer:
                 return node.members[-1] if node.members else node.name
             case syntax.Call():
                 return node.name
-            case syntax.Cast() | syntax.Subscript():
+            case syntax.Cast() | syntax.Collated() | syntax.Subscript():
                 return self._own_label(node.operand)
             case syntax.Case():
                 return self._own_label(node.otherwise)
@@ -366,7 +375,7 @@ def with_base(node: syntax.Window, scope: Scope) -> syntax.Window:
     base = scope.windows.get(node.base)
     if base is None:
         raise Invalid("42704", f'window "{node.base}" does not exist', node.at)
-    if node.partition or (node.order and base.order) or (base.frame and (node.order or node.frame)):
+    if node.partition or (node.order and base.order) or (base.frame and node.is_enclosed):
         raise Invalid("42P20", f'cannot override a clause of window "{node.base}"', node.at)
     return replace(base, order=node.order or base.order, frame=node.frame or base.frame)
 

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
+from stele.query.bind.scope import Scope as EngineScope
+from stele.query.bind.scope import bound
 from stele.query.errors import QueryInvalid
 from stele.query.execute.sorting import ROWS_MAX
 from stele.query.postgres import casts, syntax
@@ -44,7 +46,7 @@ class QueryAnalyzer(SourceAnalyzer):
         if isinstance(body, syntax.Select):
             source, own = self.from_list(body.sources, scope) if body.sources else (None, Namespace())
             return self._select(node, body, source, scope.nested(own), keeps_unknown=keeps_unknown)
-        if node.is_locking:
+        if node.locked:
             raise unsupported("FOR UPDATE with VALUES or a set operator", node.at)
         if isinstance(body, syntax.Values):
             source, own = self._values(body, scope)
@@ -106,8 +108,9 @@ class QueryAnalyzer(SourceAnalyzer):
             keys = [self.reads.get(each.node, each.node) for each in grouped_by]
             group = group_keys(keys, uses, scope.own, node.at)
         distinct = node.distinct or bool(distinct_on)
-        if query.is_locking and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
+        if query.locked and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
             raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
+        _check_locked(query.locked, source, scope.own)
         found = tree.Select(
             result_columns([*values, *distinct_on]),
             source,
@@ -277,6 +280,19 @@ def _check_distinct(
         raise Invalid(
             "42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions", node.at
         )
+
+
+def _check_locked(
+    locked: Sequence[syntax.Identifier | None], source: tree.Source | tree.Join | None, own: Namespace
+) -> None:
+    for name in locked:
+        ranges = [each for each in own.ranges if name is None or each.name == name.text]
+        if name is not None and not ranges:
+            raise Invalid("42P01", f'relation "{name.text}" in FOR UPDATE clause not found in FROM', name.at)
+        variables = () if source is None else bound(source, EngineScope(()).nested()).levels[0]
+        optional = {each.name for each in variables if each.may_be_unmatched}
+        if any(optional.intersection(each.variables) for each in ranges):
+            raise unsupported("FOR UPDATE of the nullable side of an outer join")
 
 
 def _checked_count(clause: str, count: int | None) -> int:

@@ -11,6 +11,9 @@ from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.syntax import Alias, Identifier, Node, Query, Target
 from stele.query.values.names import words
 
+LABEL_SIZE_BYTES_MAX = 63
+"""PostgreSQL cuts names off here. Those of tables and their columns stay whole, because they may be longer."""
+
 _NEED_AS = words(
     "ARRAY AS CHAR CHARACTER CREATE DAY EXCEPT FETCH FILTER FOR FROM GRANT GROUP HAVING HOUR INTERSECT INTO "
     "ISNULL LIMIT MINUTE MONTH NOTNULL OFFSET ON ORDER OVER OVERLAPS PRECISION RETURNING SECOND TO UNION "
@@ -32,7 +35,7 @@ class QueryParser(ExpressionParser):
         found = self._combined(("UNION", "EXCEPT"), lambda: self._combined(("INTERSECT",), self._term))
         clauses: dict[str, Any] = {"named": named, "order": self.order(), **self._bounds()}
         for name, value in clauses.items():
-            if value and getattr(found, name) and name != "is_locking":
+            if value and getattr(found, name) and name != "locked":
                 raise self.error("42601", "multiple WITH, ORDER BY, LIMIT or OFFSET clauses not allowed")
         self.depth -= 1
         return replace(found, **{name: value for name, value in clauses.items() if value})
@@ -105,7 +108,8 @@ class QueryParser(ExpressionParser):
         has_name = self.take("AS") or (
             self.token.kind in ("name", "quoted") and self.token.word not in _NEED_AS
         )
-        return Target(expression, self.label().text if has_name else None, at=at)
+        name = self.label().text.encode()[:LABEL_SIZE_BYTES_MAX].decode(errors="ignore") if has_name else None
+        return Target(expression, name, at=at)
 
     def _group(self) -> tuple[Node, ...]:
         self.take("ALL", "DISTINCT")
@@ -141,21 +145,20 @@ class QueryParser(ExpressionParser):
                 found["offset"] = self.expression()
                 self.take("ROW", "ROWS")
             elif self.take("FOR"):
-                found["is_locking"] = self._locking() or found.get("is_locking")
+                found["locked"] = (*found.get("locked", ()), *self._locked())
             else:
                 return found
 
-    def _locking(self) -> bool:
+    def _locked(self) -> tuple[Identifier | None, ...]:
         if self.take_all("READ", "ONLY"):
-            return False
+            return ()
         if not (self.take_all("NO", "KEY", "UPDATE") or self.take_all("KEY", "SHARE")):
             self.need("UPDATE", "SHARE")
-        if self.take("OF"):
-            self.listed(self.name)
+        found = self.listed(self.name) if self.take("OF") else (None,)
         if self.next_is("SKIP"):
             raise self.unsupported("SKIP LOCKED")  # Nothing is locked, so two clients would get one row.
         self.take("NOWAIT")
-        return True
+        return found
 
     # FROM.
 

@@ -124,6 +124,13 @@ class Cast(Node):
 
 
 @dataclass(frozen=True, slots=True)
+class Collated(Node):
+    """`operand COLLATE "C"`, which is the only collation."""
+
+    operand: Node
+
+
+@dataclass(frozen=True, slots=True)
 class Array(Node):
     items: tuple[Node, ...]
 
@@ -166,6 +173,7 @@ class Window(Node):
     partition: tuple[Node, ...] = ()
     order: tuple[Sort, ...] = ()
     frame: tuple[str, FrameBound, FrameBound] | None = None
+    is_enclosed: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -280,11 +288,14 @@ class With(Node):
 
 @dataclass(frozen=True, slots=True)
 class Query(Node):
-    """`is_locking`: FOR UPDATE or FOR SHARE, which serializable transactions need not act on."""
+    """`locked` has the tables of FOR UPDATE or FOR SHARE, and None for all.
+
+    Transactions are serializable, so nothing needs a lock.
+    """
 
     body: Select | Values | SetOperation
     named: With | None = None
     order: tuple[Sort, ...] = ()
     limit: Node | None = None
     offset: Node | None = None
-    is_locking: bool = False
+    locked: tuple[Identifier | None, ...] = ()

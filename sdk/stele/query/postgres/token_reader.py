@@ -162,6 +162,8 @@ class TokenReader:
             return "float8", ()
         word = "" if self.take_schema("pg_catalog") else self.token.word
         name = _TYPE_WORDS.get(word, self.name().text)
+        if not word and name.upper() in _TYPE_WORDS:  # These are keywords, which have no quotes or schema.
+            raise self.error("42704", f'type "{name}" does not exist')
         if word in ("CHAR", "CHARACTER") and self.take("VARYING"):
             name = "varchar"
         modifiers = self.enclosed(self.whole_number) if self.next_is("(") else ()
