@@ -96,8 +96,8 @@ def test_statements_and_portals_are_limited(connect):
     portals = [Bind(f"p{n}", "s0") for n in range(limits.PORTALS_MAX + 1)]
     assert errors(client.exchange(*portals, Sync())) == ["54000"]
     client.query("DEALLOCATE ALL")
-    long = "SHOW jit" + " " * (limits.MESSAGE_SIZE_BYTES_MAX - 100)
-    assert errors(client.exchange(*[Parse(f"s{n}", long) for n in range(5)], Sync())) == ["54000"]
+    long = "SHOW jit" + " " * (limits.QUERY_LENGTH_MAX - 100)
+    assert errors(client.exchange(*[Parse(f"s{n}", long) for n in range(17)], Sync())) == ["54000"]
 
 
 def test_messages_in_any_order_leave_the_connection_usable(connect):

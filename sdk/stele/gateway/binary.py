@@ -30,7 +30,7 @@ _INTERVAL = re.compile(
     r"(?:([+-]?\d+) years? ?)?(?:([+-]?\d+) mons? ?)?(?:([+-]?\d+) days? ?)?"
     r"(?:([+-]?)(\d+):(\d+):(\d+)(?:\.(\d+))?)?"
 )
-_ELEMENT = re.compile(r'"((?:[^"\\]++|\\.)*+)"|([^,]++)', re.DOTALL)
+_ELEMENT = re.compile(r'"([^"\\]*+(?:\\.[^"\\]*+)*)"|([^,]++)', re.DOTALL)
 _ESCAPED = re.compile(r"\\(.)", re.DOTALL)
 
 

@@ -15,6 +15,7 @@ MESSAGE_SIZE_BYTES_MAX = 4 << 20
 STALL_TIMEOUT_S = 30.0
 """For the rest of a message that has begun, and for a client to accept more of a result."""
 
+QUERY_LENGTH_MAX = 1 << 20
 QUERY_STATEMENTS_MAX = 10_000
 PARAMETERS_MAX = 65_535
 STATEMENTS_MAX = 1_000

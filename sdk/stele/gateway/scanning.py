@@ -8,19 +8,23 @@ from itertools import islice
 from typing import NamedTuple
 
 from stele.gateway.errors import LIMIT_EXCEEDED, SYNTAX_ERROR, Refusal
-from stele.gateway.limits import QUERY_STATEMENTS_MAX
+from stele.gateway.limits import QUERY_LENGTH_MAX, QUERY_STATEMENTS_MAX
 
+# No group is repeated possessively: early releases of Python 3.11 match those wrongly.
 _QUOTED = r"""
-    (?P<space>--[^\n\r]*+) | (?P<comment>/\*) | (?P<dollar>\$(?:[^\W\d]\w*+)?\$)
-    | (?P<escaped>[eE]'(?:[^'\\]++|\\.|'')*+'?) | (?P<text>'(?:[^']++|'')*+') | (?P<name>"(?:[^"]++|"")*+")
-    | (?P<parameter>\$[0-9]{1,9}+) | (?P<open>['"].*+)"""
+    (?P<space>--[^\n\r]*+) | (?P<comment>/\*) | (?P<text>'[^']*+(?:''[^']*+)*')
+    | (?P<name>"[^"]*+(?:""[^"]*+)*") | (?P<open>['"].*+)"""
+_DOLLAR = r"(?P<dollar>\$(?:[^\W\d]\w*+)?\$) | (?P<parameter>\$[0-9]{1,9}+)"
+_ESCAPED = r"'[^'\\]*+(?:(?:\\.|'')[^'\\]*+)*'?"
 _next_token = re.compile(
-    rf"\s*+ (?: {_QUOTED} | (?P<word>[^\W\d][\w$]*+) | (?P<number>[0-9][0-9.]*+) | (?P<sign>::|.) )",
+    rf"""\s*+ (?: (?P<escaped>[eE]{_ESCAPED}) | {_QUOTED} | {_DOLLAR}
+    | (?P<word>[^\W\d][\w$]*+) | (?P<number>[0-9][0-9.]*+) | (?P<sign>::|.) )""",
     re.X | re.S,
 ).match
-_UNMARKED = r"""[^-/$'";\w]++ | (?![eE]')[^\W\d][\w$]*+ | \d++ | -(?!-) | /(?!\*)"""
 _next_mark = re.compile(
-    rf"(?:{_UNMARKED})*+ (?: {_QUOTED} | (?P<sign>;) | (?P<stray>\$) )", re.X | re.S
+    rf"""[^-/$'";]*+ (?: (?<=[eE])(?<![\w$][eE])(?P<escaped>{_ESCAPED}) | {_QUOTED} | (?<![\w$])(?:{_DOLLAR})
+    | (?P<sign>;) | (?P<stray>.) )""",
+    re.X | re.S,
 ).match
 """Skips words and numbers, of which a long INSERT has many."""
 _comment_mark = re.compile(r"/\*|\*/").search
@@ -53,7 +57,7 @@ def tokens(text: str, *, only_marks: bool = False) -> Iterator[Token]:
             kind, content = "text", content[2:-1].replace("''", "'")
         elif kind == "word":
             content = content.lower()
-        if kind != "space":
+        if kind not in ("space", "stray"):
             yield Token(kind, content, found.start(name))
 
 
@@ -68,6 +72,8 @@ def _comment_end(text: str, at: int) -> int:
 
 def split(text: str) -> list[tuple[int, str]]:
     """The statements that are not empty, each from its first token and with its offset. Raises Refusal."""
+    if len(text) > QUERY_LENGTH_MAX:
+        raise Refusal(LIMIT_EXCEEDED, f"a query may have {QUERY_LENGTH_MAX} characters")
     marks = tokens(text, only_marks=True) if ";" in text else ()
     ends = [*islice((each.at for each in marks if each.kind == "sign"), QUERY_STATEMENTS_MAX + 1)]
     if len(ends) > QUERY_STATEMENTS_MAX:
