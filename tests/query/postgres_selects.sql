@@ -93,3 +93,4 @@ SELECT t.id FROM t LEFT JOIN u USING (id) FOR SHARE OF t
 SELECT 1::"integer"
 SELECT sum(n + 1.0), sum(n + 1.00), max(1), max(1.0), array_agg(n ORDER BY n DESC) FROM t
 SELECT id, (SELECT count(*) FROM u JOIN (SELECT * FROM u WHERE u.id < t.id) x ON u.id = x.id) FROM t
+SELECT ('{b,a}'::text[])[2], count(u.*), count(t.*) FROM t LEFT JOIN u USING (id)

@@ -136,7 +136,7 @@ def test_a_table_that_may_only_be_written_is_not_readable():
     [
         "SELECT " + "(" * 500 + "1" + ")" * 500,
         "SELECT " + "(" * 40 + "true" + " BETWEEN false AND true)" * 40,
-        "WITH q0 AS (SELECT 1)"
+        "WITH q0 AS (SELECT 1)"  # noqa: S608
         + "".join(f", q{n + 1} AS (SELECT 1 FROM q{n} a, q{n} b)" for n in range(40))  # noqa: S608
         + " TABLE q40",
     ],

@@ -88,6 +88,9 @@ class ExpressionAnalyzer:
             raise Invalid(WRONG_TYPE, message, node.at)
         return casts.coerce(found, BOOL, "implicit").node
 
+    def optional(self, node: syntax.Node | None, scope: Scope, clause: str) -> tree.Node | None:
+        return None if node is None else self.condition(node, scope, clause)
+
     def type_of(self, node: syntax.TypeName) -> Type:
         found = type_named(node.name, node.modifiers, node.at)
         return found.array if node.is_array else found
@@ -286,12 +289,12 @@ class ExpressionAnalyzer:
     def _aggregated(self, node: syntax.Call, scope: Scope, over: tree.Window | None) -> Typed:
         if node.name in aggregates.AGGREGATES and not (node.arguments or node.has_star):
             raise Invalid("42809", f"{node.name} needs an argument or *", node.at)
-        arguments = self.each(node.arguments, scope)
+        arguments = _counted_row(node, scope) or self.each(node.arguments, scope)
         order = [
             (casts.settled(self.expression(each.expression, scope)), each.descending, each.has_nulls_first)
             for each in node.order
         ]
-        where = node.filter and self.condition(node.filter, scope, "FILTER")
+        where = self.optional(node.filter, scope, "FILTER")
         return aggregates.aggregate(
             node.name, arguments, node.at, distinct=node.distinct, order=order, where=where, over=over
         )
@@ -338,7 +341,7 @@ class ExpressionAnalyzer:
 
     def label(self, node: syntax.Node) -> str:
         """The name of the column of an analyzed expression without AS."""
-        if isinstance(node, syntax.Collated):
+        if isinstance(node, syntax.Collated | syntax.Subscript):
             return self.label(node.operand)
         weak = "case" if isinstance(node, syntax.Case) else "?column?"
         return self._own_label(node) or (node.type.name if isinstance(node, syntax.Cast) else weak)
@@ -378,6 +381,15 @@ def with_base(node: syntax.Window, scope: Scope) -> syntax.Window:
     if node.partition or (node.order and base.order) or (base.frame and node.is_enclosed):
         raise Invalid("42P20", f'cannot override a clause of window "{node.base}"', node.at)
     return replace(base, order=node.order or base.order, frame=node.frame or base.frame)
+
+
+def _counted_row(node: syntax.Call, scope: Scope) -> list[Typed]:
+    """The argument of `count(table.*)`, whose type does not matter. Empty for other calls."""
+    match node:
+        case syntax.Call("count", (syntax.ColumnName(str() as table, None),), distinct=False):
+            if (found := scope.range(table)) is not None and found.row is not None:
+                return [Typed(found.row, BOOL)]
+    return []
 
 
 def _undetermined(index: int, at: int) -> Invalid:

@@ -25,7 +25,7 @@ def group_keys(
             name = next((each.name for each in holder.columns if _reads(each.value.node, node)), "?column?")
             message = (
                 f'column "{holder.name}.{name}" must appear in the GROUP BY clause or be used in an aggregate '
-                "aggregate function"
+                "an aggregate function"
             )
             raise Invalid("42803", message, at)
         keys[node] = None
@@ -35,7 +35,7 @@ def group_keys(
 
 
 def _reads(value: tree.Node, column: tree.Node) -> bool:
-    return column in tree.own_references(value)
+    return any(each == column for each in tree.own_references(value))
 
 
 def _ungrouped(

@@ -87,9 +87,9 @@ class QueryAnalyzer(SourceAnalyzer):
         """Analyze the clauses in PostgreSQL's order, which decides the types of parameters."""
         scope = self._with_windows(node, scope).within("", allows_aggregates=True)
         columns = self.targets(node.targets, scope)
-        where = node.where and self.condition(node.where, scope.within("WHERE"), "WHERE")
+        where = self.optional(node.where, scope.within("WHERE"), "WHERE")
         of_groups = scope.within("HAVING", allows_aggregates=True)
-        having = node.having and self.condition(node.having, of_groups, "HAVING")
+        having = self.optional(node.having, of_groups, "HAVING")
         sorted_by = [self._key(each.expression, columns, scope, "ORDER BY") for each in query.order]
         grouped_by = [
             self._key(each, columns, scope.within("GROUP BY"), "GROUP BY") for each in node.group or ()

@@ -12,7 +12,7 @@ from stele.query.postgres.syntax import Alias, Identifier, Node, Query, Target
 from stele.query.values.names import words
 
 LABEL_SIZE_BYTES_MAX = 63
-"""PostgreSQL cuts names off here. Those of tables and their columns stay whole, because they may be longer."""
+"""PostgreSQL cuts names off here. Those of tables and columns stay whole: they may be longer."""
 
 _NEED_AS = words(
     "ARRAY AS CHAR CHARACTER CREATE DAY EXCEPT FETCH FILTER FOR FROM GRANT GROUP HAVING HOUR INTERSECT INTO "

@@ -43,6 +43,8 @@ class Range(NamedTuple):
     columns: tuple[Column, ...]
     variables: tuple[str, ...] = ()
     key: tuple[tree.Node, ...] = ()
+    row: tree.Node | None = None
+    """The whole row, which is null only where an outer join lacks it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,8 +111,8 @@ class Scope:
 
     def value(self, node: syntax.ColumnName) -> Typed:
         """Raises Invalid unless the name means exactly one column."""
-        table, name, members = node.table, node.name, node.members
-        if name is None or (table is None and self._bare(name, node) is None and self.range(name)):
+        table, name, members = node.table, node.name or "", node.members
+        if not name or (table is None and self._bare(name, node) is None and self.range(name)):
             raise Invalid("0A000", "a whole row as a value is not supported: name its columns", node.at)
         if table is not None and self.range(table) is None:
             holder = self._bare(table, node)

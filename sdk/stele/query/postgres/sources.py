@@ -212,7 +212,8 @@ def _entry(
 ) -> Namespace:
     variables = tuple([each.text for each in (source.name, source.key) if each is not None])
     named = renamed(columns, alias.columns)
-    return Namespace((Range(alias.name, named, variables, tuple(key)),), named)
+    row = None if isinstance(source.expression, tree.Call) else read(source)
+    return Namespace((Range(alias.name, named, variables, tuple(key), row),), named)
 
 
 def _used(side: Namespace, name: str, at: int) -> Typed:
