@@ -1,6 +1,7 @@
 """PostgreSQL judges every listed cast, operator and function on edge values.
 
-Calls with constants are computed when they are resolved, so no statement is needed.
+Calls with constants are computed when they are resolved, so most need no statement.
+STELE_TEST_CASES sets the number of cases for each entry.
 """
 
 import itertools
@@ -10,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from stele.query.errors import QueryError
 from stele.query.postgres import aggregates, casts, functions, operators, text_forms, types
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid
-from stele.query.postgres.types import UNKNOWN, Type, Typed
+from stele.query.postgres.statement import plan
+from stele.query.postgres.types import TEXT, UNKNOWN, Type, Typed
 from stele.query.syntax.tree import Literal_
 from tests.postgres_server import postgres_server  # noqa: F401
 
@@ -21,7 +24,7 @@ CASES_PER_ENTRY = int(os.environ.get("STELE_TEST_CASES", "12"))
 TIMES = (
     "2024-02-29 23:59:59.9999995|2023-01-31 12:00:00.5"
     "|1999-12-31 23:59:59.5+05:30|2000-01-01|2021-01-03T01:02:03Z"
-    "|0001-01-01|9999-12-31 24:00|1969-07-20 20:17:40.123456-08|2020-03-01 +00|1900-3-4 1:2:3.000123"
+    "|0001-01-01|9999-12-31 24:00|1969-07-20 20:17:40.123456-08|2020-03-01 +00|20260131|1900-3-4 1:2:3.000123"
 )
 TEXTS = '|a| a b |Zebra ß|äÖ€😀|a_b%|a\\b|2020-01-01T00:00:00Z|12|,|a,b,,c|b|NULL|it\'s "x"'
 EDGES = {
@@ -29,8 +32,9 @@ EDGES = {
     "int2": "0|1|-1|7|32767|-32768",
     "int4": "0|1|-1|2|3|-2|10|65|2147483647|-2147483648",
     "int8": "0|-1|3|9007199254740993|9223372036854775807|-9223372036854775808|16777217",
-    "numeric": ("0|0.00|1|-2.5|0.5|10.50|3|9999|10000|0.0001"
-"|0.00009999|-123456789.987654321|1e25|1e-30|2147483647.5"),
+    "numeric": (
+        "0|0.00|1|-2.5|0.5|10.50|3|9999|10000|0.0001|0.00009999|-123456789.987654321|1e25|1e-30|2147483647.5"
+    ),
     "float4": "0|-0|0.1|2.5|-3.5|1e6|123456|16777216|3.4e38|1e-45|1.17549435e-38|33554448|0.00001",
     "float8": "0|-0|0.1|2.5|-3.5|1e15|123456789012345.6|1e23|1.7e308|5e-324|0.0001|1e-5|7|2147483647.5",
     "text": TEXTS,
@@ -39,33 +43,37 @@ EDGES = {
     "date": TIMES,
     "timestamp": TIMES,
     "timestamptz": TIMES,
-    "interval": ("0|1 mon|30 days|-1 year 2 mons -3 days 04:05:06.7"
-"|1.5 years 2.25 weeks|25:00|1 -0:00:01.5|P1Y2M3DT4H5.5S")
-    "|@ 3 hours 1 min ago|1.33 mons 0.7 days|-1.5 s|1234 years|1 day 2 ms",
-    "jsonb": ('null|1.50|"a"|true|[]|{}|[1,"a",null,[2],{"a":1}]'
-'|{"b":1e2,"a":null,"aa":{"a":[1,"é\\n\\u007f"]}}|[1]|{"a":1}|1'),
+    "interval": (
+        "0|1 mon|30 days|-1 year 2 mons -3 days 04:05:06.7"
+        "|1.5 years 2.25 weeks|25:00|1 -0:00:01.5|P1Y2M3DT4H5.5S"
+        "|@ 3 hours 1 min ago|1.33 mons 0.7 days|-1.5 s|1234 years|1 day 2 ms"
+    ),
+    "jsonb": (
+        'null|1.50|"a"|true|[]|{}|[1,"a",null,[2],{"a":1}]'
+        '|{"b":1e2,"a":null,"aa":{"a":[1,"é\\n\\u007f"]}}|[1]|{"a":1}|1'
+    ),
     "uuid": "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11|{00000000000000000000000000000001}",
     "_text": '{}|{a}|{aa,a,-1}|{ a b ,"",NULL,"null","\\"\\\\"}|{4,a}|{0}',
     "_int4": "{}|{1}|{1,2,NULL}|{2,1}",
     "_numeric": "{1.0}|{1.55,NULL}",
 }
-WRONG = ("| |x|1x|1.5| +12 |-|1e3|.5|5.|1e400|1e-400|99999999999999999999"
-"|tr|o|OFF|2023-02-29|2020-13-01|{1,}|{|[1,]|{a,{b}}|1 day 1 day")
+WRONG = (
+    "| |x|1x|1.5| +12 |-|1e3|.5|5.|1e400|1e-400|99999999999999999999"
+    "|tr|o|OFF|2023-02-29|2020-13-01|{1,}|{|[1,]|{a,{b}}|1 day 1 day"
+)
 UNITS = (
     "microseconds|MS|second|minute|hour|day|week|month"
     "|quarter|year|decade|century|millennium|dow|isodow|doy|isoyear"
     "|epoch|timezone|eon"
 )
-PATTERNS = (
-    "|a|^a.b|b$|^$|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
-)
+PATTERNS = "|a|^a.b|b$|^$|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W\\S|(a*)*c|ö|[,_-]|a\\\\|()"
 SPECIAL = {
     **dict.fromkeys(("extract", "date_part", "date_trunc"), (0, UNITS)),
     "timezone": (0, "UTC"),
     "to_char": (
         1,
         '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM'
-        '|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI',
+        "|IYYY IW ID Q DDD D MS|FMHH FMMS FMUS FMYY FMMI",
     ),
 }
 MODIFIED = [
@@ -79,8 +87,8 @@ JUDGE = """
 CREATE OR REPLACE FUNCTION judged(expression text) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE found text[];
 BEGIN
-    EXECUTE 'SELECT ARRAY[pg_typeof(x)::oid::text, CASE WHEN x IS NOT NULL THEN format(''%s'', x) END] FROM (SELECT '
-        || expression || ' AS x) t' INTO found;
+    EXECUTE 'SELECT ARRAY[pg_typeof(x)::oid::text, CASE WHEN x IS NOT NULL THEN format(''%s'', x) END]'
+        || ' FROM (SELECT ' || expression || ' AS x) t' INTO found;
     RETURN found;
 EXCEPTION WHEN OTHERS THEN RETURN ARRAY['error', SQLSTATE];
 END $$"""
@@ -138,18 +146,24 @@ def of_lists():
             if name in SPECIAL:
                 place, texts = SPECIAL[name]
                 choices[place] = [constant("text", text) for text in texts.split("|")]
+            if name == "regexp_replace" or (each.parameters == (TEXT, TEXT) and name == "substring"):
+                continue
             if name in ("repeat", "lpad", "rpad"):
                 choices[1] = choices[1][:8]
             yield from (called(name, arguments) for arguments in some(choices))
 
 
 def of_patterns():
-    regular = [*PATTERNS.split("|"), "(a|b)+,", "^(a|)$"]
+    regular = [*PATTERNS.split("|"), "(a|b)+,", "^(a|)$", "b*", "a|a,b|,b,+", "b,,c|,", "^.|.$"]
     likes = ["", "%", "_", "a\\_b\\%", "%\\b", "%\\\\%", "z%ß", "Ä%", "_ _%", "a"]
     for names, patterns in ((("~", "!~*"), regular), (("~~*",), likes)):
         for name in names:
             choices = [edges("text") + edges("bpchar"), [constant("unknown", each) for each in patterns]]
             yield from (called(name, each) for each in some(choices, 10 * CASES_PER_ENTRY))
+    rest = [[constant("text", each) for each in texts] for texts in (regular, ["", "-"], ["", "g", "gi"])]
+    for each in some([edges("text"), *rest], 10 * CASES_PER_ENTRY):
+        yield called("regexp_replace", each)
+        yield called("substring", each[:2])
 
 
 def of_mixed_types():
@@ -177,25 +191,68 @@ def answer(resolve):
         return ["error", error.sqlstate]
 
 
+def differences(server, answers, *, is_lenient):
+    """`is_lenient`: of several mistakes, each side may report another one."""
+    server.sql(JUDGE)
+    judged = server.sql("SET TIME ZONE 'UTC'; SELECT each, judged(each) FROM unnest(%s) each", [[*answers]])
+    return [
+        f"{sql}: {answers[sql]}, not {wanted}"
+        for sql, wanted in judged
+        if answers[sql] != wanted and not (is_lenient and wanted[0] == answers[sql][0] == "error")
+    ]
+
+
 @pytest.mark.system
 @pytest.mark.parametrize("cases_of", [of_casts, of_lists, of_patterns, of_mixed_types])
 def test_answers_are_those_of_postgresql(postgres_server, cases_of):  # noqa: F811
     answers = {sql: answer(resolve) for sql, resolve in cases_of()}
     refusals = {NOT_SUPPORTED, "42883", "42725"} if cases_of is of_mixed_types else {NOT_SUPPORTED}
     compared = {sql: each for sql, each in answers.items() if each[0] != "error" or each[1] not in refusals}
-    postgres_server.sql(JUDGE)
-    judged = postgres_server.sql(
-        "SET TIME ZONE 'UTC'; SELECT each, judged(each) FROM unnest(%s) each", [[*compared]]
-    )
-    # Of several mistakes, each side may report another one.
     is_lenient = cases_of is of_mixed_types
-    differences = [
-        f"{sql}: {compared[sql]}, not {wanted}"
-        for sql, wanted in judged
-        if compared[sql] != wanted and not (is_lenient and wanted[0] == compared[sql][0] == "error")
-    ]
-    assert not differences, "\n".join(differences)
+    assert not (found := differences(postgres_server, compared, is_lenient=is_lenient)), "\n".join(found)
     assert len(compared) > len(answers) * (0.1 if is_lenient else 0.85)
+
+
+OVER_ROWS = """\
+count(DISTINCT v); count(*) FILTER (WHERE v IS NULL); sum(v); sum(DISTINCT v); avg(v); min(v); max(v)
+avg(v) FILTER (WHERE n > 9); variance(v); stddev(v); stddev_pop(v); bool_and(v); bool_or(v); jsonb_agg(v)
+string_agg(v, ',' ORDER BY n DESC); string_agg(DISTINCT v, NULL); array_agg(v ORDER BY v DESC, n)
+array_agg(DISTINCT v); array_agg(v) FILTER (WHERE n > 1); array_agg(v < w); array_agg(v = w)
+array_agg(v IS DISTINCT FROM w); array_agg(v IN (w, NULL)); array_agg(v = ANY(ARRAY[w, v]))
+array_agg(v <> ALL(ARRAY[w])); array_agg(v >= ALL(ARRAY[w, NULL])); array_agg(v NOT IN ('1', '2.5'))
+array_agg(v LIKE '%a\\_%'); array_agg(v LIKE w); array_agg((ARRAY[v, w])[n]); array_agg(coalesce(v, w))
+sum(v) OVER (ORDER BY n); avg(v) OVER (ORDER BY n ROWS 1 PRECEDING); max(v) OVER (ORDER BY n)
+array_agg(v) OVER (ORDER BY n); bool_and(v) OVER (ORDER BY n); lag(v, 1, w) OVER (ORDER BY n)
+rank() OVER (ORDER BY v); count(*) OVER (PARTITION BY v)"""
+
+
+def of_rows():
+    """Aggregates and windows, and operators whose operands are not constant."""
+    expressions, choose = OVER_ROWS.replace("\n", "; ").split("; "), random.Random(60)
+    for name, expression in some([EDGES, expressions], 25 * CASES_PER_ENTRY):
+        values = choose.choices(edges(name), k=3)
+        pairs = enumerate(itertools.pairwise([each for each, _ in (*values, *values[:2])]))
+        rows = ", ".join(f"({n}, {v}, {w})" for n, (v, w) in pairs)
+        source = f"FROM (VALUES {rows}) t (n, v, w)"
+        if "OVER" in expression:
+            source += " ORDER BY n OFFSET 2 LIMIT 1"
+        yield f"(SELECT {expression} {source})"
+
+
+def selected(sql):
+    try:
+        found = plan(f"SELECT {sql}", [])
+        return [str(types.OIDS[found.columns[0].type]), *next(iter(found.rows({})))]
+    except QueryError as error:
+        return ["error", error.sqlstate]
+
+
+@pytest.mark.system
+def test_aggregates_are_those_of_postgresql(postgres_server):  # noqa: F811
+    answers = {sql: selected(sql) for sql in of_rows()}
+    compared = {sql: each for sql, each in answers.items() if each[1] not in (NOT_SUPPORTED, "42883")}
+    assert not (found := differences(postgres_server, compared, is_lenient=True)), "\n".join(found)
+    assert len(compared) > len(answers) / 2
 
 
 @pytest.mark.parametrize(

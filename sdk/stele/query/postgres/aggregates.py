@@ -157,6 +157,8 @@ def aggregate(
         return _sum(value, call)
     is_float = value.type.name in FLOATS
     value = coerce(value, FLOAT8) if is_float else value
+    if name == "avg" and is_float:
+        return call.of_known(name, floats.mean, value, FLOAT8)
     if name == "avg":
         total = _sum(value, call)
         total = coerce(total, NUMERIC) if total.type == INT8 else total

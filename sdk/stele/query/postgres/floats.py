@@ -10,6 +10,7 @@ import math
 import struct
 from collections.abc import Callable, Sequence
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, ROUND_UP, Context, Decimal
+from functools import reduce
 
 from stele.query.postgres.numeric import EXACT, NOT_FINITE, SPACES, nonzero
 from stele.query.postgres.sqlstates import OUT_OF_RANGE, Failed, invalid_text, unsupported_value
@@ -118,6 +119,11 @@ def logarithm(compute: Callable[[float], float], value: float) -> float:
 
 def whole(rounding: Callable[[float], int], value: float) -> float:
     return math.copysign(rounding(value), value)
+
+
+def mean(values: Sequence[float]) -> float:
+    variance(values, is_sample=False, is_root=False)  # PostgreSQL computes it too, and fails if it overflows.
+    return reduce(ARITHMETIC["+"], values, 0.0) / len(values)
 
 
 def variance(values: Sequence[float], *, is_sample: bool, is_root: bool) -> float | None:

@@ -11,7 +11,17 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
 from functools import partial
 
-from stele.query.postgres import floats, intervals, jsonb, numeric, text_forms, texts, time_fields, times
+from stele.query.postgres import (
+    floats,
+    intervals,
+    jsonb,
+    numeric,
+    regex,
+    text_forms,
+    texts,
+    time_fields,
+    times,
+)
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
@@ -120,7 +130,8 @@ def _of_texts() -> Iterator[_Entry]:
         yield "substring substr", f"text int4 {more} -> text", texts.substring
         yield "overlay", f"text text int4 {more} -> text", texts.overlay
     for more in ("", "text"):
-        yield "substring", f"text text {more} -> text", None
+        yield "substring", f"text text {more} -> text", None if more else regex.substring
+        yield "regexp_replace", f"text text text {more} -> text", regex.replaced
         for side in "lrb":
             yield f"{side}trim", f"text {more} -> text", partial(texts.trimmed, side)
         for side in "lr":

@@ -1,4 +1,4 @@
-"""The operator `~`, for a subset of PostgreSQL's regular expressions.
+"""A subset of PostgreSQL's regular expressions.
 
 A pattern becomes an automaton (Thompson's construction), so no pattern can make the search backtrack.
 """
@@ -6,16 +6,18 @@ A pattern becomes an automaton (Thompson's construction), so no pattern can make
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import lru_cache
+from itertools import islice
 from typing import NamedTuple
 
 from stele.query.postgres.sqlstates import Failed, unsupported_value
-from stele.query.postgres.texts import check_work
+from stele.query.postgres.texts import check_work, joined
 
 _LENGTH_MAX = 200
 _STATES_MAX = 2000
 _REPEATS_MAX = 255
+_STATE_STEPS = 4
 
 _ESCAPE = r"\\[dswDSWnrt]|\\[ -/:-@\[-`{-~]"
 _ITEM = rf"[A-Za-z0-9]-[A-Za-z0-9]|{_ESCAPE}|[^\[\]\\-]"
@@ -40,6 +42,7 @@ class _Automaton:
     def __init__(self, pattern: str, is_insensitive: bool) -> None:
         self._pattern, self._at = pattern, 0
         self._flags = re.ASCII | re.DOTALL | (re.IGNORECASE if is_insensitive else 0)
+        self.has_groups = self.prefers_short = False
         self.states = [_State("", [])]
         whole = self._alternatives()
         if self._at < len(pattern):
@@ -91,6 +94,7 @@ class _Automaton:
         if not least <= (least if most is None else most) <= _REPEATS_MAX:
             raise Failed("2201B", "invalid regular expression: invalid repetition count(s)")
         self._at = found.end()
+        self.prefers_short |= found[0][1:].endswith("?")
 
         def repeated(following: int) -> int:
             first = self._state("", following)
@@ -105,7 +109,9 @@ class _Automaton:
         return repeated
 
     def _atom(self) -> _Part:
-        if self._takes("(?:") or self._takes("("):
+        is_plain = self._takes("(?:")
+        if is_plain or self._takes("("):
+            self.has_groups |= not is_plain
             inside = self._alternatives()
             if not self._takes(")"):
                 raise Failed("2201B", "invalid regular expression: parentheses () not balanced")
@@ -121,27 +127,59 @@ class _Automaton:
         return lambda following: self._state(test, following)
 
 
-_compiled = lru_cache(64)(_Automaton)
+@lru_cache(64)
+def _compiled(pattern: str, is_insensitive: bool) -> _Automaton:
+    if len(pattern) > _LENGTH_MAX:
+        raise unsupported_value(f"a regular expression of more than {_LENGTH_MAX} characters")
+    return _Automaton(pattern, is_insensitive)
+
+
+def _spans(automaton: _Automaton, text: str) -> Iterator[tuple[int, int]]:
+    """The matches from left to right, each as early and then as long as possible."""
+    at = steps = 0
+    best: tuple[int, int] | None = None
+    pending: list[tuple[int, int]] = []  # The states after a character, by where their match begins.
+    while at <= len(text):
+        passing = ("", "^" * (at == 0), "$" * (at == len(text)))
+        rest = [*([] if best else [(at, automaton.start)]), *reversed(pending)]
+        seen, pending = set(), []
+        while rest:
+            begin, state = rest.pop()
+            steps += _STATE_STEPS
+            if state in seen or (best and begin > best[0]):
+                continue
+            seen.add(state)
+            test, following = automaton.states[state]
+            if state == _END:
+                best = begin, at
+            elif isinstance(test, str):
+                rest += [(begin, each) for each in following if test in passing]
+            elif test(text[at : at + 1]):
+                pending.append((begin, following[0]))
+        check_work(steps)
+        at += 1
+        if best and not pending:
+            yield best
+            at, best = best[1] + (best[0] == best[1]), None
 
 
 def matches(is_insensitive: bool, text: str, pattern: str) -> bool:
-    if len(pattern) > _LENGTH_MAX:
-        raise unsupported_value(f"a regular expression of more than {_LENGTH_MAX} characters")
-    automaton = _compiled(pattern, is_insensitive)
-    pending: list[int] = []
-    steps = 0
-    for at in range(len(text) + 1):
-        passing = ("", "^" * (at == 0), "$" * (at == len(text)))
-        reached, seen, pending = [*pending, automaton.start], set(), []
-        for state in reached:
-            if state == _END:
-                return True
-            if state not in seen:
-                seen.add(state)
-                test, following = automaton.states[state]
-                if isinstance(test, str):
-                    reached += following if test in passing else ()
-                elif test(text[at : at + 1]):
-                    pending += following
-        check_work(steps := steps + len(reached))
-    return False
+    return any(_spans(_compiled(pattern, is_insensitive), text))
+
+
+def substring(text: str, pattern: str) -> str | None:
+    automaton = _compiled(pattern, False)
+    if automaton.has_groups or automaton.prefers_short:
+        raise unsupported_value("a capturing group or a non-greedy quantifier in substring")
+    return next((text[begin:end] for begin, end in _spans(automaton, text)), None)
+
+
+def replaced(text: str, pattern: str, other: str, flags: str = "") -> str:
+    automaton = _compiled(pattern, "i" in flags)
+    if automaton.prefers_short or "\\" in other or flags.strip("gi"):
+        raise unsupported_value("a non-greedy quantifier, a backslash to insert, or a flag besides g and i")
+    parts, done = [], 0
+    for begin, end in islice(_spans(automaton, text), None if "g" in flags else 1):
+        parts.append(text[done:begin])
+        done = end
+    return joined(other, [*parts, text[done:]])

@@ -37,6 +37,7 @@ _iso = re.compile(
     r" *(?:Z|UTC|GMT|([+-])(\d\d?)(?::([0-5]\d)(?::([0-5]\d))?|(?<=\d\d)([0-5]\d))?)?",
     re.ASCII | re.IGNORECASE,
 ).fullmatch
+_COMPACT = re.compile(r"\A(\d{4})(\d\d)(\d\d)\Z")
 _may_be_time = re.compile(r"\d|now|today|tomorrow|yesterday|infinity|epoch", re.IGNORECASE).search
 
 
@@ -75,7 +76,7 @@ def midnight(year: int, month: int, day_of_month: int) -> datetime:
 
 def read(name: str, text: str) -> Timestamp:
     """Parse ISO 8601. Only timestamptz heeds an offset."""
-    found = _iso(text.strip(SPACES)) if len(text) <= TEXT_LENGTH_MAX else None
+    found = _iso(_COMPACT.sub(r"\1-\2-\3", text.strip(SPACES))) if len(text) <= TEXT_LENGTH_MAX else None
     if found is None:
         if _may_be_time(text):
             raise unsupported_value(f'the time "{text:.80}", which is not like 2026-12-31 23:59:59+01,')
