@@ -91,7 +91,7 @@ _MISTAKES = [
     "SELECT <T>::<int|numeric|date|boolean|uuid|timestamptz|jsonb|float8> FROM accounts",
     "SELECT <text>::<int|numeric|date|boolean|timestamptz|jsonb|float8>",
     "SELECT (SELECT id FROM accounts)",
-    "SELECT id FROM accounts UNION SELECT <T>",
+    "SELECT id FROM accounts UNION ALL SELECT <T>",
     "SELECT DISTINCT name FROM accounts ORDER BY id",
     "SELECT id FROM accounts ORDER BY <2|0>",
     "SELECT accounts.id FROM accounts a",
