@@ -1,7 +1,8 @@
 CREATE TABLE t (id int PRIMARY KEY, name text, balance numeric(12,2), tags text[], booked timestamptz, extra jsonb)
-INSERT INTO t VALUES (1, 'dave', 10.50, '{a,b}', '2026-01-31T10:30:00Z', '{"a": 1}'), (2, 'a_b', -0.5, '{}', '2026-01-31 12:30:00+02', 'null')
+INSERT INTO t VALUES (1, 'dave', 10.50, '{a,b}', '2026-01-31T10:30:00Z', '{"a": 1}'), (2, 'a_b', -0.5, '{}', '2026-01-31 12:30:00+02', NULL)
 INSERT INTO t (id) VALUES (3)
 INSERT INTO t (id, name) VALUES (4, '2026-01-31T10:30:00Z'), (5, '2026-01-31T12:30:00+02:00'), (6, '10'), (7, '9')
+UPDATE t SET extra = 'null' WHERE id = 2
 SELECT id / 2 FROM t
 SELECT balance::int FROM t
 SELECT tags[1] FROM t
