@@ -54,6 +54,12 @@ class Connection:
             [[None if each is None else each.decode() for each in row] for row in rows],
         )
 
+    def described_modifiers(self, text):
+        """Those of a result can be narrower, where the planner has folded a CASE to one branch."""
+        self._libpq.prepare(b"", text.encode())
+        result = self._libpq.describe_prepared(b"")
+        return [result.fmod(place) for place in range(result.nfields)]
+
 
 class Verdict:
     """`counts` has the number of statements, and of each outcome. The others list statements by kind."""
@@ -106,6 +112,12 @@ def compare(statements, stele, postgres, verdict, label):
         expected = postgres.run(statement.text, statement.parameters)
         if is_undone:
             postgres.run("ROLLBACK")
+        if (
+            isinstance(found, Answer)
+            and isinstance(expected, Answer)
+            and found.modifiers != expected.modifiers
+        ):
+            expected = expected._replace(modifiers=postgres.described_modifiers(statement.text))
         _record(statement, found, expected, verdict, label)
         if statement.table and statement.table not in missing:
             ours, theirs = (each.run(f"SELECT * FROM {statement.table}") for each in (stele, postgres))  # noqa: S608
