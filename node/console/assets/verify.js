@@ -980,6 +980,7 @@ var AnswerReceipt = struct({
   statement: text,
   parameters: values,
   types: optional(object),
+  parameter_types: optional(list(nullable(text))),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,
@@ -988,6 +989,7 @@ var AnswerReceipt = struct({
   warnings: list(text),
   erased: count,
   columns: list(text),
+  column_types: optional(list(object)),
   rows: values,
   row_types: optional(object),
   proof: object
@@ -1020,6 +1022,11 @@ ${splitNote(note).text}`;
   expect("ledger", verifier.origin, receipt.ledger);
   expect("ledger id", verifier.ledgerId, receipt.ledger_id);
   ensure(receipt.read_seq < checkpoint.size, "mismatch", "the block of the answer is after the checkpoint");
+  ensure(
+    receipt.dialect !== "postgres" || (receipt.column_types?.length ?? 0) === receipt.columns.length,
+    "malformed",
+    "receipt: column_types must have one type for each column"
+  );
   return { receipt, checkpoint, signers, replicas: namesOf([...replicas.witnesses.values()]).length };
 }
 function checkQuestion({ receipt, checkpoint }, question) {
