@@ -5,19 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import Refusal, unsupported
 from stele.gateway.functions import selection_of
-from stele.gateway.prepared import Batch, Command, Row
+from stele.gateway.prepared import Batch, Row
+from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
 from stele.gateway.transactions import IN_TRANSACTION, NO_TRANSACTION
 from stele.gateway.words import Words
-
-if TYPE_CHECKING:
-    from stele.gateway.session import Session
 
 _first_word = re.compile(r"[A-Za-z]+\b").match
 _PHRASES = {

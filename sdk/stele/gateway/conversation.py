@@ -10,6 +10,7 @@ from pygwire import messages as pg
 
 from stele.client import Unauthenticated
 from stele.gateway import binary
+from stele.gateway.catalogue import Catalogue
 from stele.gateway.channel import Channel
 from stele.gateway.errors import (
     EXPECTED,
@@ -20,6 +21,7 @@ from stele.gateway.errors import (
     Refusal,
     refusal_of,
 )
+from stele.gateway.execution import Executor
 from stele.gateway.messages import decode, text_of
 from stele.gateway.metrics import Metrics
 from stele.gateway.prepared import Columns, Portal
@@ -38,8 +40,9 @@ class Conversation:
     Execute is a transaction of its own, and saves the request to describe a statement that runs at once.
     """
 
-    def __init__(self, channel: Channel, session: Session, metrics: Metrics) -> None:
+    def __init__(self, channel: Channel, session: Session, catalogue: Catalogue, metrics: Metrics) -> None:
         self._channel, self._session, self._held, self._metrics = channel, session, session.held, metrics
+        self._executor = Executor(session, catalogue)
         self._offset = 0
         self._described: Portal | None = None
         """A portal whose Describe waits for the following Execute."""
@@ -132,7 +135,7 @@ class Conversation:
             await self._end_implicit()
             self._channel.send(pg.EmptyQueryResponse())
         for number, (self._offset, each) in enumerate(statements, 1):
-            prepared = self._session.prepare(each, self._offset)
+            prepared = self._executor.prepare(each, self._offset)
             if prepared.parameter_oids:
                 raise Refusal("42P02", f"there is no parameter ${len(prepared.parameter_oids)}")
             portal, is_last = Portal(prepared), number == len(statements)
@@ -151,17 +154,17 @@ class Conversation:
         if len(statements) > 1:
             raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
         self._offset, text = statements[0] if statements else (0, "")
-        prepared = self._session.prepare(text, self._offset, message.param_types)
+        prepared = self._executor.prepare(text, self._offset, message.param_types)
         if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
-                await self._session.describe(prepared)
+                await self._executor.describe(prepared)
         self._held.add_statement(message.statement, prepared)
         self._channel.send(pg.ParseComplete())
 
     async def _bind(self, message: pg.Bind) -> None:
         prepared = self._held.statement(message.statement)
         self._offset, oids, values = prepared.offset, prepared.parameter_oids, message.param_values
-        self._session.check_runnable(prepared)
+        self._executor.check_runnable(prepared)
         if len(values) != len(oids):
             raise Refusal(
                 PROTOCOL_VIOLATION,
@@ -172,7 +175,7 @@ class Conversation:
         is_untyped = any(code and not oid for code, oid in zip(formats, oids, strict=True))
         if prepared.columns is None and (is_untyped or message.result_formats not in ([], [0], [1])):
             async with self._interruptible():
-                await self._session.describe(prepared)
+                await self._executor.describe(prepared)
         if prepared.columns:
             _encoders(prepared.columns, message.result_formats)
         texts = binary.bounded(map(_parameter, values, formats, oids))
@@ -187,7 +190,7 @@ class Conversation:
         self._offset = prepared.offset
         if prepared.columns is None:
             async with self._interruptible():
-                await self._session.describe(prepared)
+                await self._executor.describe(prepared)
         self._channel.send(pg.ParameterDescription(prepared.parameter_oids))
         self._send_description(prepared.columns or (), ())
 
@@ -204,7 +207,7 @@ class Conversation:
         if columns is None:
             self._offset = portal.statement.offset
             async with self._interruptible():
-                columns = await self._session.describe(portal.statement)
+                columns = await self._executor.describe(portal.statement)
         self._send_description(columns, portal.formats)
 
     def _send_description(self, columns: Columns, formats: Sequence[int]) -> None:
@@ -229,7 +232,7 @@ class Conversation:
             self._channel.send(pg.EmptyQueryResponse())
             return
         self._offset = portal.statement.offset
-        self._session.check_runnable(portal.statement)
+        self._executor.check_runnable(portal.statement)
         if portal.tag is not None and not portal.columns:
             raise Refusal("55000", f'portal "{name}" cannot be run')
         is_last = not self._session.transactions.in_block and await self._channel.next_kind() == "S"
@@ -257,7 +260,7 @@ class Conversation:
                         return f"SELECT {count}" if portal.tag.startswith("SELECT") else portal.tag
                     if not is_last or portal.columns is not None:
                         await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
-                    batch = await self._session.fetch(portal, is_last=is_last)
+                    batch = await self._executor.fetch(portal, is_last=is_last)
                     if portal.columns is None:
                         self._metrics.statements.inc()
                         portal.columns = batch.columns

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import NOT_SUPPORTED, Refusal
-from stele.gateway.prepared import Batch, Command, Row
+from stele.gateway.prepared import Batch, Row
+from stele.gateway.session import Command, Session
 from stele.gateway.settings import SERVER_VERSION, boolean
 from stele.gateway.words import Words
-
-if TYPE_CHECKING:
-    from stele.gateway.session import Session
 
 _VOID_OID = 2278
 _FIRST_CALL_LENGTH_MAX = 4_096

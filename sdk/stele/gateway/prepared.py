@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from stele.gateway import limits
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
-
-if TYPE_CHECKING:
-    from stele.gateway.session import Session
 
 Row = Sequence[str | None]
 Columns = tuple[Column, ...]
@@ -26,15 +23,6 @@ class Batch(NamedTuple):
     tag: str | None = None
 
 
-class Command(NamedTuple):
-    """A statement that the gateway answers itself. `run` takes the parameters."""
-
-    run: Callable[[Session, Row], Awaitable[Batch]]
-    columns: Columns = ()
-    parameter_oids: tuple[int, ...] = ()
-    ends_failure: bool = False
-
-
 @dataclass(slots=True)
 class Prepared:
     """`offset` is its place in the client's text. `columns` are None, and OIDs may be 0, until described."""
@@ -42,7 +30,8 @@ class Prepared:
     text: str
     offset: int
     parameter_oids: list[int]
-    command: Command | None = None
+    command: Callable[[Row], Awaitable[Batch]] | None = None
+    ends_failure: bool = False
     is_of_catalogue: bool = False
     columns: Columns | None = None
 

@@ -102,7 +102,7 @@ class Gateway:
             stack.callback(self._logging_in.pop, channel, None)
             try:
                 if (session := await self._log_in(channel, stack)) is not None:
-                    await Conversation(channel, session, self.metrics).run()
+                    await Conversation(channel, session, self._catalogue, self.metrics).run()
             except Disconnected:
                 return
             except EXPECTED as error:
@@ -155,7 +155,7 @@ class Gateway:
         apply_parameters(parameters, settings, channel)
         process_id, secret = 1 + secrets.randbelow((1 << 31) - 1), secrets.token_bytes(4)
         channel.send(pg.BackendKeyData(process_id, secret))
-        session = Session(ledger, settings, self._catalogue, process_id, channel.send_error)
+        session = Session(ledger, settings, process_id, channel.send_error)
         stack.push_async_callback(session.transactions.end, commit=False)
         key = process_id.to_bytes(4) + secret
         self._sessions[key] = session

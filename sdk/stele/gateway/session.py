@@ -1,48 +1,37 @@
-"""Runs one connection's statements: in the gateway, in the catalogue, or in the ledger."""
+"""The state of one connection."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from stele.client import Ledger
-from stele.client.errors import counted
-from stele.client.queries.postgres import Part, Statement
-from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.cancellation import Cancellation
-from stele.gateway.catalogue import Catalogue, Column, Scope, is_catalogue_query
-from stele.gateway.commands import command_of
-from stele.gateway.errors import NOT_SUPPORTED, Refusal, unsupported
-from stele.gateway.limits import PARAMETERS_MAX
-from stele.gateway.prepared import Batch, Columns, Held, Portal, Prepared
-from stele.gateway.scanning import parameter_count
-from stele.gateway.settings import COSIGNED, Settings
+from stele.gateway.errors import NOT_SUPPORTED, Refusal
+from stele.gateway.prepared import Batch, Columns, Held, Row
+from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
-from stele.query.syntax.tokens import DEFINING, first_word
-from stele.wire import postgres as wire
 
 _HIDDEN = {"warning": ("NOTICE",), "error": ("NOTICE", "WARNING")}
 """By client_min_messages."""
-_WITHOUT_EFFECT = ("INSERT 0 0", "UPDATE 0", "DELETE 0")
 
 
 class Session:
-    """Methods raise the errors in EXPECTED. `send_notice` takes a notice and its severity."""
+    """`send_notice` takes a notice and its severity."""
 
     def __init__(
         self,
         ledger: Ledger,
         settings: Settings,
-        catalogue: Catalogue,
         process_id: int,
         send_notice: Callable[[Refusal, str], None],
     ) -> None:
-        self._ledger, self._statements, self._catalogue = ledger, ledger.postgres(), catalogue
+        self.ledger, self.statements = ledger, ledger.postgres()
         self._send_notice = send_notice
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.held, self.cancellation = settings, Held(), Cancellation()
         self.transactions = Transactions(
-            self._statements, settings, self.cancellation, self.held.close_portals
+            self.statements, settings, self.cancellation, self.held.close_portals
         )
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
@@ -52,124 +41,13 @@ class Session:
     async def receipt(self, table: str, key: str, version: int | None) -> str:
         if self.transactions.writes:
             raise Refusal(NOT_SUPPORTED, "a receipt shows only what is committed: commit first")
-        return (await self._ledger.receipt(table, key, version=version)).decode()
-
-    def prepare(self, text: str, offset: int, parameter_oids: Sequence[int] = ()) -> Prepared:
-        """Sends nothing. `text` is one statement, or empty."""
-        count = parameter_count(text)
-        if count > PARAMETERS_MAX:
-            raise Refusal("42P02", f"there is no parameter ${count}")
-        oids = [0 if each == OIDS["unknown"] else each for each in parameter_oids]
-        oids += [0] * (count - len(oids))
-        prepared = Prepared(text, offset, oids, command_of(text))
-        self.check_runnable(prepared)
-        if not text:
-            prepared.columns = ()
-        elif prepared.command is None:
-            prepared.is_of_catalogue = is_catalogue_query(text)
-        else:
-            prepared.columns = prepared.command.columns
-            for place, oid in enumerate(prepared.command.parameter_oids):
-                oids[place] = oids[place] or oid
-        return prepared
-
-    def check_runnable(self, prepared: Prepared) -> None:
-        if prepared.text and (prepared.command is None or not prepared.command.ends_failure):
-            self.transactions.check_not_failed()
-
-    async def describe(self, prepared: Prepared) -> Columns:
-        """Fix the types of the statement's parameters and columns."""
-        if prepared.columns is None:
-            if prepared.is_of_catalogue:
-                answer = await self._catalogue.describe(self._scope(), prepared.text, prepared.parameter_oids)
-                oids, columns = answer.parameter_oids, tuple(answer.columns)
-            else:
-                found = await self._statements.describe(prepared.text, _type_names(prepared))
-                oids, columns = [OIDS[each] for each in found.parameters], _columns(found.columns)
-            for place, oid in enumerate(oids[: len(prepared.parameter_oids)]):
-                prepared.parameter_oids[place] = prepared.parameter_oids[place] or oid
-            prepared.columns = columns
-        return prepared.columns
-
-    async def fetch(self, portal: Portal, *, is_last: bool) -> Batch:
-        """Run the portal's statement, or continue it.
-
-        `is_last`: no further statement joins the implicit transaction.
-        """
-        prepared = portal.statement
-        if prepared.command is not None:
-            return await prepared.command.run(self, portal.parameters)
-        if prepared.is_of_catalogue:
-            scope = self._scope()
-            answer = await self._catalogue.run(
-                scope, prepared.text, prepared.parameter_oids, portal.parameters
-            )
-            batch = Batch(tuple(answer.columns), answer.rows, "SELECT")
-        else:
-            portal.batches = portal.batches or self._run(portal, is_last=is_last)
-            batch = await anext(portal.batches)
-        if portal.columns is None:
-            _check_unchanged(prepared, batch.columns)
-        return batch
-
-    async def _run(self, portal: Portal, *, is_last: bool) -> AsyncGenerator[Batch, None]:
-        prepared, transactions = portal.statement, self.transactions
-        statement = Statement(prepared.text, portal.parameters, _type_names(prepared))
-        is_alone = is_last and not transactions.in_block and not transactions.has_begun
-        if statement.writes:
-            yield self._batch(await self._write(portal, statement, is_alone=is_alone))
-        elif self.settings[COSIGNED] == "on" and not transactions.in_block:
-            if transactions.writes:
-                raise Refusal(NOT_SUPPORTED, "a read after an uncommitted write cannot be cosigned")
-            yield self._batch(await self._statements.cosigned(statement))
-        else:
-            runner = self._statements if is_alone else transactions.of_ledger()
-            async with aclosing(runner.run(statement)) as parts:
-                async for part in parts:
-                    yield self._batch(part)
-
-    async def _write(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
-        command = first_word(statement.text)
-        if self.settings["transaction_read_only"] == "on":
-            raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
-        # Only in a transaction can a write be interrupted with a known outcome.
-        if is_alone and (self.settings["statement_timeout"] == "0" or command in DEFINING):
-            if portal.statement.columns:  # After the commit, it is too late to refuse the result.
-                described = await self._statements.describe(statement.text, statement.parameter_types)
-                _check_unchanged(portal.statement, _columns(described.columns))
-            self.cancellation.begin_commit()
-            [part] = [each async for each in self._statements.run(statement)]
-            portal.is_committed = True
-            return part
-        [part] = [each async for each in self.transactions.of_ledger().run(statement)]
-        self.transactions.writes += part.tag not in _WITHOUT_EFFECT
-        return part
-
-    def _batch(self, part: Part) -> Batch:
-        for warning in part.warnings:
-            self.notify("WARNING", "01000", warning)
-        if part.erased:
-            self.notify(
-                "NOTICE", "00000", f"the query's tables have {counted(part.erased, 'erased document')}"
-            )
-        return Batch(_columns(part.columns), part.rows, part.tag)
-
-    def _scope(self) -> Scope:
-        return Scope(self._ledger, self.database, self.user, self.settings.values.current)
+        return (await self.ledger.receipt(table, key, version=version)).decode()
 
 
-def _columns(columns: Sequence[wire.Column]) -> Columns:
-    return tuple([Column(each.name, each.type, OIDS[each.type], each.modifier) for each in columns])
+class Command(NamedTuple):
+    """A statement that the gateway answers itself. `run` takes the parameters."""
 
-
-def _type_names(prepared: Prepared) -> list[str | None]:
-    for oid in prepared.parameter_oids:
-        if oid and oid not in TYPE_NAMES:
-            raise unsupported(f"a parameter of the type with OID {oid}")
-    return [TYPE_NAMES.get(each) for each in prepared.parameter_oids]
-
-
-def _check_unchanged(prepared: Prepared, columns: Columns) -> None:
-    if prepared.columns not in (None, columns):
-        # asyncpg and JDBC look for this routine's name, and then prepare the statement again.
-        raise Refusal(NOT_SUPPORTED, "cached plan must not change result type", R="RevalidateCachedQuery")
+    run: Callable[[Session, Row], Awaitable[Batch]]
+    columns: Columns = ()
+    parameter_oids: tuple[int, ...] = ()
+    ends_failure: bool = False
