@@ -34,6 +34,7 @@ nav:
       - develop/python.md
       - develop/typescript.md
       - develop/http.md
+      - develop/postgres-clients.md
       - develop/exactly-once.md
       - develop/tables.md
       - develop/queries.md
@@ -106,6 +107,7 @@ nav:
       - reference/python.md
       - reference/limits.md
       - reference/partiql.md
+      - reference/postgres-sql.md
       - reference/postgres-types.md
       - reference/formats.md
   - Internals:

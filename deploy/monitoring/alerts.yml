@@ -113,6 +113,13 @@ groups:
         annotations:
           summary: "The gateway {{ $labels.instance }} for clients of PostgreSQL has stopped"
           action: "Read its log, and start it again"
+      - alert: SteleGatewayFull
+        expr: stele_gateway_connections >= 0.9 * stele_gateway_connections_max
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} is near its limit of connections"
+          action: "Shrink the clients' pools, raise --connections-max, or add a gateway"
       - alert: SteleSourceBehind
         expr: stele_source_lag_seconds > 300
         for: 5m

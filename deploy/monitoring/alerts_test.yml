@@ -128,11 +128,21 @@ tests:
             exp_annotations:
               summary: "The sink lake is behind or has stopped"
               action: "Its log says whether the destination or the cluster fails"
-  - name: a gateway stops
+  - name: a gateway stops, and another fills up
     interval: 1m
     input_series:
       - {series: 'up{job="gateways-of-stele", instance="g"}', values: "1 1 0x5"}
+      - {series: 'stele_gateway_connections{instance="h"}', values: "100+20x5 200x5"}
+      - {series: 'stele_gateway_connections_max{instance="h"}', values: "200x11"}
     alert_rule_test:
+      - {alertname: SteleGatewayFull, eval_time: 8m, exp_alerts: []}
+      - alertname: SteleGatewayFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: h}
+            exp_annotations:
+              summary: "The gateway h is near its limit of connections"
+              action: "Shrink the clients' pools, raise --connections-max, or add a gateway"
       - {alertname: SteleGatewayDown, eval_time: 3m, exp_alerts: []}
       - alertname: SteleGatewayDown
         eval_time: 5m

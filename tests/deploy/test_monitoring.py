@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.telemetry import Metrics
+from stele.gateway.metrics import Metrics as GatewayMetrics
 from stele.sink.metrics import Metrics as SinkMetrics
 from stele.source.metrics import Metrics as SourceMetrics
 from tests.house.tree import ROOT
@@ -37,16 +38,21 @@ def expressions() -> Iterator[str]:
 
 
 def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
-    asked = {name for each in expressions() for name in re.findall(r"\bstele_(?!sink_|source_)\w+", each)}
+    asked = {
+        name for each in expressions() for name in re.findall(r"\bstele_(?!sink_|source_|gateway_)\w+", each)
+    }
     assert len(asked) > 10
     assert asked <= metrics
 
 
-@pytest.mark.parametrize(("kind", "made"), [("sink", SinkMetrics), ("source", SourceMetrics)])
-def test_sinks_and_sources_have_every_metric_that_is_asked_for(kind, made):
+@pytest.mark.parametrize(
+    ("kind", "made"),
+    [("sink", SinkMetrics("books")), ("source", SourceMetrics("books")), ("gateway", GatewayMetrics())],
+)
+def test_client_processes_have_every_metric_that_is_asked_for(kind, made):
     asked = {name for each in expressions() for name in re.findall(rf"\bstele_{kind}_\w+", each)}
     assert asked
-    assert asked <= {sample.name for each in made("books").registry.collect() for sample in each.samples}
+    assert asked <= {sample.name for each in made.registry.collect() for sample in each.samples}
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")

@@ -28,6 +28,7 @@ BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 SHOWN_PORT = 7400
 SHOWN_SERVICE_PORT = 8080
 SHOWN_POSTGRES_PORT = 5432
+SHOWN_GATEWAY_PORT = 5433
 RAFT_PORT_OFFSET = 100
 NODES = 3
 SHOWN_NODES = 5
@@ -89,6 +90,9 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
         for offset in (0, RAFT_PORT_OFFSET):
             shown, real = SHOWN_PORT + offset + number, cluster.port + offset + number
             script = re.sub(rf"\b{shown}\b", str(real), script)
+    script = re.sub(rf"\b{SHOWN_GATEWAY_PORT}\b", cluster.nodes()[0].postgres.rpartition(":")[2], script)
+    if "psql -h" in script and shutil.which("psql") is None:
+        pytest.skip("needs psql")
     if "softhsm2-util" in script and shutil.which("softhsm2-util") is None:
         pytest.skip("needs Debian's package softhsm2")
     if "examples/" in script:
