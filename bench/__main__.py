@@ -39,6 +39,7 @@ from bench import (
     statemap,
     throughput,
     tpch,
+    tpch_postgres,
     trace,
 )
 from bench.connection import BenchmarkError
@@ -239,7 +240,9 @@ def queries_command(
 
 
 @app.command(name="tpch")
-def tpch_command(*, queries: Path, only: str = "", closed: bool = False, data: Path | None = None) -> None:
+def tpch_command(
+    *, queries: Path, only: str = "", closed: bool = False, postgres: bool = False, data: Path | None = None
+) -> None:
     """Run the queries of TPC-H at scale 0.01 on one node, and compare the answers with DuckDB's.
 
     Parameters
@@ -247,14 +250,19 @@ def tpch_command(*, queries: Path, only: str = "", closed: bool = False, data: P
     queries: folder with the queries, 1.sql to 22.sql, each one statement
     only: run only these queries, such as 3,7
     closed: declare the tables as closed
+    postgres: run the queries through the gateway, on closed tables, and compare with PostgreSQL's answers
     data: folder that keeps the tables as CSV files; tpchgen-cli, on the PATH, generates them if needed
     """
     statements = tpch.read_queries(queries, only)
-    _with_stele(
-        lambda stele: tpch.run(stele, statements, data or stele.folder / "tables", _show, closed=closed),
-        None,
-        nodes=1,
-    )
+
+    async def measured(stele: Stele) -> None:
+        tables = data or stele.folder / "tables"
+        if postgres:
+            await tpch_postgres.run(stele, statements, tables, _show)
+        else:
+            await tpch.run(stele, statements, tables, _show, closed=closed)
+
+    _with_stele(measured, None, nodes=1)
 
 
 @app.command(name="backup")
