@@ -228,7 +228,8 @@ class TableDraft:
         added = [each for each in self.declared.fields if each.name not in self._former_columns()]
         steps: list[Step] = []
         if self.declared != (before or Declaration()) or self.write_once is not None:
-            tested = replace(self.declared, checks=(*_unwritten(added), *self.declared.checks))
+            tested = _tested(self.declared, added)
+            self._check(self.declared)
             self._check(tested)
             after = None if self.declared == Declaration() else self.declared
             steps.append(Redeclare(name, before, after, after and tested, self.write_once))
@@ -263,11 +264,11 @@ def _columns(condition: Condition) -> set[str]:
     return {each.path[0] for each in terms_of(condition) if each.path}
 
 
-def _unwritten(added: Sequence[Field]) -> list[Check]:
-    """The checks that new columns are null in all documents, as they are in PostgreSQL without a default."""
+def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
+    """What existing documents must obey: new columns are null in all of them, so none can have a default."""
     nulls = [Condition("is-null", (Condition("field", path=(each.name,)),)) for each in added]
-    if not nulls:
-        return []
     if any(each.default for each in added):
-        return [Check(EMPTY, Condition("and", (nulls[0], Condition("false"))))]
-    return [Check(ABSENT, Condition("and", (*nulls, Condition("true"))))]
+        never = Check(EMPTY, Condition("and", (nulls[0], Condition("false"))))
+        return Declaration((replace(added[0], not_null=False),), (never,))
+    absent = [Check(ABSENT, Condition("and", (*nulls, Condition("true"))))] if added else []
+    return replace(declared, checks=(*absent, *declared.checks))

@@ -206,4 +206,4 @@ def _with_key(source: tree.Source) -> tree.Source:
 
 
 def _with_fields(names: Sequence[str], document: Value, *values: Value) -> Value:
-    return document | {name: each for name, each in zip(names, values, strict=True)}
+    return document | dict(zip(names, values, strict=True))
