@@ -349,7 +349,11 @@ var Field = struct({
   precision: optional(count),
   scale: optional(count),
   fields: optional(list(nestedField)),
-  items: optional(nestedField)
+  items: optional(nestedField),
+  subtype: optional(text),
+  length: optional(count),
+  digits: optional(count),
+  default: optional(text)
 });
 var Declaration = struct({
   fields: optional(list(Field)),
