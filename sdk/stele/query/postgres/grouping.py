@@ -23,10 +23,7 @@ def group_keys(
         holder = variables[variable]
         if not holder.key or not all(each in keys for each in holder.key):
             name = next((each.name for each in holder.columns if _reads(each.value.node, node)), "?column?")
-            message = (
-                f'column "{holder.name}.{name}" must appear in the GROUP BY clause or be used in an aggregate '
-                "an aggregate function"
-            )
+            message = f'column "{holder.name}.{name}" must appear in GROUP BY or be used in an aggregate'
             raise Invalid("42803", message, at)
         keys[node] = None
     # The engine takes a number for the place of a column.

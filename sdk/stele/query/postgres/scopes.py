@@ -111,13 +111,15 @@ class Scope:
 
     def value(self, node: syntax.ColumnName) -> Typed:
         """Raises Invalid unless the name means exactly one column."""
-        table, name, members = node.table, node.name or "", node.members
+        table: str | None = node.table
+        name, members = node.name or "", node.members
         if not name or (table is None and self._bare(name, node) is None and self.range(name)):
             raise Invalid("0A000", "a whole row as a value is not supported: name its columns", node.at)
         if table is not None and self.range(table) is None:
             holder = self._bare(table, node)
             if holder is not None and holder.members:
-                table, name, members = None, table, (name, *members)
+                name, members = table, (name, *members)
+                table = None
         columns = self.own.columns if table is None else self._range(table, node).columns
         found = self._bare(name, node) if table is None else only(columns, name, node.at)
         if found is None:
