@@ -205,6 +205,8 @@ def aggregating(
     if isinstance(node, Aggregate) and function == "STRING_AGG":
         return partial(_joined_texts, binder, node)
     compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
+    if binder.dialect.is_postgres and function in ("MIN", "MAX"):
+        return lambda values: compute(values[::-1])  # Of 1.0 and 1.00, PostgreSQL keeps the last.
     if binder.dialect.is_ion and function == "AVG":
         return lambda values: compute([binder.dialect.dividend(plain(each)) for each in values])
     if binder.dialect.is_ion and function == "SUM":
