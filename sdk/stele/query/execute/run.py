@@ -70,6 +70,8 @@ class Table:
         self.is_counted = is_counted
         self.total = total
         self.subtotals = subtotals
+        self.has_key: Callable[[str], bool] = lambda key: any(get(key))
+        """Whether a reference may name a key. In a node, it may also name an erased document."""
         self._kept: list[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:

@@ -82,6 +82,8 @@ def of_declaration(declaration: Declaration) -> Type:
 
 
 def _of_field(field: Field, name: str, *, is_closed: bool) -> Type:
+    if field.subtype == "jsonb":
+        return ANY
     return Type(
         "INT" if field.subtype == "int8" else field.type,
         is_declared=True,
