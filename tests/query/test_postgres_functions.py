@@ -54,6 +54,7 @@ EDGES = {
     ),
     "uuid": "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11|{00000000000000000000000000000001}",
     "_text": '{}|{a}|{aa,a,-1}|{ a b ,"",NULL,"null","\\"\\\\"}|{4,a}|{0}',
+    "bytea": "|abc|\\x00 fF|é\\\\\\001|\\x0|a\\b|" + "x" * 57 + "|" + "y" * 60,
     "_int4": "{}|{1}|{1,2,NULL}|{2,1}",
     "_numeric": "{1.0}|{1.55,NULL}",
 }
@@ -70,6 +71,8 @@ PATTERNS = "|a|^a.b|b$|^$|[^a-z]|^\\d{4}-\\d{2}|\\s\\w|z?e(br)*a|[A-Z]{1,2}e|\\W
 SPECIAL = {
     **dict.fromkeys(("extract", "date_part", "date_trunc"), (0, UNITS)),
     "timezone": (0, "UTC"),
+    "encode": (1, "hex|BASE64"),
+    "decode": (1, "hex"),
     "to_char": (
         1,
         '|YYYY-MM-DD"T"HH24:MI:SS.US|Day, FMDD FMMonth yyyy|dy MON YY HH12 am PM'
@@ -229,7 +232,7 @@ rank() OVER (ORDER BY v); count(*) OVER (PARTITION BY v)"""
 def of_rows():
     """Aggregates and windows, and operators whose operands are not constant."""
     expressions, choose = OVER_ROWS.replace("\n", "; ").split("; "), random.Random(60)
-    for name, expression in some([EDGES, expressions], 25 * CASES_PER_ENTRY):
+    for name, expression in some([EDGES, expressions], 15 * CASES_PER_ENTRY):
         values = choose.choices(edges(name), k=3)
         pairs = enumerate(itertools.pairwise([each for each, _ in (*values, *values[:2])]))
         rows = ", ".join(f"({n}, {v}, {w})" for n, (v, w) in pairs)

@@ -136,7 +136,10 @@ def _cast(source: Type, target: Type, context: Context) -> Convert | None:
         return listed[1] if _CONTEXTS.index(listed[0]) <= _CONTEXTS.index(context) else None
     if target.category == "S" and context != "implicit":
         return text_forms.writer(source)
-    return text_forms.reader(target) if source.category == "S" and context == "explicit" else None
+    if source.category != "S" or context != "explicit":
+        return None
+    has_padding = source.name == "bpchar" and target.name in ("bytea", "uuid")  # Other types skip spaces.
+    return then(text_forms.writer(source) if has_padding else same, text_forms.reader(target))
 
 
 def _fitting(target: Type, context: Context) -> Convert:

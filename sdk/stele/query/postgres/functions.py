@@ -12,6 +12,7 @@ from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decim
 from functools import partial
 
 from stele.query.postgres import (
+    bytea,
     floats,
     intervals,
     jsonb,
@@ -80,6 +81,10 @@ def _float_root(value: float) -> float:
     return math.sqrt(value)
 
 
+def _md5(data: bytes) -> str:
+    return hashlib.md5(data, usedforsecurity=False).hexdigest()
+
+
 def _of_numbers() -> Iterator[_Entry]:
     for each in INTEGERS:
         yield "abs", f"{each} -> {each}", then(abs, numeric.in_range(each))
@@ -123,7 +128,7 @@ def _of_texts() -> Iterator[_Entry]:
     yield "upper", "text -> text", texts.upper
     yield "initcap", "text -> text", texts.initcap
     yield "reverse", "text -> text", lambda text: text[::-1]
-    yield "md5", "text -> text", lambda text: hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
+    yield "md5", "text -> text", then(str.encode, _md5)
     yield "ascii", "text -> int4", lambda text: ord(text[:1] or "\0")
     yield "chr", "int4 -> text", texts.character
     for more in ("", "int4"):
@@ -144,6 +149,18 @@ def _of_texts() -> Iterator[_Entry]:
     yield "replace", "text text text -> text", texts.replaced
     yield "translate", "text text text -> text", texts.translated
     yield "split_part", "text text int4 -> text", texts.split_part
+
+
+def _of_bytes() -> Iterator[_Entry]:
+    yield "length octet_length", "bytea -> int4", then(bytea.bytes_of, len)
+    yield "encode", "bytea text -> text", bytea.encoded
+    yield "decode", "text text -> bytea", bytea.decoded
+    yield "md5", "bytea -> text", then(bytea.bytes_of, _md5)
+    yield (
+        "sha256",
+        "bytea -> bytea",
+        lambda value: bytea.of_bytes(hashlib.sha256(bytea.bytes_of(value)).digest()),
+    )
 
 
 def _of_times_and_jsonb() -> Iterator[_Entry]:
@@ -174,7 +191,7 @@ FUNCTIONS: dict[str, list[Signature]] = defaultdict(
 )
 """The functions with fixed types."""
 
-for _names, _text, _compute in (*_of_numbers(), *_of_texts(), *_of_times_and_jsonb()):
+for _names, _text, _compute in (*_of_numbers(), *_of_texts(), *_of_bytes(), *_of_times_and_jsonb()):
     for _name in _names.split():
         FUNCTIONS[_name].append(signature(_text, _compute))
 

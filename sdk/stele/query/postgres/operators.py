@@ -8,7 +8,7 @@ from functools import partial, reduce
 from itertools import product
 from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, truediv, xor
 
-from stele.query.postgres import floats, intervals, jsonb, numeric, regex, text_forms, texts, times
+from stele.query.postgres import bytea, floats, intervals, jsonb, numeric, regex, text_forms, texts, times
 from stele.query.postgres.casts import (
     NUMBERS,
     TIMES,
@@ -24,7 +24,7 @@ from stele.query.postgres.casts import (
 )
 from stele.query.postgres.signatures import Signature, chosen, resolved, signature, undefined
 from stele.query.postgres.sqlstates import LIMIT_EXCEEDED, WRONG_TYPE, Failed, Invalid, unsupported
-from stele.query.postgres.types import BOOL, FLOATS, INT4, INTEGERS, JSONB, TEXT, UNKNOWN, Type, Typed
+from stele.query.postgres.types import BOOL, BYTEA, FLOATS, INT4, INTEGERS, JSONB, TEXT, UNKNOWN, Type, Typed
 from stele.query.syntax.tree import Collection, In, Like, Literal_, Operation, names_in
 from stele.query.values.model import Binary, Value
 from stele.query.values.order import order_key
@@ -40,7 +40,7 @@ _COMPARED = [
         INTEGERS,
         FLOATS,
         TIMES,
-        *zip(("numeric", "text", "bpchar", "bool", "interval", "jsonb", "uuid")),
+        *zip(("numeric", "text", "bpchar", "bool", "interval", "jsonb", "uuid", "bytea")),
     )
     for left, right in product(names, names)
 ]
@@ -117,6 +117,7 @@ def _of_times() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
 
 def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
     yield "||", "text text -> text", then(add, texts.bounded)
+    yield "||", "bytea bytea -> bytea", lambda left, right: texts.bounded(left + bytea.encoded(right, "hex"))
     yield "~", "text text -> bool", partial(regex.matches, False)
     yield "~*", "text text -> bool", partial(regex.matches, True)
     for name, step, find in (
@@ -155,7 +156,7 @@ def operator(name: str, operands: Sequence[Typed], at: int = 0) -> Typed:
             return _of_arrays(name, left, right, at)
         categories = {left.type.category, right.type.category}
         if name == "||" and (
-            "S" in categories or ("X" in categories and JSONB not in (left.type, right.type))
+            "S" in categories or ("X" in categories and {JSONB, BYTEA}.isdisjoint((left.type, right.type)))
         ):
             operands = [coerce(each, TEXT, "explicit") for each in operands]
         elif name in ("~", "~*"):

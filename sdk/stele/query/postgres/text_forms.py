@@ -7,7 +7,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
 
-from stele.query.postgres import floats, intervals, jsonb, numeric, texts, times
+from stele.query.postgres import bytea, floats, intervals, jsonb, numeric, texts, times
 from stele.query.postgres.numeric import SPACES
 from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported, unsupported_value
 from stele.query.postgres.types import FLOATS, INTEGERS, Type
@@ -16,7 +16,7 @@ from stele.query.values.model import MISSING, Value, kind_of
 from stele.query.values.timestamps import Timestamp
 
 _TIMES = ("date", "timestamp", "timestamptz")
-_TEXTS = ("text", "varchar", "bpchar", "uuid", "unknown")
+_TEXTS = ("text", "varchar", "bpchar", "uuid", "bytea", "unknown")
 _TRUTHS = {
     word[:length]: truth
     for words, truth in ((("true", "yes", "on", "1"), True), (("false", "no", "off", "0"), False))
@@ -89,6 +89,7 @@ _READERS: dict[str, Callable[[str], Value]] = {
     "interval": intervals.read,
     "jsonb": jsonb.read,
     "uuid": _read_uuid,
+    "bytea": bytea.read,
 }
 _WRITERS: dict[str, Callable[[Value], str]] = {
     **dict.fromkeys((*_TEXTS, *INTEGERS), str),

@@ -31,6 +31,7 @@ _LISTED = {
     "interval": (1186, 1187, "interval", "T"),
     "jsonb": (3802, 3807, "jsonb", "U"),
     "uuid": (2950, 2951, "uuid", "U"),
+    "bytea": (17, 1001, "bytea", "U"),
     "unknown": (705, 0, "unknown", "X"),
 }
 OIDS: Final = {name: each[0] for name, each in _LISTED.items()} | {
@@ -123,6 +124,7 @@ TIMESTAMPTZ: Final = Type("timestamptz")
 INTERVAL: Final = Type("interval")
 JSONB: Final = Type("jsonb")
 UUID: Final = Type("uuid")
+BYTEA: Final = Type("bytea")
 UNKNOWN: Final = Type("unknown")
 
 INTEGERS: Final = ("int2", "int4", "int8")
