@@ -51,7 +51,8 @@ class Wanted(msgspec.Struct, frozen=True):
     make it readable as of `past`. `totalled` are ranges whose count and sum it asks for; with
     `group_fields`, for each value of so many first fields, in pages that continue if `place` is not empty.
 
-    `is_declaration` asks only for the declaration of `past` (`declaration_of`).
+    `is_declaration` asks only for the declaration of `past` (`declaration_of`). `is_target` asks only
+    whether a reference may name `key`.
     """
 
     table: str
@@ -71,6 +72,7 @@ class Wanted(msgspec.Struct, frozen=True):
     totalled: tuple[tuple[bytes, bytes], ...] = ()
     is_declaration: bool = False
     group_fields: int = 0
+    is_target: bool = False
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -100,6 +102,7 @@ class Page(msgspec.Struct, frozen=True):
     """The count and the sum in units, if the index has them. MessagePack has no integers beyond 64 bits."""
     subtotals: list[tuple[bytes, int, str]] | None = None
     """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
+    has_key: bool = False
 
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
@@ -188,6 +191,7 @@ class Tables(dict[str | Past, Documents]):
             subtotals=indexes.subtotals,
         )
         found.indexes = indexes
+        found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
         return found
 
 

@@ -179,6 +179,12 @@ class StatementReads:
     async def _documents(self, wanted: Wanted) -> Page:
         if wanted.index is not None:
             return await self._by_index(wanted, wanted.index)
+        if wanted.key is not None and wanted.is_target:
+            # The commit checks references again, so a concurrent update of the target is no conflict.
+            target = self.view.get(wanted.table, wanted.key)
+            if target is not None and target.op == "put":
+                return Page([], has_key=True)
+            return Page([], has_key=bool(self.transaction and self.transaction.get(wanted.table, wanted.key)))
         if wanted.key is not None:
             if self.transaction is None:
                 revisions, _ = await self._current(self.view, wanted)
