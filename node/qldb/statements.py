@@ -19,8 +19,9 @@ from node.qldb.strand import Strands
 from node.query.ion_codec import row_of
 from node.query.messages import Answer, Ask
 from node.query.qldb_blocks import MakeInformation, Written, parameter
+from node.service.schema_changes import changed_table, check_name, command_of
 from node.service.sender import Sender
-from node.service.statements import Statements, changed_table, check_name, command_of
+from node.service.statements import Statements
 from node.service.views import Views
 from node.service.writer import Definition as SchemaCommand
 from node.service.writer import Writer, same_index

@@ -4,63 +4,46 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
-from functools import partial
-from typing import NamedTuple, assert_never
+from typing import NamedTuple
 
 from msgspec import UNSET
-from msgspec.json import decode, encode
+from msgspec.json import decode
 from msgspec.structs import replace
 
 from node import limits
-from node.access.roles import Principal, require
+from node.access.roles import Principal
 from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.messages import Answer, Ask, Write
 from node.service.declaring import Declaring
 from node.service.query_workers import QueryWorkers, TakeRows
+from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads
 from node.service.views import Views
 from node.service.writer import (
     CONFLICTS,
-    Definition,
-    Origin,
     Signatures,
     Writer,
     check_permissions,
     committed,
-    creation,
     explained,
-    index_creation,
     refusal,
-    same_index,
 )
 from stele.format.canonical import canonicalize
-from stele.format.errors import InvalidName
-from stele.format.names import check_table_name, is_table_id, table_name
-from stele.query.postgres.schema_steps import Redeclare, SchemaSteps
-from stele.query.syntax.declarations import altered
+from stele.format.deprecation import moved
+from stele.format.names import table_name
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
-    AlterTable,
-    CreateIndex,
-    CreateTable,
-    DropIndex,
-    DropTable,
-    SchemaChange,
     Table,
-    UndropTable,
 )
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
-from stele.rules.index_layout import IndexInvalid
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
-from storage import commands
-from storage.index.definition import check as check_index
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
 from storage.view import View
@@ -277,8 +260,11 @@ class Statements:
                         raise idempotency_key_refused("a statement that creates or drops")
                     if context:
                         raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
-                    done = await self._define(sender, transaction.view, ledger_id, found.schema_change)
-                    return done._replace(lines=found.lines, tag=found.tag) if found.tag else done
+                    changes = SchemaChanges(self.views, self.writer, self.declaring)
+                    lines, seq = await changes.define(
+                        sender, transaction.view, ledger_id, found.schema_change
+                    )
+                    return Done(found.lines if found.tag else lines, seq, tag=found.tag)
                 if transaction.only_reads and not signed:
                     return Done(found.lines, transaction.read_seq, warnings=found.warnings, tag=found.tag)
                 check_permissions(sender.principal, transaction)
@@ -303,17 +289,10 @@ class Statements:
                 outcome = replace(outcome, detail=detail)
                 break
         block = committed(self.writer.accepted(command, outcome))
-        self._shown(sender, transaction.view, block)
+        show_block(self.writer, sender, transaction.view, block)
         if block.repeated:
             return await self._repeated(sender, ledger, block, ask)
         return Done(found.lines, block.seq, warnings=found.warnings, tag=found.tag)
-
-    def _shown(self, sender: Sender, read: View, block: Committed) -> View | None:
-        """As Writer.view_after; names that ledger to the sender."""
-        view = self.writer.view_after(read.ledger, block)
-        if view is not None:
-            sender.shows(view.ledger_id, read.seq)
-        return view
 
     def _submitting(self, by: Principal, ledger: str, runs: Runs) -> AbstractAsyncContextManager[Submit]:
         """The context of a statement's next run, which locks its tables after repeated conflicts.
@@ -336,7 +315,7 @@ class Statements:
         if isinstance(tree, (Insert, Update, Delete)) and tree.returning is not None:
             raise _already_committed(first)
         journal = self.views.store.journal(ledger)
-        rows = [_row("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
+        rows = [row_of("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
         return Done(b"".join(rows), first.seq, repeated=True)
 
     async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: Ask) -> Done:
@@ -364,135 +343,6 @@ class Statements:
             raise _already_committed(first)
         return Done(found.lines, first.seq, repeated=True, tag=found.tag)
 
-    async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Done:
-        """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
-        seq = read.seq
-        for step in change.steps:
-            require(sender.principal, "define", read.ledger, step.table)
-            if isinstance(step, CreateIndex):
-                check_name(check_index, step.name, step.fields)
-        for step in change.steps:
-            if isinstance(step, Redeclare):
-                seq = await self.declaring.declare(
-                    sender, read.ledger, ledger_id, step.table, step.applied, step.write_once, step.tested
-                )
-            elif isinstance(step, CreateIndex):
-                origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
-                seq = (await self._create_index(sender, read, step, origin, waits=True)).seq
-            else:
-                seq = (await self._define(sender, read, ledger_id, step)).seq
-        return Done(b"", seq)
-
-    async def _define(
-        self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange | SchemaSteps
-    ) -> Done:
-        """Execute a CREATE or DROP. Raises Problem."""
-        if isinstance(change, SchemaSteps):
-            return await self._define_all(sender, read, ledger_id, change)
-        ledger = read.ledger
-        if isinstance(change, UndropTable) and not is_table_id(change.table_id):
-            dropped = self.views.store.view(ledger).table(change.table_id)
-            change = change if dropped is None else UndropTable(dropped.id)
-        table = changed_table(change)
-        require(sender.principal, "define", ledger, table)
-        if isinstance(change, AlterTable):
-            return await self.alter(sender, ledger, ledger_id, change)
-        origin = self.writer.origin(*sender.stamp(), sender.principal.name, ledger_id)
-        match change:
-            case CreateTable(tags=tags):
-                if tags:
-                    raise Problem("query-invalid", "only clients of Amazon QLDB can create tables with tags")
-                check_name(check_table_name, table)
-            case UndropTable(table_id):
-                self.views.store.view(ledger).check_table(table_id)
-            case CreateIndex(_, name, fields):
-                check_name(check_index, name, fields)
-                return await self._create_index(sender, read, change, origin)
-        command = command_of(ledger, change, origin)
-        outcome = await self.writer.define(command, sender.principal, sender.import_id())
-        is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
-        if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
-            return Done(b"", self.views.store.view(ledger).seq)
-        return self._defined(sender, read, table, committed(self.writer.accepted(command, outcome)))
-
-    def _defined(self, sender: Sender, read: View, table: str, block: Committed) -> Done:
-        view = self._shown(sender, read, block)
-        info = None if view is None else view.table(table)
-        return Done(b"" if info is None else _row("tableId", info.id), block.seq)
-
-    async def alter(self, sender: Sender, ledger: str, ledger_id: bytes, change: AlterTable) -> Done:
-        """Execute an ALTER TABLE, which checks the table's documents first. Raises Problem."""
-        alter = partial(altered, change=change)
-        seq = await self.declaring.declare(sender, ledger, ledger_id, change.table, alter, change.write_once)
-        info = self.views.store.view(ledger, seq).table(change.table)
-        return Done(b"" if info is None else _row("tableId", info.id), seq)
-
-    async def _create_index(
-        self, sender: Sender, read: View, change: CreateIndex, origin: Origin, *, waits: bool = False
-    ) -> Done:
-        ledger, store = read.ledger, self.views.store
-        command = index_creation(ledger, change.table, change, origin)
-        known = same_index(store.view(ledger), change.table, change)
-        if (
-            known is not None and known.state == "failed"
-        ):  # It stays if the leader was lost during an attempt.
-            await self._drop(sender, command, known.created_seq)
-        outcome = await self.writer.define(command, sender.principal, sender.import_id())
-        if change.is_optional and isinstance(outcome, Refused) and outcome.reason == "index-exists":
-            known = same_index(store.view(ledger), change.table, change)
-            if known is None:
-                detail = f"index {change.name!r} exists with another definition: drop it, or use another name"
-                raise Problem("index-exists", detail)
-            await self._build(sender, command, known.created_seq, waits)
-            return Done(b"", store.view(ledger).seq)
-        block = committed(self.writer.accepted(command, outcome))
-        await self._build(sender, command, block.seq, waits)
-        return self._defined(sender, read, change.table, block)
-
-    async def _build(
-        self, sender: Sender, command: commands.CreateIndex, created_seq: int, waits: bool
-    ) -> None:
-        """Wait until an index is ready, if it is unique or provable, or if the statement `waits`.
-
-        Raises Problem if documents do not fit, after it has dropped the index, and if building takes long.
-        """
-        is_provable = isinstance(command, commands.CreateProvableIndex)
-        if not (waits or command.unique or is_provable):
-            return
-        cause = "a document does not fit it" if is_provable else "documents have equal values"
-        state, detail = "building", ""
-        try:
-            async with asyncio.timeout(limits.QUERY_TIMEOUT_S):
-                while state == "building":
-                    await asyncio.sleep(limits.INDEX_POLL_S)
-                    indexes = self.views.store.view(command.ledger).indexes(command.table)
-                    found = [each for each in indexes if each.created_seq == created_seq]
-                    state, detail = (found[0].state, found[0].detail) if found else ("dropped", "")
-        except TimeoutError:
-            raise Problem(
-                "index-building",
-                f"index {command.index!r} is still being built, which fails if {cause}: "
-                "`stele index list` shows its state",
-            ) from None
-        if state != "failed":
-            return
-        await self._drop(sender, command, created_seq)
-        # The stored reason names one document that does not fit, or two with equal values.
-        slug = (
-            "constraint-violation" if is_provable and detail.startswith("document ") else "unique-violation"
-        )
-        if not sender.principal.may("read", command.ledger, command.table):
-            detail = cause
-        raise Problem(slug, f"index {command.index!r} was not created: {detail}")
-
-    async def _drop(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
-        """Drop the index that block `created_seq` has defined."""
-        origin = self.writer.origin(*self.writer.new_stamp(), command.by, command.ledger_id)
-        drop = commands.DropIndex(
-            command.ledger, command.table, command.index, *origin, created_seq=created_seq
-        )
-        self.writer.accepted(drop, await self.writer.define(drop, sender.principal, sender.import_id()))
-
 
 _SIGNED_OTHERS = Refused(
     "condition-failed",
@@ -500,9 +350,6 @@ _SIGNED_OTHERS = Refused(
 )
 _SIGNED_OTHERWISE = ("version-mismatch", "signature-invalid")
 """Refusals of signatures for another version or content."""
-
-_DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped")
-"""Refusals that IF [NOT] EXISTS ignores: another request was faster."""
 
 
 def _already_committed(first: Committed) -> Problem:
@@ -539,36 +386,4 @@ def _in_one_page(ask: Ask) -> Ask:
     return replace(ask, rows_max=limits.QUERY_ROWS_MAX, size_bytes_max=limits.PAGE_SIZE_BYTES_MAX)
 
 
-def changed_table(change: SchemaChange) -> str:
-    return table_name(change.table_id) if isinstance(change, UndropTable) else change.table
-
-
-def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
-    """The command for a schema change. Raises Problem for ALTER TABLE, which `Statements.alter` executes."""
-    match change:
-        case AlterTable():
-            raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
-        case CreateTable(table=table):
-            return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
-        case DropTable(table=table):
-            return commands.DropTable(ledger, table, *origin)
-        case CreateIndex(table=table):
-            return index_creation(ledger, table, change, origin)
-        case DropIndex(table=table, index=index):
-            return commands.DropIndex(ledger, table, index, *origin)
-        case UndropTable(table_id):
-            return commands.UndropTable(ledger, changed_table(change), table_id, *origin)
-        case _:
-            assert_never(change)
-
-
-def check_name(check: Callable[..., object], *named: object) -> None:
-    """Raise Problem (query-invalid) for invalid names."""
-    try:
-        check(*named)
-    except (InvalidName, IndexInvalid) as error:
-        raise Problem("query-invalid", str(error)) from error
-
-
-def _row(name: str, value: str) -> bytes:
-    return b'{"%b":%b}\n' % (name.encode(), encode(value))
+moved(__name__, "node.service.schema_changes")

@@ -1,0 +1,234 @@
+"""Executes the statements that create, alter and drop tables and indexes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple, assert_never
+
+from msgspec.json import encode
+
+from node import limits
+from node.access.roles import require
+from node.problems import Problem
+from node.service.declaring import Declaring
+from node.service.sender import Sender
+from node.service.views import Views
+from node.service.writer import (
+    Definition,
+    Origin,
+    Writer,
+    committed,
+    creation,
+    index_creation,
+    same_index,
+)
+from stele.format.errors import InvalidName
+from stele.format.names import check_table_name, is_table_id, table_name
+from stele.query.postgres.schema_steps import Redeclare, SchemaSteps
+from stele.query.syntax.declarations import altered
+from stele.query.syntax.schema import (
+    AlterTable,
+    CreateIndex,
+    CreateTable,
+    DropIndex,
+    DropTable,
+    SchemaChange,
+    UndropTable,
+)
+from stele.rules.index_layout import IndexInvalid
+from storage import commands
+from storage.index.definition import check as check_index
+from storage.outcomes import Committed, Refused
+from storage.view import View
+
+_DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped")
+"""Refusals that IF [NOT] EXISTS ignores: another request was faster."""
+
+
+class Defined(NamedTuple):
+    """The row with the table's id, if there is one, and the block after the change."""
+
+    lines: bytes
+    seq: int
+
+
+@dataclass
+class SchemaChanges:
+    views: Views
+    writer: Writer
+    declaring: Declaring
+
+    async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Defined:
+        """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
+        seq = read.seq
+        for step in change.steps:
+            require(sender.principal, "define", read.ledger, step.table)
+            if isinstance(step, CreateIndex):
+                check_name(check_index, step.name, step.fields)
+        for step in change.steps:
+            if isinstance(step, Redeclare):
+                seq = await self.declaring.declare(
+                    sender, read.ledger, ledger_id, step.table, step.applied, step.write_once, step.tested
+                )
+            elif isinstance(step, CreateIndex):
+                origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
+                seq = (await self._create_index(sender, read, step, origin, waits=True)).seq
+            else:
+                seq = (await self.define(sender, read, ledger_id, step)).seq
+        return Defined(b"", seq)
+
+    async def define(
+        self, sender: Sender, read: View, ledger_id: bytes, change: SchemaChange | SchemaSteps
+    ) -> Defined:
+        """Execute a CREATE or DROP. Raises Problem."""
+        if isinstance(change, SchemaSteps):
+            return await self._define_all(sender, read, ledger_id, change)
+        ledger = read.ledger
+        if isinstance(change, UndropTable) and not is_table_id(change.table_id):
+            dropped = self.views.store.view(ledger).table(change.table_id)
+            change = change if dropped is None else UndropTable(dropped.id)
+        table = changed_table(change)
+        require(sender.principal, "define", ledger, table)
+        if isinstance(change, AlterTable):
+            return await self.alter(sender, ledger, ledger_id, change)
+        origin = self.writer.origin(*sender.stamp(), sender.principal.name, ledger_id)
+        match change:
+            case CreateTable(tags=tags):
+                if tags:
+                    raise Problem("query-invalid", "only clients of Amazon QLDB can create tables with tags")
+                check_name(check_table_name, table)
+            case UndropTable(table_id):
+                self.views.store.view(ledger).check_table(table_id)
+            case CreateIndex(_, name, fields):
+                check_name(check_index, name, fields)
+                return await self._create_index(sender, read, change, origin)
+        command = command_of(ledger, change, origin)
+        outcome = await self.writer.define(command, sender.principal, sender.import_id())
+        is_optional = isinstance(change, (CreateTable, DropTable)) and change.is_optional
+        if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
+            return Defined(b"", self.views.store.view(ledger).seq)
+        return self._defined(sender, read, table, committed(self.writer.accepted(command, outcome)))
+
+    def _defined(self, sender: Sender, read: View, table: str, block: Committed) -> Defined:
+        view = show_block(self.writer, sender, read, block)
+        info = None if view is None else view.table(table)
+        return Defined(b"" if info is None else row_of("tableId", info.id), block.seq)
+
+    async def alter(self, sender: Sender, ledger: str, ledger_id: bytes, change: AlterTable) -> Defined:
+        """Execute an ALTER TABLE, which checks the table's documents first. Raises Problem."""
+        alter = partial(altered, change=change)
+        seq = await self.declaring.declare(sender, ledger, ledger_id, change.table, alter, change.write_once)
+        info = self.views.store.view(ledger, seq).table(change.table)
+        return Defined(b"" if info is None else row_of("tableId", info.id), seq)
+
+    async def _create_index(
+        self, sender: Sender, read: View, change: CreateIndex, origin: Origin, *, waits: bool = False
+    ) -> Defined:
+        ledger, store = read.ledger, self.views.store
+        command = index_creation(ledger, change.table, change, origin)
+        known = same_index(store.view(ledger), change.table, change)
+        if (
+            known is not None and known.state == "failed"
+        ):  # It stays if the leader was lost during an attempt.
+            await self._drop(sender, command, known.created_seq)
+        outcome = await self.writer.define(command, sender.principal, sender.import_id())
+        if change.is_optional and isinstance(outcome, Refused) and outcome.reason == "index-exists":
+            known = same_index(store.view(ledger), change.table, change)
+            if known is None:
+                detail = f"index {change.name!r} exists with another definition: drop it, or use another name"
+                raise Problem("index-exists", detail)
+            await self._build(sender, command, known.created_seq, waits)
+            return Defined(b"", store.view(ledger).seq)
+        block = committed(self.writer.accepted(command, outcome))
+        await self._build(sender, command, block.seq, waits)
+        return self._defined(sender, read, change.table, block)
+
+    async def _build(
+        self, sender: Sender, command: commands.CreateIndex, created_seq: int, waits: bool
+    ) -> None:
+        """Wait until an index is ready, if it is unique or provable, or if the statement `waits`.
+
+        Raises Problem if documents do not fit, after it has dropped the index, and if building takes long.
+        """
+        is_provable = isinstance(command, commands.CreateProvableIndex)
+        if not (waits or command.unique or is_provable):
+            return
+        cause = "a document does not fit it" if is_provable else "documents have equal values"
+        state, detail = "building", ""
+        try:
+            async with asyncio.timeout(limits.QUERY_TIMEOUT_S):
+                while state == "building":
+                    await asyncio.sleep(limits.INDEX_POLL_S)
+                    indexes = self.views.store.view(command.ledger).indexes(command.table)
+                    found = [each for each in indexes if each.created_seq == created_seq]
+                    state, detail = (found[0].state, found[0].detail) if found else ("dropped", "")
+        except TimeoutError:
+            raise Problem(
+                "index-building",
+                f"index {command.index!r} is still being built, which fails if {cause}: "
+                "`stele index list` shows its state",
+            ) from None
+        if state != "failed":
+            return
+        await self._drop(sender, command, created_seq)
+        # The stored reason names one document that does not fit, or two with equal values.
+        slug = (
+            "constraint-violation" if is_provable and detail.startswith("document ") else "unique-violation"
+        )
+        if not sender.principal.may("read", command.ledger, command.table):
+            detail = cause
+        raise Problem(slug, f"index {command.index!r} was not created: {detail}")
+
+    async def _drop(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
+        """Drop the index that block `created_seq` has defined."""
+        origin = self.writer.origin(*self.writer.new_stamp(), command.by, command.ledger_id)
+        drop = commands.DropIndex(
+            command.ledger, command.table, command.index, *origin, created_seq=created_seq
+        )
+        self.writer.accepted(drop, await self.writer.define(drop, sender.principal, sender.import_id()))
+
+
+def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
+    """As Writer.view_after; names that ledger to the sender."""
+    view = writer.view_after(read.ledger, block)
+    if view is not None:
+        sender.shows(view.ledger_id, read.seq)
+    return view
+
+
+def changed_table(change: SchemaChange) -> str:
+    return table_name(change.table_id) if isinstance(change, UndropTable) else change.table
+
+
+def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
+    """The command for a schema change. Raises Problem for ALTER TABLE: see `SchemaChanges.alter`."""
+    match change:
+        case AlterTable():
+            raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
+        case CreateTable(table=table):
+            return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
+        case DropTable(table=table):
+            return commands.DropTable(ledger, table, *origin)
+        case CreateIndex(table=table):
+            return index_creation(ledger, table, change, origin)
+        case DropIndex(table=table, index=index):
+            return commands.DropIndex(ledger, table, index, *origin)
+        case UndropTable(table_id):
+            return commands.UndropTable(ledger, changed_table(change), table_id, *origin)
+        case _:
+            assert_never(change)
+
+
+def check_name(check: Callable[..., object], *named: object) -> None:
+    """Raise Problem (query-invalid) for invalid names."""
+    try:
+        check(*named)
+    except (InvalidName, IndexInvalid) as error:
+        raise Problem("query-invalid", str(error)) from error
+
+
+def row_of(name: str, value: str) -> bytes:
+    return b'{"%b":%b}\n' % (name.encode(), encode(value))
