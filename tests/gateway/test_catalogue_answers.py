@@ -1,8 +1,10 @@
 """The catalogue against a real PostgreSQL with equal tables.
 
-catalogue_queries.jsonl has what psql 15 and 18, JDBC, ODBC, SQLAlchemy, psycopg and asyncpg sent to PostgreSQL
-15: on each line a statement and its parameters, with `<name>` for the OID of a relation.
+catalogue_queries.jsonl has what psql 15 and 18, JDBC, ODBC, SQLAlchemy, psycopg and asyncpg sent to
+PostgreSQL 15: on each line a statement and its parameters, with `<name>` for the OID of a relation.
 """
+
+# ruff: noqa: E501, S608
 
 import json
 import re
@@ -11,13 +13,13 @@ from pathlib import Path
 import psycopg
 import pytest
 from msgspec.structs import replace
+
 from stele.gateway.catalogue import is_catalogue_query
 from stele.gateway.catalogue.messages import Contents, Request
 from stele.gateway.catalogue.worker import Worker
 from stele.query.syntax.declarations import parse_declaration
 from stele.rules.declaration import Field, Reference
 from stele.wire.ledgers import IndexInfo, TableInfo
-
 from tests.postgres_server import postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -33,7 +35,9 @@ CREATE UNIQUE INDEX accounts_name ON accounts (name);
 CREATE INDEX transfers_account ON transfers (account, day);
 CREATE INDEX by_city ON "Free's" ((data -> 'city'));
 """
-SENT = [json.loads(each) for each in Path(__file__).with_name("catalogue_queries.jsonl").read_text().splitlines()]
+SENT = [
+    json.loads(each) for each in Path(__file__).with_name("catalogue_queries.jsonl").read_text().splitlines()
+]
 PUBLIC = "FROM pg_class WHERE relnamespace = 'public'::regnamespace"
 WRITTEN = [
     *(
@@ -48,15 +52,26 @@ WRITTEN = [
     ["SELECT * FROM pg_tables WHERE schemaname = 'public' ORDER BY 2"],
     ["SELECT * FROM pg_indexes WHERE schemaname = current_schema ORDER BY indexname DESC"],
     [f"SELECT relkind, count(*), sum(relnatts) / 2, max(relname) {PUBLIC} GROUP BY relkind ORDER BY 1"],
-    [f"SELECT oid::regclass, quote_ident(relname), upper(relname) {PUBLIC} ORDER BY 2 LIMIT $1 OFFSET 1", "3"],
+    [
+        f"SELECT oid::regclass, quote_ident(relname), upper(relname) {PUBLIC} ORDER BY 2 LIMIT $1 OFFSET 1",
+        "3",
+    ],
     [f"SELECT array_agg(relname || ' x' ORDER BY relname), string_agg(DISTINCT relkind::text, ',') {PUBLIC}"],
     [f"SELECT relname {PUBLIC} AND relname = ANY($1) ORDER BY 1", '{accounts,"Free\'s",NULL}'],
     [f"SELECT relname {PUBLIC} AND relname = $1", "x' OR true --"],
-    ["SELECT to_regclass('\"Free''s\"'), to_regclass('nothing'), to_regtype('integer[]'), 'varchar'::regtype"],
-    ["SELECT current_user, current_database(), -7 / 2, -7 % 2, 1 = ANY('{2,NULL}'), substring('abc' from 0 for 2)"],
-    [f"SELECT nullif(relnatts, 2), (SELECT 2::int), string_to_array(relname, NULL) {PUBLIC} ORDER BY relname"],
+    [
+        "SELECT to_regclass('\"Free''s\"'), to_regclass('nothing'), to_regtype('integer[]'), 'varchar'::regtype"
+    ],
+    [
+        "SELECT user, current_user, current_database(), -7 / 2, -7 % 2, 1 = ANY('{2,NULL}'), substring('abc' from 0 for 2)"
+    ],
+    [
+        f"SELECT nullif(relnatts, 2), (SELECT 2::int), string_to_array(relname, NULL) {PUBLIC} ORDER BY relname"
+    ],
     ["SELECT typname, typlen, typarray, typelem FROM pg_type WHERE oid IN (20, 1016, 1700, 19) ORDER BY oid"],
-    ["SELECT k.* FROM pg_index, unnest(indkey) WITH ORDINALITY k(a, n) WHERE indrelid = <transfers> ORDER BY 1, 2"],
+    [
+        "SELECT k.* FROM pg_index, unnest(indkey) WITH ORDINALITY k(a, n) WHERE indrelid = <transfers> ORDER BY 1, 2"
+    ],
 ]
 # Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
 OF_THE_SERVER = re.compile(
@@ -108,7 +123,9 @@ def in_postgres(connection, statement, parameters):
     prepared = connection.pgconn.prepare(b"", statement.encode())
     assert not prepared.error_message
     described = connection.pgconn.describe_prepared(b"")
-    result = connection.pgconn.exec_prepared(b"", [each if each is None else each.encode() for each in parameters])
+    result = connection.pgconn.exec_prepared(
+        b"", [each if each is None else each.encode() for each in parameters]
+    )
     places = range(result.nfields)
     rows = [[result.get_value(row, place) for place in places] for row in range(result.ntuples)]
     return (
@@ -134,7 +151,9 @@ def askers(postgres_server):  # noqa: F811
         names = {oid: name for name, oid in oids.items()}
 
         def ask(query):
-            statement, *parameters = [each and re.sub(r"<(\w+)>", lambda m: oids[m[1]], each) for each in query]
+            statement, *parameters = [
+                each and re.sub(r"<(\w+)>", lambda m: oids[m[1]], each) for each in query
+            ]
             types, columns, rows = run(system, statement, parameters)
             return types, columns, [[names.get(each, each) for each in row] for row in rows]
 

@@ -17,8 +17,24 @@ from sqlglot import exp
 from stele.gateway.catalogue.functions import AGGREGATES, RANKS, aggregate, call
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.rows import Rows
-from stele.gateway.catalogue.system_types import INTEGERS, RECORD, REFERENCES, STRINGS, VECTORS, element_of, stored_as
-from stele.gateway.catalogue.values import UNKNOWN, Value, common_type, converted, type_named, unsupported, untyped
+from stele.gateway.catalogue.system_types import (
+    INTEGERS,
+    RECORD,
+    REFERENCES,
+    STRINGS,
+    VECTORS,
+    element_of,
+    stored_as,
+)
+from stele.gateway.catalogue.values import (
+    UNKNOWN,
+    Value,
+    common_type,
+    converted,
+    type_named,
+    unsupported,
+    untyped,
+)
 from stele.rules.declaration import folded
 
 PARAMETERS_MAX = 65_535
@@ -27,11 +43,12 @@ _COMPARISONS: dict[type, str] = {
     exp.NullSafeEQ: "IS NOT DISTINCT FROM", exp.NullSafeNEQ: "IS DISTINCT FROM",
 }  # fmt: skip
 _ARITHMETIC: dict[type, str] = {
-    exp.Add: "+", exp.Sub: "-", exp.Mul: "*", exp.Div: "//", exp.Mod: "%", exp.BitwiseAnd: "&", exp.BitwiseOr: "|",
+    exp.Add: "+", exp.Sub: "-", exp.Mul: "*", exp.Div: "//", exp.Mod: "%",
+    exp.BitwiseAnd: "&", exp.BitwiseOr: "|",
 }  # fmt: skip
 _KEYWORD_FUNCTIONS: dict[type, str] = {
-    exp.CurrentCatalog: "current_catalog", exp.CurrentRole: "current_role", exp.CurrentSchema: "current_schema",
-    exp.CurrentUser: "current_user", exp.SessionUser: "session_user",
+    exp.CurrentCatalog: "current_catalog", exp.CurrentRole: "current_role",
+    exp.CurrentSchema: "current_schema", exp.CurrentUser: "current_user", exp.SessionUser: "session_user",
 }  # fmt: skip
 
 
@@ -140,6 +157,8 @@ class Expressions(ABC):
         match node:
             case exp.Paren():
                 return self.value(node.this, names)
+            case exp.Column(table="") if name_of(node.this) == "user" and not node.this.quoted:
+                return call(self.rows, "current_user", [])
             case exp.Column() if isinstance(node.this, exp.Identifier):
                 return names.column(name_of(node.args.get("table")), name_of(node.this))
             case exp.Null():
@@ -247,7 +266,9 @@ class Expressions(ABC):
     def _arithmetic(self, operator: str, left: Value, right: Value) -> Value:
         if (kind := common_type([left, right])) not in INTEGERS[:3]:
             raise unsupported(f"arithmetic on the type {kind}")
-        a, b = (f"CAST({converted(self.rows, each, kind).sql} AS {stored_as(kind)})" for each in (left, right))
+        a, b = (
+            f"CAST({converted(self.rows, each, kind).sql} AS {stored_as(kind)})" for each in (left, right)
+        )
         if operator in ("//", "%"):
             b = f"if({b} = 0, error('division by zero'), {b})"
         return Value(f"({a} {operator} {b})", kind)
@@ -256,7 +277,9 @@ class Expressions(ABC):
         match node:
             case exp.Filter():
                 found = self.value(node.this, names)
-                return Value(f"{found.sql} FILTER ({self.typed(node.expression.this, names, 'bool')})", found.type)
+                return Value(
+                    f"{found.sql} FILTER ({self.typed(node.expression.this, names, 'bool')})", found.type
+                )
             case exp.Window():
                 only(node, "this", "partition_by", "order", "over")
                 found = self.value(node.this, names)
@@ -300,7 +323,9 @@ class Expressions(ABC):
     def _condition(self, node: exp.Expr, names: Names) -> str:
         match node:
             case exp.And() | exp.Or():
-                return f" {node.key} ".join(self.typed(each, names, "bool") for each in node.flatten(unnest=False))
+                return f" {node.key} ".join(
+                    self.typed(each, names, "bool") for each in node.flatten(unnest=False)
+                )
             case exp.Not():
                 return f"NOT {self.typed(node.this, names, 'bool')}"
             case exp.Exists():

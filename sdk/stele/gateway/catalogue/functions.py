@@ -7,7 +7,15 @@ from collections.abc import Sequence
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.names import KEYWORDS, PLAIN
 from stele.gateway.catalogue.rows import NO_MODIFIER, Rows
-from stele.gateway.catalogue.system_types import INTEGERS, RECORD, REFERENCES, STRINGS, VECTORS, element_of, stored_as
+from stele.gateway.catalogue.system_types import (
+    INTEGERS,
+    RECORD,
+    REFERENCES,
+    STRINGS,
+    VECTORS,
+    element_of,
+    stored_as,
+)
 from stele.gateway.catalogue.values import (
     UNKNOWN,
     Value,
@@ -131,11 +139,15 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
     match name, arguments:
         case "coalesce", [_, *_]:
             kind = common_type(arguments)
-            return Value(f"coalesce({', '.join(converted(rows, each, kind).sql for each in arguments)})", kind)
+            return Value(
+                f"coalesce({', '.join(converted(rows, each, kind).sql for each in arguments)})", kind
+            )
         case "nullif", [first, second]:
             kind = common_type(arguments)
             result = kind if first.type == UNKNOWN else "text" if first.type == "varchar" else first.type
-            return Value(f"nullif({converted(rows, first, kind).sql}, {converted(rows, second, kind).sql})", result)
+            return Value(
+                f"nullif({converted(rows, first, kind).sql}, {converted(rows, second, kind).sql})", result
+            )
         case "json_build_object", _ if arguments and len(arguments) % 2 == 0:
             return _json_object(rows, arguments)
         case "to_regclass" | "to_regtype" | "to_regnamespace", [text] if text.type in (UNKNOWN, *STRINGS):
@@ -212,5 +224,7 @@ def _json_object(rows: Rows, arguments: Sequence[Value]) -> Value:
     if any(each.type not in STRINGS for each in given[::2]):
         raise unsupported("a key of JSON that is not a text")
     texts = [f"coalesce(to_json({each.sql})::VARCHAR, 'null')" for each in given]
-    members = " || ', ' || ".join(f"{a} || ' : ' || {b}" for a, b in zip(texts[::2], texts[1::2], strict=True))
+    members = " || ', ' || ".join(
+        f"{a} || ' : ' || {b}" for a, b in zip(texts[::2], texts[1::2], strict=True)
+    )
     return Value(f"('{{' || {members} || '}}')", "json")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
 
 from sqlglot import exp
 from sqlglot.dialects.postgres import Postgres
 from sqlglot.errors import ParseError, SqlglotError
 from sqlglot.parsers.postgres import PostgresParser
-from sqlglot.tokens import Token, TokenType
+from sqlglot.tokenizer_core import Token, TokenType
 
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
 
@@ -21,13 +21,17 @@ class _Dialect(Postgres):
 class _Parser(PostgresParser):
     """Leaves calls as `Anonymous`, and the names of types as written."""
 
-    FUNCTIONS: Any = {}  # noqa: RUF012
-    FUNCTION_PARSERS: Any = {  # noqa: RUF012
+    FUNCTIONS: ClassVar[Any] = {}
+    FUNCTION_PARSERS: ClassVar[Any] = {
         name: PostgresParser.FUNCTION_PARSERS[name] for name in ("CAST", "SUBSTRING", "TRIM")
     }
 
     def _parse_types(self, *_: Any, **__: Any) -> exp.Expr | None:
-        if not self._prev or not self._curr or self._prev.token_type not in (TokenType.DCOLON, TokenType.ALIAS):
+        if (
+            not self._prev
+            or not self._curr
+            or self._prev.token_type not in (TokenType.DCOLON, TokenType.ALIAS)
+        ):
             return None
         is_quoted = self._curr.token_type == TokenType.IDENTIFIER
         name = f'"{self._curr.text}"' if is_quoted else self._curr.text.lower()
@@ -43,8 +47,14 @@ def parsed(statement: str) -> exp.Expr:
     try:
         trees = _Parser(dialect=dialect).parse(_unqualified(dialect.tokenize(statement)), statement)
     except SqlglotError as error:
-        near = f" near {error.errors[0]['highlight']!r}" if isinstance(error, ParseError) and error.errors else ""
-        raise CatalogueError(NOT_SUPPORTED, f"a catalogue query has wrong or unsupported syntax{near}") from error
+        near = (
+            f" near {error.errors[0]['highlight']!r}"
+            if isinstance(error, ParseError) and error.errors
+            else ""
+        )
+        raise CatalogueError(
+            NOT_SUPPORTED, f"a catalogue query has wrong or unsupported syntax{near}"
+        ) from error
     found = [each for each in trees if each is not None and not isinstance(each, exp.Semicolon)]
     if len(found) != 1:
         raise CatalogueError("42601", "send one catalogue query at a time")

@@ -7,7 +7,16 @@ from itertools import count
 
 from sqlglot import exp
 
-from stele.gateway.catalogue.expressions import Expressions, Names, Query, Visible, heading, name_of, only, title
+from stele.gateway.catalogue.expressions import (
+    Expressions,
+    Names,
+    Query,
+    Visible,
+    heading,
+    name_of,
+    only,
+    title,
+)
 from stele.gateway.catalogue.functions import SETS
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.relations import RELATIONS
@@ -74,7 +83,9 @@ class Queries(Expressions):
     def _combined(self, node: exp.Expr, left: Query, names: Names) -> tuple[str, Outputs]:
         right = self.query(node.expression, names, [kind for _, kind in left.columns])
         if len(left.columns) != len(right.columns):
-            raise CatalogueError("42601", f"each {node.key.upper()} query must have the same number of columns")
+            raise CatalogueError(
+                "42601", f"each {node.key.upper()} query must have the same number of columns"
+            )
         # sqlglot gives INTERSECT the precedence of UNION.
         if isinstance(node, exp.Intersect) and isinstance(node.this, exp.Union | exp.Except):
             raise unsupported("INTERSECT after UNION or EXCEPT without parentheses")
@@ -107,7 +118,9 @@ class Queries(Expressions):
             rest += f" WHERE {self.typed(where.this, names, 'bool')}"
         if group := node.args.get("group"):
             only(group, "expressions")
-            rest += f" GROUP BY {', '.join(self._group_key(each, outputs, names) for each in group.expressions)}"
+            rest += (
+                f" GROUP BY {', '.join(self._group_key(each, outputs, names) for each in group.expressions)}"
+            )
         if having := node.args.get("having"):
             rest += f" HAVING {self.typed(having.this, names, 'bool')}"
         for place, (name, value) in enumerate(outputs):
@@ -116,7 +129,10 @@ class Queries(Expressions):
         if distinct := node.args.get("distinct"):
             only(distinct)
         columns = _projection([value for _, value in outputs])
-        return f"SELECT {'DISTINCT ' * bool(distinct)}{columns}{rest}{self._order_by(node, outputs, names)}", outputs
+        return (
+            f"SELECT {'DISTINCT ' * bool(distinct)}{columns}{rest}{self._order_by(node, outputs, names)}",
+            outputs,
+        )
 
     def _outputs(self, node: exp.Expr, names: Names) -> Outputs:
         if isinstance(node, exp.Alias):
@@ -150,7 +166,9 @@ class Queries(Expressions):
                 raise CatalogueError("42P10", f"position {node.name} is not in the select list")
             return node.name
         if isinstance(node, exp.Column) and not node.table:
-            named = {value: place for place, (name, value) in enumerate(outputs, 1) if name == name_of(node.this)}
+            named = {
+                value: place for place, (name, value) in enumerate(outputs, 1) if name == name_of(node.this)
+            }
             if len(named) > 1:
                 raise CatalogueError("42702", f'"{node.name}" is ambiguous')
             if named:
@@ -182,7 +200,9 @@ class Queries(Expressions):
     def _using(self, name: str, names: Names, start: int, middle: int) -> str:
         left, right = names.columns[start:middle], names.columns[middle:]
         test = self.compared("=", Names(None, left).column("", name), Names(None, right).column("", name))
-        names.columns[middle:] = [each._replace(is_hidden=True) if each.name == name else each for each in right]
+        names.columns[middle:] = [
+            each._replace(is_hidden=True) if each.name == name else each for each in right
+        ]
         return test
 
     def _source(self, node: exp.Expr, names: Names) -> str:

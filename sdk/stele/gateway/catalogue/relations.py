@@ -120,7 +120,10 @@ def _relations() -> Iterator[tuple[str, Relation]]:
         for word in words:
             column, _, given = word.partition(":")
             columns[column] = kind = given or kind
-        yield name, Relation("pg_catalog" if name.startswith("pg_") else "information_schema", int(oid), columns)
+        yield (
+            name,
+            Relation("pg_catalog" if name.startswith("pg_") else "information_schema", int(oid), columns),
+        )
 
 
 RELATIONS = dict(_relations())

@@ -12,14 +12,44 @@ from stele.gateway.catalogue.relations import RELATIONS
 _OWN_VIEWS = frozenset({"user_tables"})
 """The part of information_schema that the nodes serve."""
 _FUNCTIONS = frozenset(
-    """col_description current_database current_schema current_schemas current_setting format_type
-    obj_description pg_encoding_to_char pg_get_constraintdef
-    pg_get_indexdef pg_get_keywords pg_get_userbyid pg_is_in_recovery pg_table_is_visible to_regclass to_regtype version
-    """.split()
+    [
+        "col_description",
+        "current_database",
+        "current_schema",
+        "current_schemas",
+        "current_setting",
+        "format_type",
+        "obj_description",
+        "pg_encoding_to_char",
+        "pg_get_constraintdef",
+        "pg_get_indexdef",
+        "pg_get_keywords",
+        "pg_get_userbyid",
+        "pg_is_in_recovery",
+        "pg_table_is_visible",
+        "to_regclass",
+        "to_regtype",
+        "version",
+    ]
 )
 _VALUES = frozenset({"current_catalog", "current_role", "current_schema", "current_user", "session_user"})
 _CASTS = frozenset({"regclass", "regtype", "regnamespace"})
-_CLAUSES = frozenset("where group having order limit offset fetch window union intersect except for".split())
+_CLAUSES = frozenset(
+    [
+        "where",
+        "group",
+        "having",
+        "order",
+        "limit",
+        "offset",
+        "fetch",
+        "window",
+        "union",
+        "intersect",
+        "except",
+        "for",
+    ]
+)
 _QUERIES = ("select", "with", "table", "values")
 
 _may_concern = re.compile(
@@ -114,7 +144,11 @@ def _common_tables(tokens: list[Token]) -> Iterator[str]:
                 while _is_name(tokens[after]) or tokens[after] == ("sign", ","):
                     after += 1
                 after += 1
-            if [text for _, text in tokens[after : after + 2]] in (["as", "("], ["as", "materialized"], ["as", "not"]):
+            if [text for _, text in tokens[after : after + 2]] in (
+                ["as", "("],
+                ["as", "materialized"],
+                ["as", "not"],
+            ):
                 yield tokens[place + 1][1]
 
 
@@ -131,7 +165,9 @@ def _relations(tokens: list[Token]) -> Iterator[tuple[str, ...]]:
             levels = levels[:-1] or levels
         elif word in ("select", "with", "values"):
             level.is_query, level.in_from = True, False
-        elif word in ("table", "join") or (word == "from" and level.is_query and not _compares(tokens, place)):
+        elif word in ("table", "join") or (
+            word == "from" and level.is_query and not _compares(tokens, place)
+        ):
             level.in_from = level.expects_relation = True
         elif word in _CLAUSES:
             level.in_from = False

@@ -105,7 +105,9 @@ class Rows:
             self._add("pg_collation", oid=oid, collname=name, collnamespace=11, collencoding=-1)
         for name, setting in (_SETTINGS | self.contents.settings).items():
             self._add("pg_settings", name=name, setting=setting)
-        self.of["pg_get_keywords"] = [{"word": word, "catcode": code} for word, code in sorted(KEYWORDS.items())]
+        self.of["pg_get_keywords"] = [
+            {"word": word, "catcode": code} for word, code in sorted(KEYWORDS.items())
+        ]
         for name, (schema, oid, types) in RELATIONS.items():
             columns = [_Column(column, Type(kind)) for column, kind in types.items()]
             self._add_class(schema, name, oid, columns, relkind="r" if oid < 10_000 else "v")
@@ -161,7 +163,11 @@ class Rows:
         return self.texts["regclass", table.oid, 0]
 
     def _place(self, table: _Table) -> Row:
-        return {"table_catalog": self.contents.database, "table_schema": "public", "table_name": table.info.name}
+        return {
+            "table_catalog": self.contents.database,
+            "table_schema": "public",
+            "table_name": table.info.name,
+        }
 
     def _add_table(self, table: _Table) -> None:
         name, declaration = table.info.name, table.info.declaration or Declaration()
@@ -208,7 +214,15 @@ class Rows:
         numbers = table.numbers([each[0] if len(each) == 1 else "" for each in paths])
         parts = [_path_text(each) for each in paths]
         columns = [table.columns[each - 1] if each else _Column("expr", JSONB) for each in numbers]
-        self._add_class("public", name, oid, [_Column(*each[:2]) for each in columns], relkind="i", relam=_BTREE, relpages=1)
+        self._add_class(
+            "public",
+            name,
+            oid,
+            [_Column(*each[:2]) for each in columns],
+            relkind="i",
+            relam=_BTREE,
+            relpages=1,
+        )
         self._add(
             "pg_index", indexrelid=oid, indrelid=table.oid, indnatts=len(paths), indnkeyatts=len(paths),
             indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
@@ -304,7 +318,10 @@ def _type_columns(kind: Type) -> Row:
     elif kind.name == "numeric":
         found |= {"numeric_precision": first, "numeric_precision_radix": 10, "numeric_scale": second}
     elif kind.category == "S":
-        found |= {"character_maximum_length": first, "character_octet_length": first * 4 if first else 1 << 30}
+        found |= {
+            "character_maximum_length": first,
+            "character_octet_length": first * 4 if first else 1 << 30,
+        }
     elif kind.category == "D":
         found["datetime_precision"] = 0 if kind.name == "date" else 6 if first is None else first
     return found

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -40,8 +40,8 @@ class Scope:
 class Catalogue:
     """Answers the catalogue queries of all connections, one at a time.
 
-    A parameter's type is a name, an OID, or None or 0 to infer it. Methods raise CatalogueError and the errors
-    of the client library. Cancelling a call stops its query.
+    A parameter's type is a name, an OID, or None or 0 to infer it. Methods raise CatalogueError and the
+    errors of the client library. Cancelling a call stops its query.
     """
 
     def __init__(self, timeout_s: float = QUERY_TIMEOUT_S) -> None:
@@ -102,8 +102,7 @@ class Catalogue:
                     start_new_session=True,
                 )
                 await asyncio.wait_for(_received(self._worker), START_TIMEOUT_S)
-            assert self._worker.stdin is not None
-            self._worker.stdin.write(request + b"\n")
+            cast("asyncio.StreamWriter", self._worker.stdin).write(request + b"\n")
             return await asyncio.wait_for(_received(self._worker), self._timeout_s)
         except BaseException as error:
             await self.close()
@@ -115,8 +114,8 @@ class Catalogue:
 
 
 async def _received(worker: asyncio.subprocess.Process) -> bytes:
-    assert worker.stdout is not None
-    return await worker.stdout.readexactly(int.from_bytes(await worker.stdout.readexactly(4)))
+    output = cast("asyncio.StreamReader", worker.stdout)
+    return await output.readexactly(int.from_bytes(await output.readexactly(4)))
 
 
 async def _readable(ledger: Ledger) -> list[TableInfo]:

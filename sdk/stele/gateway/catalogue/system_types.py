@@ -14,7 +14,16 @@ class SystemType(NamedTuple):
     length: int = -1
 
 
-_LENGTHS = {"bool": 1, "int2": 2, "int4": 4, "float4": 4, "date": 4, "interval": 16, "uuid": 16, "unknown": -2}
+_LENGTHS = {
+    "bool": 1,
+    "int2": 2,
+    "int4": 4,
+    "float4": 4,
+    "date": 4,
+    "interval": 16,
+    "uuid": 16,
+    "unknown": -2,
+}
 _LENGTHS |= dict.fromkeys(("int8", "float8", "timestamp", "timestamptz"), 8)
 _OF_CATALOGUE = {
     "bytea": SystemType(17, 1001, "U"),

@@ -1,5 +1,7 @@
 """Typed expressions in DuckDB's SQL: constants, casts and text forms."""
 
+# ruff: noqa: S608 (the parts are translated expressions, in which `quoted` wrote every text)
+
 from __future__ import annotations
 
 import re
@@ -31,7 +33,7 @@ _ELEMENT = r'\s*(?:"((?:[^"\\]|\\.)*)"|([^\s",{}\\](?:[^",{}\\]*[^\s",{}\\])?))\
 
 
 class Value(NamedTuple):
-    """An expression. A constant string keeps its `text`, and a parameter is told its type through `settle`."""
+    """An expression. A constant string keeps its `text`. `settle` tells a parameter its type."""
 
     sql: str
     type: str
@@ -111,7 +113,9 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
     if source in STRINGS and kind in STRINGS:
         return Value(f"left({sql}, 1)", kind) if explicit and kind == "char" else Value(sql, kind, value.text)
     if explicit and source in REFERENCES and kind in ("name", "varchar", "text"):
-        return Value(f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind)
+        return Value(
+            f"coalesce({lookup(source, sql)}, CASE {sql} WHEN 0 THEN '-' ELSE {sql}::VARCHAR END)", kind
+        )
     if explicit and source in STRINGS and kind in REFERENCES:
         found = f"(SELECT min(oid) FROM texts WHERE function = '{kind}' AND text = {sql})"
         return Value(f"coalesce({found}, CASE WHEN {sql} IS NOT NULL THEN error('unknown {kind}') END)", kind)
@@ -123,7 +127,12 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
         return Value(f"CAST({sql} AS {stored})", kind)
     if explicit and source in VECTORS and kind == f"_{VECTORS[source]}":
         return value  # Its subscripts still start at 0.
-    if explicit and source[0] == kind[0] == "_" and stored_as(source) == stored and source[1:] not in REFERENCES:
+    if (
+        explicit
+        and source[0] == kind[0] == "_"
+        and stored_as(source) == stored
+        and source[1:] not in REFERENCES
+    ):
         return Value(sql, kind)
     raise unsupported(f"a conversion from {source} to {kind}")
 
@@ -131,7 +140,9 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
 def _constant(rows: Rows, text: str, kind: str) -> str:
     element, bare = element_of(kind), text.strip()
     if kind in STRINGS:
-        return quoted(text[:1] if kind == "char" else bare.removeprefix("pg_catalog.") if kind == "regproc" else text)
+        return quoted(
+            text[:1] if kind == "char" else bare.removeprefix("pg_catalog.") if kind == "regproc" else text
+        )
     if kind in INTEGERS and re.fullmatch(r"[+-]?[0-9]{1,19}", bare):
         return bare
     if kind in REFERENCES:
@@ -146,7 +157,9 @@ def _constant(rows: Rows, text: str, kind: str) -> str:
         return f"[{', '.join(_constant(rows, each, VECTORS[kind]) for each in text.split())}]"
     if element is not None and re.fullmatch(rf"\{{(?:{_ELEMENT}(?:,{_ELEMENT})*)?\}}", bare):
         items = [
-            "NULL" if plain.upper() == "NULL" else _constant(rows, plain or re.sub(r"\\(.)", r"\1", inner), element)
+            "NULL"
+            if plain.upper() == "NULL"
+            else _constant(rows, plain or re.sub(r"\\(.)", r"\1", inner), element)
             for inner, plain in re.findall(_ELEMENT, bare[1:-1])
         ]
         return f"[{', '.join(items)}]"

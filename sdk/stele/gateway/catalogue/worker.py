@@ -66,10 +66,14 @@ class Database:
         if request.parameters is None:
             return Answer(types, oids, columns)
         if len(request.parameters) != len(types):
-            raise CatalogueError("08P01", f"the query has {len(types)} parameters, not {len(request.parameters)}")
+            raise CatalogueError(
+                "08P01", f"the query has {len(types)} parameters, not {len(request.parameters)}"
+            )
         for name in translation.relations - self._loaded:
             is_system = name.startswith("pg_")
-            defaults = {each: _DEFAULTS.get(kind) if is_system else None for each, kind in COLUMNS[name].items()}
+            defaults = {
+                each: _DEFAULTS.get(kind) if is_system else None for each, kind in COLUMNS[name].items()
+            }
             filled = [[row.get(*each) for each in defaults.items()] for row in self.rows.of[name]]
             self._load(name, {f"c{place}": kind for place, kind in enumerate(COLUMNS[name].values())}, filled)
         return Answer(types, oids, columns, self._fetch(query))
@@ -89,10 +93,14 @@ class Database:
         while batch := result.fetchmany(_FETCH_ROWS):
             for row in batch:
                 pairs = zip(row, query.columns, strict=True)
-                found.append([None if each is None else text_form(self.rows, each, kind) for each, (_, kind) in pairs])
+                found.append(
+                    [None if each is None else text_form(self.rows, each, kind) for each, (_, kind) in pairs]
+                )
                 length += sum(len(each or "") + 1 for each in found[-1])
             if length > RESULT_LENGTH_MAX:
-                raise CatalogueError("54000", f"a catalogue query returns at most {RESULT_LENGTH_MAX} characters")
+                raise CatalogueError(
+                    "54000", f"a catalogue query returns at most {RESULT_LENGTH_MAX} characters"
+                )
         return found
 
 
@@ -124,7 +132,9 @@ class Worker:
             return Reply(None, "53200", "the catalogue query needs too much memory")
         except duckdb.Error as error:
             self._database = None  # An internal error leaves it unusable.
-            return Reply(None, NOT_SUPPORTED, f"the catalogue cannot run this query: {str(error).splitlines()[0]}")
+            return Reply(
+                None, NOT_SUPPORTED, f"the catalogue cannot run this query: {str(error).splitlines()[0]}"
+            )
 
 
 def _send(reply: bytes) -> None:

@@ -1,0 +1,180 @@
+"""Which statements go to the catalogue, and its limits."""
+
+# ruff: noqa: S608
+
+import asyncio
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import duckdb
+import pytest
+
+from stele.client import Client
+from stele.gateway.catalogue import Catalogue, CatalogueError, Scope, is_catalogue_query
+from stele.gateway.catalogue.messages import Contents, Request
+from stele.gateway.catalogue.rows import Rows
+from stele.gateway.catalogue.worker import Database, Worker
+from stele.rules.declaration import Declaration, Field, Reference
+from stele.wire.ledgers import TableInfo
+
+NAMES = "SELECT tablename FROM pg_tables ORDER BY 1"
+ENDLESS = "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT count(*) FROM r, pg_am"
+
+
+def request(statement, *tables, parameters=()):
+    listed = [TableInfo(each, each, "active", 1) if isinstance(each, str) else each for each in tables]
+    return Request(Contents("bank", "ann", {}, listed), statement, [], list(parameters))
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT * FROM t WHERE note = 'FROM pg_class' -- FROM pg_type",
+        "SELECT E'\\' FROM pg_class', $x$ FROM pg_class $x$ /* /* */ FROM pg_class */",
+        "SELECT pg_class, version() AS pg_type, current_user FROM t ORDER BY a, pg_class",
+        "SELECT a IS DISTINCT FROM pg_class, substring(a FROM pg_type) FROM t",
+        "SELECT * FROM t AS pg_class JOIN u pg_type USING (a, pg_am)",
+        'SELECT * FROM public.pg_class, "PG_CLASS", pg_mine, tables, "pg_catalog.pg_class"',
+        "WITH pg_class(a) AS (SELECT 1) SELECT * FROM pg_class",
+        "SELECT pg_catalog.upper(a)::pg_catalog.text FROM t",
+        "SELECT current_user FROM history(t)",
+        "SELECT 1 AS current_user, 'version()'",
+        "SELECT * FROM information_schema.user_tables",
+        "INSERT INTO t VALUES ('pg_class')",
+        "CREATE TABLE pg_class (a int)",
+        "SELECT 'pg_class",
+        "SELECT $a$ FROM pg_class",
+        "SELECT * FROM pg_catalog.",
+    ],
+)
+def test_a_statement_of_the_ledger_is_not_taken(statement):
+    assert not is_catalogue_query(statement)
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        ", t",
+        " JOIN public.pg_type ON true",
+        " WHERE relname IN (SELECT a FROM t)",
+        " UNION TABLE t",
+        ", history(t)",
+    ],
+)
+def test_a_mix_is_refused(rest):
+    with pytest.raises(CatalogueError) as refused:
+        is_catalogue_query(f"SELECT 1 FROM pg_class{rest}")
+    assert refused.value.sqlstate == "0A000"
+
+
+@pytest.mark.parametrize(
+    ("statement", "sqlstate"),
+    [
+        ("SELECT * FROM pg_am, read_text('{file}')", "0A000"),
+        ("SELECT * FROM '{file}'", "42P01"),
+        ("SELECT * FROM texts", "42P01"),
+        ("SELECT getenv('HOME') FROM pg_am", "0A000"),
+        ("COPY pg_am TO '{file}'", "0A000"),
+        ("WITH gone AS (DELETE FROM pg_class) SELECT 1", "0A000"),
+        ("SELECT * INTO copied FROM pg_class", "0A000"),
+        ("SELECT 1 FROM pg_am; SELECT 2", "42601"),
+        ("SELECT nothing FROM pg_class", "42703"),
+        ("SELECT oid FROM pg_class, pg_am", "42702"),
+        ("SELECT 'hidden'::regclass", "42P01"),
+        ("SELECT 1 FROM pg_class WHERE oid = 'x'", "22P02"),
+        ("SELECT 1 / 0 FROM pg_am", "0A000"),
+        ("SELECT 1.5 * 2 FROM pg_am", "0A000"),
+        (f"SELECT 1{' + 1' * 2000} FROM pg_am", "54001"),
+        (f"SELECT '{'x' * 50_000}' FROM pg_am, generate_series(1, 400)", "54000"),
+    ],
+    ids=lambda each: each[:40],
+)
+def test_a_query_is_refused(statement, sqlstate, tmp_path):
+    file = tmp_path / "a.csv"
+    file.write_text("a\n1\n")
+    reply = Worker().reply(request(statement.format(file=file)))
+    assert (reply.answer, reply.sqlstate) == (None, sqlstate)
+    assert file.read_text() == "a\n1\n"
+
+
+def test_duckdb_itself_is_locked(tmp_path):
+    (tmp_path / "a.csv").write_text("a\n1\n")
+    connection = Database(Rows(request("").contents)).connection
+    for statement in (
+        f"FROM read_csv('{tmp_path}/a.csv')",
+        "SET enable_external_access = true",
+        "SET threads = 2",
+    ):
+        with pytest.raises((duckdb.PermissionException, duckdb.InvalidInputException)):
+            connection.execute(statement)
+
+
+def test_nothing_of_another_principals_tables_shows():
+    key = Declaration((Field("INT", "id"),), primary_key=("id",))
+    secret = TableInfo("secret", "secret", "active", 1, declaration=key)
+    referring = Declaration((Field("INT", "id"),), references=(Reference("r", (("id",),), "secret"),))
+    open_ = TableInfo("open", "open", "active", 2, declaration=referring)
+    worker, constraints = Worker(), "SELECT conname FROM pg_constraint ORDER BY 1"
+    assert worker.reply(request(constraints, secret, open_)).answer.rows == [["r"], ["secret_pkey"]]
+    assert worker.reply(request(constraints, open_)).answer.rows == []
+    assert worker.reply(request(NAMES, open_)).answer.rows == [["open"]]
+
+
+def test_the_gateway_imports_neither_duckdb_nor_sqlglot():
+    code = "import sys, stele.gateway.catalogue; assert not {'duckdb', 'sqlglot'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.system
+def test_the_next_query_is_answered_after_a_limit_or_a_cancellation():
+    async def refusal(catalogue, statement):
+        with pytest.raises(CatalogueError) as refused:
+            await catalogue.answer(request(statement))
+        return refused.value.sqlstate
+
+    async def run():
+        catalogue, impatient = Catalogue(timeout_s=50), Catalogue(timeout_s=0.2)
+        try:
+            assert await refusal(impatient, ENDLESS) == "57014"
+            assert await refusal(catalogue, " " * 70_000) == "54000"
+            large = "SELECT generate_series(1, 2000000000) FROM pg_am"
+            assert await refusal(catalogue, large) == "53200"
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(catalogue.answer(request(ENDLESS)), 0.1)
+            assert (await catalogue.answer(request(NAMES, "b", "a"))).rows == [["a"], ["b"]]
+        finally:
+            await catalogue.close()
+            await impatient.close()
+
+    asyncio.run(run())
+
+
+@pytest.mark.system
+def test_only_active_tables_that_the_principal_may_read_are_listed(stele_start):
+    cluster = stele_start(access_control=True)
+
+    async def run():
+        catalogue = Catalogue()
+
+        async def listed(token):
+            async with Client(cluster.endpoints, token=token) as client:
+                answer = await catalogue.run(Scope(client.ledger("bank"), "bank", "anybody"), NAMES)
+                return [name for (name,) in answer.rows]
+
+        try:
+            async with Client(cluster.endpoints, token=cluster.token) as admin:
+                await admin.create_ledger("bank")
+                for each in ("dropped", "inbox", "open", "secret"):
+                    await admin.ledger("bank").create_table(each)
+                await admin.ledger("bank").drop_table("dropped")
+                token = await admin.create_token("ann", datetime.now(UTC) + timedelta(hours=1))
+                await admin.add_grant("ann", "writer", ledger="bank", table="inbox")
+                assert await listed(cluster.token) == ["inbox", "open", "secret"]
+                assert await listed(token) == []
+                await admin.add_grant("ann", "reader", ledger="bank", table="open")
+                assert await listed(token) == ["open"]
+        finally:
+            await catalogue.close()
+
+    asyncio.run(run())
