@@ -34,7 +34,7 @@ ION = "$ion"
 Type = Literal["STRING", "INT", "FLOAT", "BOOL", "DECIMAL", "DATE", "TIMESTAMP", "OBJECT", "ARRAY"]
 Subtype = Literal[
     "", "int2", "int4", "int8", "numeric", "float4", "varchar", "bpchar", "uuid",
-    "timestamp", "timestamptz", "jsonb",
+    "timestamp", "timestamptz", "jsonb", "bytea",
 ]  # fmt: skip
 """A type of PostgreSQL whose values differ from those of the field's `Type` (stele.rules.subtypes)."""
 Operator = Literal[

@@ -30,6 +30,7 @@ SUBTYPES: dict[Subtype, Field] = {
         Field("STRING", subtype="varchar"),
         Field("STRING", subtype="bpchar"),
         Field("STRING", subtype="uuid"),
+        Field("STRING", subtype="bytea"),
         Field("TIMESTAMP", subtype="timestamp"),
         Field("TIMESTAMP", subtype="timestamptz"),
         Field("OBJECT", subtype="jsonb"),
@@ -40,6 +41,7 @@ _SECOND_DIGITS = 6
 _BITS = {"int2": 16, "int4": 32, "int8": 64}
 _FLOAT4 = struct.Struct("<f")
 _FLOAT4_MAX = (2 - 2**-23) * 2**127
+_is_bytea = re.compile(r"\\x(?:[0-9a-f]{2})*+").fullmatch
 _is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
 
 
@@ -74,6 +76,8 @@ def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
         case "timestamp" | "timestamptz" if field.digits is not None:
             zeros = "0" * (_SECOND_DIGITS - field.digits) + "Z"
             return lambda value: value.endswith(zeros), f"has more than {field.digits} decimals of a second"
+        case "bytea":
+            return _is_bytea, "is not \\x and pairs of hexadecimal digits in lower case"
         case "uuid":
             return _is_uuid, "is not a UUID in lower case with hyphens"
     return None

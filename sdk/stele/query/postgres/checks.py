@@ -18,8 +18,8 @@ from stele.rules.values import stored_value
 _COMPARISONS = ("=", "<>", "<", "<=", ">", ">=")
 _LENGTHS = ("length", "char_length", "character_length", "cardinality")
 _ALLOWED = (
-    "this CHECK is not supported: a check has columns, constants, comparisons, BETWEEN, IN, IS NULL, AND, OR, "
-    "NOT, length(), and +, - and * of exact numbers"
+    "this CHECK is not supported: a check has columns, constants, comparisons, BETWEEN, IN, IS NULL, AND, "
+    "OR, NOT, length(), and +, - and * of exact numbers"
 )
 
 
@@ -60,7 +60,7 @@ def condition_of(node: syntax.Node, table: str, fields: Sequence[Field]) -> Cond
                 return _operation(node.name, [term(left), term(right)], node.at)
             case syntax.Call(arguments=(argument,)) if node == syntax.Call(node.name, node.arguments):
                 typed, measured = term(argument)
-                if node.name in _LENGTHS and measured is not None:
+                if node.name in _LENGTHS and measured is not None and typed.type.category in ("S", "A"):
                     type_ = functions.call(node.name, [typed], node.at).type
                     return _computed(type_, Condition("length", (measured,)))
         raise Invalid(NOT_SUPPORTED, _ALLOWED, node.at)

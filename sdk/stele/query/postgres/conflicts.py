@@ -27,13 +27,13 @@ class Insertion:
 
     def _resolved(self, rows: Iterable[Value], row: Row, updated: Updated) -> Iterator[Change]:
         constraints, table = self.constraints, self.constraints.table.name
-        keyed = [each for each in constraints.uniques if each.index is None]
+        keyed = [each for each in constraints.uniques if each.is_key]
         written: set[object] = set()
         for key, document in map(self._proposed, rows):
             valid = constraints.valid(document)  # Also a row that is left out must be valid.
             if keyed and key is None:
                 key = document_key(constraints.table.declaration, valid.stored)
-            marks = {each: mark_of(each, valid.typed) if each.index else key for each in constraints.uniques}
+            marks = {each: key if each.is_key else mark_of(each, valid.typed) for each in constraints.uniques}
             if any(marks[each] in written for each in self.arbiters):
                 if self.updates:
                     raise Failed("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")

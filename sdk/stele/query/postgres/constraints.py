@@ -33,11 +33,11 @@ CHECK_VIOLATION = "23514"
 
 
 class Unique(NamedTuple):
-    """A unique index on columns. Without `index`, it is the primary key, or the key of an undeclared table."""
+    """A unique index on columns, or the key of the documents."""
 
     name: str
     columns: tuple[str, ...]
-    index: str | None = None
+    is_key: bool = False
 
     def violated(self) -> Failed:
         return Failed(UNIQUE_VIOLATION, f'duplicate key value violates unique constraint "{self.name}"')
@@ -54,10 +54,10 @@ def uniques_of(table: Table) -> list[Unique]:
     """The unique constraints of a table. The key comes first, if there is one."""
     declaration = table.declaration
     key = ("key",) if declaration is None or not declaration.fields else declaration.primary_key
-    found = [Unique(f"{table.name}_pkey", key)] if key else []
+    found = [Unique(f"{table.name}_pkey", key, is_key=True)] if key else []
     for index in table.indexes:
         if index.unique and (columns := columns_in(index.fields, declaration)):
-            found.append(Unique(index.name, columns, index.name))
+            found.append(Unique(index.name, columns))
     return found
 
 
@@ -117,12 +117,12 @@ class Constraints:
     def holder(self, unique: Unique, key: str | None, valid: Valid, row: Row) -> tuple[str, Value] | None:
         """The stored document with which a new one conflicts."""
         documents: run.Table = row[0].tables[self.table.name]
-        if unique.index is None:
+        if unique.is_key:
             return next(iter(documents.document(key)), None)
         if (mark := mark_of(unique, valid.typed)) is None or not self.table.may_read:
             return None
         wanted = Range(tuple([valid.typed[each] for each in unique.columns]))
-        found = documents.within(unique.index, [wanted], descending=False)
+        found = documents.within(unique.name, [wanted], descending=False)
         return next((each for each in found if mark_of(unique, each[1]) == mark), None)
 
     def checked(
@@ -133,7 +133,7 @@ class Constraints:
         def is_set(names: Iterable[str]) -> bool:
             return columns is None or any(each in columns for each in names)
 
-        uniques = [each for each in self.uniques if each.index is not None and is_set(each.columns)]
+        uniques = [each for each in self.uniques if not each.is_key and is_set(each.columns)]
         marks: set[object] = set()
         written: set[tuple[str, str | None]] = set()
         targets: dict[Target, None] = {}
@@ -154,7 +154,7 @@ class Constraints:
                 targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
             yield change
         for table, key, reference in targets:
-            if (table, key) not in written and not [*row[0].tables[table].document(key)]:
+            if (table, key) not in written and not (key and row[0].tables[table].has_key(key)):
                 what = f'insert or update on table "{self.table.name}"'
                 raise Failed(
                     FOREIGN_KEY_VIOLATION, f'{what} violates foreign key constraint "{reference.name}"'

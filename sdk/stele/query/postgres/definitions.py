@@ -40,16 +40,16 @@ class _Parser(QueryParser):
         verb = self.need("CREATE", "ALTER", "DROP").word
         is_unique = verb == "CREATE" and self.take("UNIQUE") is not None
         tag = f"{verb} {(self.need('INDEX') if is_unique else self.advance()).word}"
-        parse = {
+        parsers: dict[str, Callable[[], list[Step]]] = {
             "CREATE TABLE": self._create_table,
             "ALTER TABLE": self._alter_table,
             "DROP TABLE": self._drop_tables,
             "CREATE INDEX": partial(self._create_index, is_unique),
             "DROP INDEX": self._drop_indexes,
-        }.get(tag)
-        if parse is None:
+        }
+        if tag not in parsers:
             raise self.unsupported(tag[:60], 0)
-        return parse(), tag
+        return parsers[tag](), tag
 
     def _refuse(self, *words: str) -> None:
         if self.next_is(*words):
@@ -181,7 +181,7 @@ class _Parser(QueryParser):
             free = [each for each in dict.fromkeys(rest) if each not in referrers]
             if not free:
                 other = referrers[rest[0]]
-                message = f"cannot drop table {rest[0]} because table {other} references it: drop that constraint first"
+                message = f"cannot drop table {rest[0]} because table {other} references it"
                 raise self.error("2BP01", message, names[0].at)
             steps += [DropTable(kept.pop(each).name, is_optional) for each in free]
         return steps

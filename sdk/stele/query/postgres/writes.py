@@ -94,7 +94,8 @@ class _Writes:
     def insert(self, node: Insert) -> Relation:
         rows, conflict = self._rows(node), node.on_conflict
         excluded, proposed = self._analyzer.table(node.table.name, syntax.Alias("excluded"))
-        insertion, updated = Insertion(self._constraints), tree.Literal_(None)
+        insertion = Insertion(self._constraints)
+        updated: tree.Node = tree.Literal_(None)
         if conflict is not None:
             insertion = Insertion(self._constraints, self._arbiters(conflict), bool(conflict.assignments))
         if conflict is not None and conflict.assignments:
@@ -154,7 +155,7 @@ class _Writes:
             if not found:
                 message = "there is no unique or exclusion constraint matching the ON CONFLICT specification"
                 raise Invalid("42P10", message, node.at)
-        self._require(self._table.may_read or all(each.index is None for each in found))
+        self._require(self._table.may_read or all(each.is_key for each in found))
         return found
 
     def _updated(self, node: OnConflict, scope: Scope) -> tree.Node:
