@@ -49,7 +49,8 @@ async def test_writes_agree_with_postgres(sql):
 async def test_documents_obey_the_types_of_columns(client, sql):
     await run(
         sql,
-        "CREATE TABLE typed (s int2, b int8, v varchar(2), c char(2), u uuid, y bytea, f real, n numeric, r int[])",
+        "CREATE TABLE typed (s int2, b int8, v varchar(2), c char(2), u uuid, y bytea, f real, n numeric, "
+        "r int[])",
     )
     ledger = client.ledger("books")
     unfit = {
@@ -73,7 +74,8 @@ async def test_documents_obey_the_types_of_columns(client, sql):
 async def test_a_transaction_learns_of_a_violation_at_its_statement(sql):
     await run(
         sql,
-        "CREATE TABLE staff (id int PRIMARY KEY, mail text UNIQUE, boss int REFERENCES staff CHECK (boss > 0))",
+        "CREATE TABLE staff (id int PRIMARY KEY, mail text UNIQUE, "
+        "boss int REFERENCES staff CHECK (boss > 0))",
     )
     for values, state in {"2, 'a', 1": "23505", "2, 'b', 3": "23503", "0, 'b', 0": "23514"}.items():
         transaction = sql.begin()
