@@ -94,3 +94,5 @@ SELECT 1::"integer"
 SELECT sum(n + 1.0), sum(n + 1.00), max(1), max(1.0), array_agg(n ORDER BY n DESC) FROM t
 SELECT id, (SELECT count(*) FROM u JOIN (SELECT * FROM u WHERE u.id < t.id) x ON u.id = x.id) FROM t
 SELECT ('{b,a}'::text[])[2], count(u.*), count(t.*) FROM t LEFT JOIN u USING (id)
+SELECT 'b' BETWEEN 'a' COLLATE "C" AND 'c'
+SELECT 'b' BETWEEN ('a' COLLATE "C") AND 'c', 1 BETWEEN CASE WHEN 1 IN (1) THEN 0 END AND 2

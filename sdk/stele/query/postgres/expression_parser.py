@@ -185,12 +185,24 @@ class ExpressionParser(TokenReader):
             return Logic("AND", both, at=at)
 
         which = self.take("SYMMETRIC", "ASYMMETRIC")
-        low = self.expression(_IS)
+        low = self._low_bound()
         self.need("AND")
         high = self._right(_PATTERN)
         if which is not None and which.word == "SYMMETRIC":
             return Logic("OR", (within(low, high), within(high, low)), at=at)
         return within(low, high)
+
+    def _low_bound(self) -> Node:
+        """The first bound of BETWEEN, in which operators that are words need parentheses."""
+        begin, depth = self.place, 0
+        found = self.expression(_IS)
+        end = self.place
+        for self.place in range(begin, end):
+            depth += self.next_is("(", "[", "CASE") - self.next_is(")", "]", "END")
+            if not depth and (self.next_is("NOT") or self._power() in (_PATTERN, _ZONE, _COLLATE)):
+                raise self.wrong()
+        self.place = end
+        return found
 
     def _quantified(self, operator: str, left: Node, at: int) -> Node:
         is_all = self.advance().word == "ALL"
