@@ -261,9 +261,9 @@ def _doubting(*final: type[SteleError]) -> Iterator[None]:
     """Raise OutcomeUnknown for an error of a write that may have happened, unless the error is `final`."""
     try:
         yield
-    except (OutcomeUnknown, *final):
-        raise
     except SteleError as error:
+        if isinstance(error, (OutcomeUnknown, *final)):
+            raise
         if error.may_have_happened or (isinstance(error, ServerFailed) and error.slug != "route-unknown"):
             raise OutcomeUnknown(f"{error}; the write may have happened") from error
         raise
