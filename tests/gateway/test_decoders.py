@@ -102,12 +102,11 @@ def test_quotes_and_comments_hide_semicolons_and_parameters(first):
 
 def test_any_words_are_a_command_or_refused():
     chance = random.Random(3)
-    firsts = (
-        "begin start commit rollback savepoint release set reset show discard deallocate close select".split()
-    )
-    others = """to = , . ( ) ; ' " $$ /* */ -- - 1 $1 $0 'on' E'\\' all local session transaction time zone default
-        isolation level read only and chain set_config version current_setting stele_receipt null true as :: é
-        """.split()
+    firsts = "begin start commit rollback savepoint release set reset show discard deallocate close select"
+    others = """to = , . ( ) ; ' " $$ /* */ -- - 1 $1 $0 'on' E'\\' all local session transaction time zone
+        default isolation level read only and chain set_config version current_setting stele_receipt null
+        true as :: é"""
+    firsts, others = firsts.split(), others.split()
     accepted = 0
     for _ in range(10_000):
         text = " ".join([chance.choice(firsts), *chance.choices(others, k=chance.randint(0, 6))])

@@ -79,7 +79,8 @@ LEDGER = [
     [Bind("", "s", [1], [b"\0\0\0\0\1"]), Sync()],
     [*once("BEGIN"), Parse("all", ALL), Bind("a", "all"), Bind("b", "all"), Execute("a", 1), Sync()],
     [Execute("b", 2), Execute("a", 1), *once("COMMIT"), Execute("a", 1), Sync()],
-    "ALTER TABLE t ADD COLUMN w text",
+    "BEGIN; CREATE TABLE u (id int PRIMARY KEY); ROLLBACK",
+    *("SELECT id FROM u", "BEGIN; CREATE TABLE u (id int PRIMARY KEY)", "COMMIT", "SELECT id FROM u"),
 ]
 
 
@@ -157,8 +158,15 @@ def test_a_rollback_over_a_write_fails_the_transaction(client):
     assert len(rows(client.query(ALL))) == 3
 
 
+def test_a_definition_shares_no_transaction(client):
+    for other in (ALL, "SELECT relname FROM pg_class", "DROP TABLE t"):
+        assert errors(client.query(f"BEGIN; ALTER TABLE t ADD COLUMN w text; {other}")) == ["25001"]
+        assert client.query("COMMIT")[0] == ("C", b"ROLLBACK\0")
+    assert errors(client.query("SELECT w FROM t")) == ["42703"]
+
+
 def test_a_conflict_is_a_serialization_failure(client, database):
-    client.query(f"BEGIN; {ALL}; INSERT INTO t VALUES (4, 4)")
+    client.query(f"BEGIN; {ALL}; INSERT INTO t VALUES (4, 4)")  # noqa: S608
     with Frontend(database.port) as other:
         other.log_in(database.name)
         assert not errors(other.query("INSERT INTO t VALUES (5, 5)"))
@@ -175,7 +183,7 @@ def test_a_changed_result_type_is_refused_before_anything_is_written(client):
 
 @pytest.mark.parametrize("begin", ["", "BEGIN"])
 def test_a_streamed_result_can_be_cancelled_and_timed_out(client, begin):
-    client.query("INSERT INTO t VALUES " + ",".join(f"({n}, 0)" for n in range(4, 200)))
+    client.query("INSERT INTO t VALUES " + ",".join(f"({n}, 0)" for n in range(4, 200)))  # noqa: S608
     endless = "SELECT a.id, b.id, c.id FROM t a, t b, t c"
     client.query(begin)
     client.send(Query(endless))

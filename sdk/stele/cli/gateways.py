@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import re
 import socket
@@ -75,6 +74,8 @@ def postgres(
         Deadline of a call to the cluster, including retries, in seconds.
     """
     with needing_extra("gateway"):
+        import uvloop
+
         from stele.gateway.server import Gateway
     if connections_max < 1:
         raise UsageError("--connections-max must be at least 1")
@@ -94,7 +95,7 @@ def postgres(
     tls = None if tls_certificate_file is None else _server_tls(tls_certificate_file, tls_key_file)
     gateway = Gateway(client_of, tls, has_policy=policy is not None, connections_max=connections_max)
     logging.basicConfig(format="stele: %(message)s")
-    asyncio.run(run_until_stopped(_serve(gateway, listen), gateway.metrics, metrics_listen, once=False))
+    uvloop.run(run_until_stopped(_serve(gateway, listen), gateway.metrics, metrics_listen, once=False))
 
 
 async def _serve(gateway: Gateway, listen: str) -> None:

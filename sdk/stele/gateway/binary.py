@@ -183,6 +183,7 @@ _CODECS = {
     "interval": Codec(_encode_interval, _decode_interval, 16),
     "jsonb": Codec(lambda text: b"\1" + text.encode(), _decode_jsonb),
     "uuid": Codec(lambda text: uuid.UUID(text).bytes, lambda content: str(uuid.UUID(bytes=content)), 16),
+    "bytea": Codec(lambda text: bytes.fromhex(text[2:]), lambda content: f"\\x{content.hex()}"),
     "char": Codec(lambda text: text.encode() or b"\0", lambda content: text_of(content.strip(b"\0")), 1),
     **dict.fromkeys(("text", "varchar", "bpchar", "name", "json"), _TEXT),
 }

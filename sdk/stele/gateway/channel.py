@@ -12,6 +12,7 @@ from stele.gateway.errors import LIMIT_EXCEEDED, PROTOCOL_VIOLATION, Fatal, Refu
 
 _HEADER_SIZE_BYTES = 5
 _READ_SIZE_BYTES = 64 << 10
+_LINGER_S = 1.0
 _ERROR_LENGTH_MAX = 4_096
 
 
@@ -118,7 +119,7 @@ class Channel:
             raise Disconnected
         self._writer.write(bytes(self._output))
         self._output.clear()
-        while waiting_bytes := transport.get_write_buffer_size():
+        while (waiting_bytes := transport.get_write_buffer_size()) > limits.SEND_SIZE_BYTES:
             try:
                 async with asyncio.timeout(limits.STALL_TIMEOUT_S):
                     return await self._writer.drain()
@@ -127,8 +128,9 @@ class Channel:
                     raise Disconnected from error
 
     def close(self) -> None:
-        """Send as much of the output as the socket takes at once."""
+        """Give the last output a moment to leave."""
         transport = self._writer.transport
         if not transport.is_closing():
             transport.write(bytes(self._output))
-        transport.abort()
+            transport.close()
+            asyncio.get_running_loop().call_later(_LINGER_S, transport.abort)

@@ -17,6 +17,7 @@ from stele.gateway.prepared import Batch, Columns, Portal, Prepared
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
+from stele.gateway.transactions import IN_TRANSACTION
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire import postgres as wire
 
@@ -38,21 +39,25 @@ class Executor:
         oids = [0 if each == OIDS["unknown"] else each for each in parameter_oids]
         oids += [0] * (count - len(oids))
         prepared, command = Prepared(text, offset, oids), command_of(text)
-        prepared.ends_failure = command is not None and command.ends_failure
+        if command is not None:
+            prepared.command, prepared.columns = partial(command.run, self._session), command.columns
+            prepared.ends_failure = command.ends_failure
+            for place, oid in enumerate(command.parameter_oids):
+                oids[place] = oids[place] or oid
         self.check_runnable(prepared)
         if not text:
             prepared.columns = ()
         elif command is None:
             prepared.is_of_catalogue = is_catalogue_query(text)
-        else:
-            prepared.command, prepared.columns = partial(command.run, self._session), command.columns
-            for place, oid in enumerate(command.parameter_oids):
-                oids[place] = oids[place] or oid
         return prepared
 
     def check_runnable(self, prepared: Prepared) -> None:
         if prepared.text and not prepared.ends_failure:
             self._transactions.check_not_failed()
+        if prepared.text and prepared.command is None and self._transactions.definition is not None:
+            raise Refusal(
+                IN_TRANSACTION, "CREATE, ALTER and DROP must be alone in a transaction: commit first"
+            )
 
     async def describe(self, prepared: Prepared) -> Columns:
         """Fix the types of the statement's parameters and columns."""
@@ -114,10 +119,14 @@ class Executor:
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.
                 described = await self._statements.describe(statement.text, statement.parameter_types)
                 _check_unchanged(portal.statement, _columns(described.columns))
-            self._session.cancellation.begin_commit()
-            [part] = [each async for each in self._statements.run(statement)]
+            part = await self._transactions.run_alone(statement)
             portal.is_committed = True
             return part
+        if command in DEFINING and self._transactions.in_block and not self._transactions.has_begun:
+            described = await self._statements.describe(statement.text, statement.parameter_types)
+            self._transactions.definition = statement
+            self._transactions.writes += 1
+            return Part((), [], described.command)
         [part] = [each async for each in self._transactions.of_ledger().run(statement)]
         self._transactions.writes += part.tag not in _WITHOUT_EFFECT
         return part

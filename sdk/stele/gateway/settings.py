@@ -75,7 +75,7 @@ _KNOWN = {
     COSIGNED: _Setting("off", boolean),
     "application_name": _Setting("", str),
     "array_nulls": _Setting("on", _one_of("on")),
-    "bytea_output": _Setting("hex", _one_of("hex", "escape")),
+    "bytea_output": _Setting("hex", _one_of("hex")),
     "check_function_bodies": _Setting("on", boolean),
     "client_encoding": _Setting("UTF8", _encoding),
     "client_min_messages": _Setting("notice", _one_of("debug", "log", "notice", "warning", "error")),

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pygwire import TransactionStatus
 
-from stele.client.queries.postgres import PostgresStatements, PostgresTransaction
+from stele.client.queries.postgres import Part, PostgresStatements, PostgresTransaction, Statement
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SAVEPOINTS_MAX
@@ -26,7 +26,7 @@ class _Savepoint(NamedTuple):
 class Transactions:
     """Outside a block of BEGIN, the statements up to the next ReadyForQuery are an implicit transaction.
 
-    `writes` counts the statements that have written, or may have. Methods raise Refusal and SteleError.
+    `writes` counts the statements that have written. Methods raise Refusal and SteleError.
     """
 
     def __init__(
@@ -43,6 +43,8 @@ class Transactions:
         self._open: PostgresTransaction | None = None
         self.status = TransactionStatus.IDLE
         self.writes = 0
+        self.definition: Statement | None = None
+        """A CREATE, ALTER or DROP that waits for the commit, because nodes take none in a transaction."""
 
     @property
     def in_block(self) -> bool:
@@ -89,6 +91,7 @@ class Transactions:
         values, settings = self._settings.values, self._settings
         await self._close_portals()
         ended, self._open, self._savepoints = self._open, None, []
+        definition, self.definition = self.definition, None
         self.status, self.writes = TransactionStatus.IDLE, 0
         settings.end_transaction(self._settings_before)
         if ended is not None and commit:
@@ -96,6 +99,8 @@ class Transactions:
             await ended.commit()
         elif ended is not None:
             await ended.abort()
+        elif definition is not None and commit:
+            await self.run_alone(definition)
         if commit:
             settings.end_transaction(values)
         self._settings_before = settings.values
@@ -103,6 +108,12 @@ class Transactions:
             self.begin()
             self.set_modes({name: values.current[name] for name in OF_TRANSACTION})
         return commit
+
+    async def run_alone(self, write: Statement) -> Part:
+        """Commit a statement as a transaction of its own."""
+        self._cancellation.begin_commit()
+        [part] = [each async for each in self._statements.run(write)]
+        return part
 
     async def fail(self) -> None:
         """Follow an error."""
