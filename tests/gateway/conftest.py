@@ -1,5 +1,7 @@
 """A gateway as a process, in front of a real node.
 
+For example:
+
     def test_x(database):                       # an empty ledger; the gateway is shared by the module
         psycopg.connect(database.dsn)           # also .host, .port, .name, .endpoint
 
