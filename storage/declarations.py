@@ -57,6 +57,8 @@ class Declarations(NamedTuple):
 
 def _widened(field: Field | None, other: Field | None) -> Field | None:
     """A field for the values of two; None if they differ in more than precision, scale and NOT NULL."""
+    if field and other and (field.subtype, other.type, other.name) == ("int8", "INT", field.name):
+        return field  # Queries give both as integers.
     if field is None or other is None or (field.type, field.name) != (other.type, other.name):
         return None
     if field.subtype and field.subtype == other.subtype:

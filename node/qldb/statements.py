@@ -132,7 +132,7 @@ class DriverStatements:
             return found
 
         found = await self.writer.read_in_turn(transaction, sender.principal, read)
-        if found.schema_change is not None:
+        if isinstance(found.schema_change, SchemaChange):
             row = self._define(sender, transaction.view, open_, found.schema_change)
             if isinstance(found.schema_change, CreateTable):
                 transaction.create_table(found.schema_change.table)

@@ -278,7 +278,7 @@ def _cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
     with showing_warnings():
         receipt, rows = answer.receipt, cosigned_rows(answer, typed=False)
     is_later = receipt.as_of is not None and receipt.as_of > receipt.sealed_at
-    optional = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
+    optional: dict[str, object] = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
     optional |= {"proved_until": is_later and receipt.sealed_at, "parameter_types": receipt.parameter_types}
     optional |= {"columns": receipt.column_types and receipt.columns}  # Such rows are arrays.
     return {

@@ -137,7 +137,7 @@ def _set(words: Words) -> Command:
         name = _setting(words)
         words.expect("to", "=")
     items: list[str] = []
-    if not (words.accept("default") or (phrase and words.accept("local"))):
+    if not (words.accept("default") or (phrase in _SET_PHRASES and words.accept("local"))):
         while not items or words.accept(","):
             items.append(words.accept("-", "+") + words.take("word", "name", "text", "number"))
     text = ", ".join(items) if items else None

@@ -11,6 +11,7 @@ from stele.query.postgres.texts import bounded
 PREFIX = "\\x"
 _ESCAPE = re.compile(rb"\\(\\|[0-3][0-7][0-7])?")
 _is_hex = re.compile(r"(?:[0-9a-fA-F]{2}|[ \n\t\r])*+").fullmatch
+_BASE64_LINE_SIZE_BYTES = 57
 
 
 def of_bytes(data: bytes) -> str:
@@ -47,4 +48,6 @@ def encoded(value: str, encoding: str) -> str:
         raise unsupported_value("an encoding other than hex and base64")
     data = bytes_of(value)
     lines = base64.encodebytes(data).decode()
-    return lines.removesuffix("\n") if len(data) % base64.MAXBINSIZE else lines  # Only a full line ends.
+    return (
+        lines.removesuffix("\n") if len(data) % _BASE64_LINE_SIZE_BYTES else lines
+    )  # Only a full line ends.

@@ -150,7 +150,9 @@ def _fitting(target: Type, context: Context) -> Convert:
         return same
     if target.category == "S":
         return partial(texts.fitted, target, context == "explicit")
-    return partial(numeric.fitted if target.name == "numeric" else times.with_digits, *target.arguments)
+    if target.name == "numeric":
+        return partial(numeric.fitted, target.arguments[0], target.arguments[1])
+    return partial(times.with_digits, target.arguments[0])
 
 
 def can_coerce(source: Type, target: Type, context: Context = "implicit") -> bool:

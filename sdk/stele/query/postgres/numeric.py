@@ -66,7 +66,7 @@ def nonzero(divisor: Any) -> Any:
 
 
 def truncated_quotient(left: int, right: int) -> int:
-    whole = abs(left) // abs(nonzero(right))
+    whole: int = abs(left) // abs(nonzero(right))
     return whole if (left < 0) == (right < 0) else -whole
 
 

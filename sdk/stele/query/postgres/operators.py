@@ -201,7 +201,7 @@ def _for_comparison(value: Typed, type_: Type) -> Typed:
 
 
 def _compare(name: str) -> Binary:
-    compare = _COMPARISONS.get(name, ne)
+    compare: Binary = _COMPARISONS.get(name, ne)
     return lambda left, right: compare(order_key(left), order_key(right))
 
 

@@ -127,7 +127,8 @@ class Scope:
             shown = f'"{name}"' if table is None else f"{table}.{name}"
             raise Invalid("42703", f"column {shown} does not exist{hint}", node.at)
         if members and (len(members) > 1 or fold(members[0]) not in found.members):
-            message = f'column "{name}" has no member "{".".join(members)}"; read jsonb with -> and ->>'
+            member = ".".join(members)
+            message = f'column "{name}" has no member "{member}" of one declared type; read it with -> or ->>'
             raise Invalid("42703", message, node.at)
         return found.members[fold(members[0])] if members else found.value
 

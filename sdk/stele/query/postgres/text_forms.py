@@ -132,7 +132,7 @@ def writer(type_: Type) -> Callable[[Value], str | None]:
     elif type_.name != "bpchar":
         write = _WRITERS[type_.name]
     elif type_.arguments:
-        write = partial(_padded, *type_.arguments)
+        write = partial(_padded, type_.arguments[0])
     else:
         raise unsupported("a value of type character without one length (cast it to text)")
     held_as = _HELD_AS.get(type_.name, ())
