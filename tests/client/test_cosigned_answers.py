@@ -76,6 +76,8 @@ def cluster(tmp_path_factory):
                 node.begin()
             stack.callback(lambda node=node: node.running and node.stop())
         eventually(lambda: all(each.run(replicas(each)) == 3 for each in nodes), "keys")
+        for node in nodes[1:]:
+            node.run(hand_over(node, "n0"))
         token = make_admin_token(nodes[0].config, "admin", now_us() + DAY_US)
         environment = {"STELE_TOKEN": token, "STELE_ENDPOINTS": nodes[0].url}
         with BlockingClient(nodes[0].url, token=token) as client:
@@ -107,6 +109,11 @@ def signing(node):
 
 async def replicas(node):
     return len(signing(node).keys.history().replicas)
+
+
+async def hand_over(node, target):
+    if (replica := node.node.services.replica).is_leader:
+        await replica.transfer_leadership(target)
 
 
 def answers(node):
