@@ -54,13 +54,15 @@ PYTEST := $(BIN)/python -m pytest -q --maxprocesses 8 --dist loadfile --duration
 
 # These tests keep their files in memory if 4 GiB are free there: syncs to a disk would double their time.
 IN_MEMORY = $(shell df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 4096 { print $$6 }')
+# System tests also run programs and build an image there.
+IN_MEMORY_FOR_PROGRAMS = $(if $(shell grep -sE '^\S+ /dev/shm .*(noexec|nodev)' /proc/mounts),,$(IN_MEMORY))
 
 test: $(STAMP)  ## run the tests that need nothing but Python
 	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY) $(PYTEST) -n $(WORKERS) -m "not system and not slow"
 
 # In the order of their names, the longest do not come last.
 test-system: $(STAMP)  ## test clusters, upgrades, the console, packages and the docs' commands
-	$(PYTEST) -n $(WORKERS) --no-loadscope-reorder -m "system and not slow"
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) -n $(WORKERS) --no-loadscope-reorder -m "system and not slow"
 
 # One at a time: each keeps two cores busy, and one measures how long writes pause.
 test-faults: $(STAMP)  ## test serializability, full and rotting disks, restarts, and a minute of chaos
