@@ -1,6 +1,6 @@
 """Clerks race to issue numbered invoices with `transact` and an idempotency key, and repeat old orders.
 
-Expected: each order has at most one invoice, the numbers have no gaps, and every caller is told the number
+Expected: each order has at most one invoice, the numbers have no gaps, and every caller gets the number
 that the journal has for its order.
 """
 

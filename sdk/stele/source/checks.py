@@ -93,5 +93,5 @@ def is_wal_bounded(connection: Connection) -> bool:
 
 
 def comment(text: str) -> str:
-    """A comment of one line, whatever names the text has."""
+    """An SQL comment of one line, even if a name has line breaks."""
     return "-- " + " ".join(text.split())

@@ -134,7 +134,7 @@ FLOATS: Final = ("float4", "float8")
 class Typed(NamedTuple):
     """An expression of the engine, with its type in PostgreSQL.
 
-    One of type UNKNOWN is a Literal_ with a text or None, or a parameter. `settle` is told the type to which
+    One of type UNKNOWN is a Literal_ with a text or None, or a parameter. `settle` gets the type to which
     such a parameter is coerced; its text is converted to that type before the statement runs.
     """
 
