@@ -31,6 +31,10 @@ COMMANDS = {
         "Create and renew certificates of nodes and clients.",
     ),
     "fsck": ("checking:fsck", "Verify all data of a stopped node against its journal, and list differences."),
+    "check-backup": (
+        "check_backup_command:check_backup",
+        "Restore a backup into a temporary folder, and verify its data and signatures.",
+    ),
     "repair": (
         "checking:repair",
         "Set aside the damaged database of a stopped node, so that it gets a new one.",

@@ -32,6 +32,17 @@ class Leaf(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 decode_leaf = msgspec.json.Decoder(Leaf).decode
 
 
+def _encoded_revision(
+    leaf: bytes, row: rows.RevisionRow, shows: Callable[[bytes], bool], later: range
+) -> bytes:
+    if row.erased_by is not None and row.erased_by not in later:
+        return b'{"leaf":%b,"erased":%d}' % (leaf, row.erased_by)
+    if row.erased_by is not None or not shows(leaf):
+        return b'{"leaf":%b}' % leaf
+    data = b',"data":' + row.payload if row.payload else b""
+    return b'{"leaf":%b,"salt":"%b"%b}' % (leaf, row.salt.hex().encode(), data)
+
+
 class Journal:
     """The journal of one ledger, as of now.
 
@@ -97,6 +108,19 @@ class Journal:
         for index, leaf in enumerate(block.leaves):
             found.append((leaf, self._stored_revision(decode_leaf(leaf), seq, index)))
         return found
+
+    def encoded(self, block: rows.StoredBlock, shows: Callable[[bytes], bool], later: range) -> bytes:
+        """A block as JSON, built from its stored bytes, with the contents for which `shows(leaf)` is true.
+
+        Erasures by the blocks `later` are not named: an export that a checkpoint proves cannot name an
+        erasure after its end.
+        """
+        revisions = [_encoded_revision(leaf, row, shows, later) for leaf, row in self.revisions(block)]
+        return b'{"header":%b,"info":%b,"revisions":[%b]}' % (
+            block.header,
+            block.information,
+            b",".join(revisions),
+        )
 
     def changes(
         self, seq: int, block: rows.StoredBlock, wanted: Callable[[Leaf], bool]

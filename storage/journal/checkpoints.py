@@ -66,6 +66,15 @@ class CheckpointRows:
             found.append((keys.size_of(key), value.decode()))
         return found
 
+    def newest_first(self, number: int) -> Iterator[str]:
+        """All checkpoints of a ledger, each with its cosignatures. Reads only as much as is iterated over."""
+        start = keys.of_ledger(b"K", number)
+        row = self._disk.last(start, keys.end_of(start))
+        while row is not None:
+            cosignatures = self.cosignatures(number, keys.size_of(row[0]))
+            yield row[1].decode() + "".join(each.line for each in cosignatures)
+            row = self._disk.last(start, row[0])
+
     def keep_cosignatures(self, cosignatures: Iterable[Cosignature]) -> None:
         """Stores cosignatures without a sync: lost ones are made or requested again."""
         batch = self._disk.batch()

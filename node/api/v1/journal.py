@@ -39,7 +39,7 @@ from stele.verify.proof_shape import BlockProof
 from stele.wire.journal import CheckpointPage, Consistency, Inclusion, KeptCheckpoint
 from storage.errors import BlockUnknown, LedgerUnknown, NotSealed
 from storage.journal.blocks import Journal, decode_leaf
-from storage.rows import RevisionRow, Sealed, StoredBlock
+from storage.rows import Sealed, StoredBlock
 from storage.store import LedgerInfo, Store
 
 BLOCKS_LIMIT_MAX = 1_000
@@ -111,17 +111,6 @@ class StateQuery(LedgerQuery, kw_only=True, frozen=True):
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
 
 
-def _revision_body(leaf: bytes, row: RevisionRow, call: Call, later: range) -> bytes:
-    if row.erased_by is not None and row.erased_by in later:
-        return b'{"leaf":%b}' % leaf
-    if row.erased_by is not None:
-        return b'{"leaf":%b,"erased":%d}' % (leaf, row.erased_by)
-    if not _shows_contents(call, leaf):
-        return b'{"leaf":%b}' % leaf
-    data = b',"data":' + row.payload if row.payload else b""
-    return b'{"leaf":%b,"salt":"%b"%b}' % (leaf, row.salt.hex().encode(), data)
-
-
 def _shows_contents(call: Call, leaf: bytes) -> bool:
     """Whether the sender may read the content of a leaf.
 
@@ -141,17 +130,8 @@ def _note(call: Call, journal: Journal, span: range) -> None:
 
 
 def block_body(journal: Journal, block: StoredBlock, call: Call, later: range = range(0)) -> bytes:
-    """A block as JSON, built from its stored bytes.
-
-    Contents that the sender may not read are omitted. So are those erased by the blocks `later`: an export
-    that a checkpoint proves cannot name an erasure after its end.
-    """
-    revisions = [_revision_body(leaf, row, call, later) for leaf, row in journal.revisions(block)]
-    return b'{"header":%b,"info":%b,"revisions":[%b]}' % (
-        block.header,
-        block.information,
-        b",".join(revisions),
-    )
+    """As `Journal.encoded`, without the contents that the sender may not read."""
+    return journal.encoded(block, lambda leaf: _shows_contents(call, leaf), later)
 
 
 @ROUTES("GET", "/blocks/{seq}", "The block.", permission="audit", problems=("block-unknown",))

@@ -1,0 +1,194 @@
+"""Verify the journals of a store with the clients' verifier, against trust policies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import chain, islice
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from node.ledger.own_ledgers import SYSTEM_LEDGER
+from stele.format.block import parse_header
+from stele.spilled_puts import SpilledPuts
+from stele.spilled_rows import SpilledRows
+from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
+from stele.verify.errors import Mismatch, NewerFormat, Unsigned, VerificationError
+from stele.verify.export import ExportVerifier
+from stele.verify.limits import KEY_BLOCKS_MAX, PROGRESS_EVERY_BLOCKS
+from stele.verify.note import ED25519, VerifierKey
+from stele.verify.origin import Origin
+from stele.verify.policy import NO_QUORUM, TrustPolicy
+from stele.verify.succession import KeyReplay, carry_over
+from storage.check.findings import Progress
+from storage.journal.blocks import Journal
+from storage.store import LedgerInfo, Store
+
+SIGNING_DELAY_US = 5_000_000
+"""A seal of this age is expected to have a cosigned checkpoint."""
+
+_CAUSES = (
+    "The backup may be forged or of another cluster. It may also be from before a key rotation, or from the "
+    "other side of a recovery: then add the policy of the backup's time with another --policy"
+)
+
+
+class LedgerCheck(msgspec.Struct, kw_only=True):
+    """The result for one ledger.
+
+    A checkpoint that satisfies a policy covers the first `signed_blocks`, the last of which has the time
+    `signed_until`. The `unsigned_blocks` after them are only consistent. `unchecked`: no block is signed,
+    and none can be yet. `note` is the reason of a failure, or a warning.
+    """
+
+    ledger: str
+    result: Literal["verified", "unchecked", "failed"]
+    signed_blocks: int = 0
+    unsigned_blocks: int
+    signed_until: str | None = None
+    note: str | None = None
+
+
+class _Trust(NamedTuple):
+    """A policy. `logs` are other keys that the log of its cluster is proved to have had."""
+
+    policy: TrustPolicy
+    logs: tuple[VerifierKey, ...] = ()
+
+    def for_origin(self, origin: str) -> TrustPolicy:
+        """Raises as `TrustPolicy.for_origin`."""
+        policy, cluster = self.policy.for_origin(origin), Origin.parse(origin).cluster
+        linked = [key for key in self.logs if Origin.parse(key.name).cluster == cluster]
+        logs = [*policy.logs, *(VerifierKey(origin, ED25519, key.public_key) for key in linked)]
+        return replace(policy, logs=tuple(dict.fromkeys(logs)))
+
+
+def named_ledgers(policies: Sequence[TrustPolicy]) -> set[str]:
+    """The ledgers that the policies were made for. Each policy also covers the others of its cluster."""
+    return {Origin.parse(key.name).ledger for policy in policies for key in policy.logs}
+
+
+class StoredJournals:
+    """The journals of a store that was copied at `copied_at_us`, in microseconds since the epoch."""
+
+    def __init__(self, store: Store, policies: Sequence[TrustPolicy], copied_at_us: int) -> None:
+        self._store = store
+        self._settled_at_us = copied_at_us - SIGNING_DELAY_US
+        self._required = {SYSTEM_LEDGER, *named_ledgers(policies)}
+        self._trusts = [*map(_Trust, policies), *self._successors(policies)]
+
+    def check(self, info: LedgerInfo, progress: Progress) -> LedgerCheck:
+        """Verify one journal. Raises NewerFormat, StorageError and OSError."""
+        try:
+            signed, refusal = self._newest_signed(info)
+            self._verify(info, signed, progress)
+        except NewerFormat:
+            raise
+        except (VerificationError, UnicodeDecodeError) as error:
+            return LedgerCheck(ledger=info.name, result="failed", unsigned_blocks=info.size, note=str(error))
+        if signed is None:
+            return self._without_signature(info, refusal)
+        note = None
+        if self._has_old_seal(info, signed.size):
+            note = (
+                f"the blocks from {signed.size} on were sealed well before the backup, but {refusal}. A "
+                "cosigner may have been down, or the blocks are forged. After a recovery, add the new policy "
+                "with another --policy"
+            )
+        return LedgerCheck(
+            ledger=info.name,
+            result="verified",
+            signed_blocks=signed.size,
+            unsigned_blocks=info.size - signed.size,
+            signed_until=parse_header(self._store.journal(info.name).header(signed.size - 1)).at,
+            note=note,
+        )
+
+    def _without_signature(self, info: LedgerInfo, refusal: str) -> LedgerCheck:
+        """A forger can make any ledger look new, so a ledger that a policy names is never excused."""
+        check = partial(LedgerCheck, ledger=info.name, unsigned_blocks=info.size)
+        if info.importing:
+            excuse = "its import is unfinished, and replicas sign it only afterwards"
+        elif info.created_at > self._settled_at_us:
+            excuse = "it was created just before the backup, and is not signed yet"
+        else:
+            excuse = None
+        if excuse is None or info.name in self._required:
+            return check(result="failed", note=f"{refusal}. {_CAUSES}")
+        return check(result="unchecked", note=excuse)
+
+    def _has_old_seal(self, info: LedgerInfo, after_size: int) -> bool:
+        sealed = self._store.seal_at_or_after(info.name, after_size + 1)
+        journal = self._store.journal(info.name)
+        return (
+            sealed is not None and parse_header(journal.header(sealed.seal_seq)).at_us < self._settled_at_us
+        )
+
+    def _successors(self, policies: Sequence[TrustPolicy]) -> Iterator[_Trust]:
+        """The policies after the changes of keys that their own quorums have cosigned, as for a client."""
+        info = self._store.ledger(SYSTEM_LEDGER)
+        if info is None:
+            return
+        replay = KeyReplay(info.id.hex())
+        # Without a successor, fewer checkpoints are accepted. `check` reports what is wrong with $system.
+        with suppress(VerificationError, UnicodeDecodeError):
+            for line in _lines(self._store.journal(info.name), 0, info.size):
+                replay.feed(line)
+            notes = [
+                *replay.notes,
+                *islice(self._store.checkpoints.newest_first(info.number), KEY_BLOCKS_MAX),
+            ]
+            for policy in policies:
+                if (found := carry_over(policy, replay.standings, notes)) is not None:
+                    # A former log key may be stolen, so it counts only beside cosignatures.
+                    yield _Trust(found.policy, () if policy.quorum == NO_QUORUM else found.logs)
+
+    def _newest_signed(self, info: LedgerInfo) -> tuple[Checkpoint | None, str]:
+        """The newest checkpoint that satisfies a policy, and why no later one does.
+
+        Raises VerificationError for a checkpoint that is invalid under any policy.
+        """
+        refusal = None
+        for note in self._store.checkpoints.newest_first(info.number):
+            origin = parse_checkpoint_text(note.partition("\n\n")[0] + "\n").origin
+            named = Origin.parse(origin)
+            if named.ledger != info.name or named.ledger_id not in (None, info.id.hex()):
+                raise Mismatch("ledger in a checkpoint", expected=info.name, found=origin)
+            reasons = []
+            for trust in self._trusts:
+                try:
+                    checkpoint = parse_checkpoint(note, trust.for_origin(origin))
+                except (Unsigned, Mismatch) as error:
+                    reasons.append(VerificationError.__str__(error))  # Without the advice for clients.
+                else:
+                    return checkpoint, refusal or "no later checkpoint is stored"
+            refusal = refusal or f"no checkpoint satisfies a policy ({reasons[-1]})"
+        return None, refusal or "no checkpoint is stored"
+
+    def _verify(self, info: LedgerInfo, signed: Checkpoint | None, progress: Progress) -> None:
+        """Verify all blocks, and that `signed` has the root of the first ones. Raises VerificationError."""
+        lines = partial(_lines, self._store.journal(info.name))
+        verifier = ExportVerifier(None, replaced=SpilledPuts(), reread=lines, new_rows=SpilledRows)
+        # An unfinished import is a part of a journal, whose later blocks may have erased contents.
+        size = info.size + info.importing
+        head = {"export": 1, "ledger": info.id.hex(), "name": info.name, "from": 0, "to": info.size}
+        first = msgspec.json.encode({**head, "size": size, "checkpoint": None})
+        root = None
+        for done, line in enumerate(chain([first], lines(0, info.size))):
+            verifier.feed(line)
+            if signed is not None and done == signed.size:
+                root = verifier.root()
+            if done % PROGRESS_EVERY_BLOCKS == 0 or done == info.size:
+                progress(f"{info.name}: verifier", done, info.size)
+        if signed is not None and root != signed.root:
+            raise Mismatch(f"root of the first {signed.size} blocks", expected=signed.root, found=root)
+        verifier.finish()
+
+
+def _lines(journal: Journal, from_seq: int, to_seq: int) -> Iterator[bytes]:
+    """Blocks as in an export, with all contents."""
+    for seq in range(from_seq, to_seq):
+        yield journal.encoded(journal.block(seq), lambda _: True, range(0))
