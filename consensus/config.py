@@ -191,6 +191,7 @@ class MemberStatus:
     caught_up: bool = False
     last_heard_s: float | None = None
     snapshotting: bool = False
+    standby: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ Reason: TypeAlias = Literal[
     "member-exists",
     "member-unknown",
     "member-retired",
+    "member-is-standby",
     "address-in-use",
     "change-in-progress",
     "not-caught-up",
@@ -63,7 +64,8 @@ class Member(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
     `http` ("host:port") is not used here. Without `voter` it is a learner: it gets the log, and has no vote
     (thesis section 4.2.1). `incarnation` is that of its data directory, empty while not known. `returning`
-    marks a learner that was a voter until it lost its disk: the leader promotes it automatically.
+    marks a learner that was a voter until it lost its disk: the leader promotes it automatically. `standby`
+    marks a learner that is never promoted; the mark is permanent.
     """
 
     id: MemberId
@@ -74,6 +76,7 @@ class Member(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     voter: bool = True
     incarnation: Annotated[bytes, Meta(max_length=INCARNATION_SIZE_BYTES)] = b""
     returning: bool = False
+    standby: bool = False
 
 
 class Location(Struct, frozen=True, array_like=True, gc=False):
@@ -129,6 +132,10 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         return tuple(each for each in self.members if not each.voter)
 
     @cached_property
+    def standby_ids(self) -> frozenset[str]:
+        return frozenset(each.id for each in self.members if each.standby)
+
+    @cached_property
     def voter_ids(self) -> frozenset[str]:
         return frozenset(each.id for each in self.voters)
 
@@ -169,11 +176,32 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
         learner = msgspec.structs.replace(member, voter=False, returning=False)
         return self._with([*self.members, learner])
 
+    def with_standby(self, member_id: str) -> Membership:
+        """Makes a learner a standby."""
+        member = self[member_id]
+        if member.standby:
+            raise MembershipRefused("member-exists", f"{member_id} is a standby already")
+        if member.voter or member.returning:
+            raise MembershipRefused(
+                "member-exists", f"{member_id} is a voter; remove it, and add a standby with a new id"
+            )
+        return self._replacing(msgspec.structs.replace(member, standby=True))
+
+    def check_not_standby(self, member_id: str) -> None:
+        """Raises MembershipRefused (member-is-standby)."""
+        if member_id in self.standby_ids:
+            raise MembershipRefused(
+                "member-is-standby",
+                f"{member_id} is a standby, which never votes or leads. For another voter, add a node with a "
+                "new id; if the voters are lost, see docs/runbooks/region.md",
+            )
+
     def promoted(self, member_id: str) -> Membership:
         """Makes a learner a voter."""
         member = self[member_id]
         if member.voter:
             raise MembershipRefused("member-exists", f"{member_id} is a voter already")
+        self.check_not_standby(member_id)
         return self._replacing(msgspec.structs.replace(member, voter=True, returning=False))
 
     def removed(self, member_id: str) -> Membership:
@@ -252,9 +280,14 @@ def encode(membership: Membership) -> bytes:
     return _encoder.encode(encodable(membership))
 
 
-def encodable(membership: Membership) -> object:
-    """The membership without `recovered_at` if that is 0: protocol version 3 does not know the field."""
-    return membership if membership.recovered_at else (membership.members, membership.retired)
+def encodable(membership: Membership, *, brief: bool = True) -> object:
+    """The membership without unused fields that older versions of the protocol refuse.
+
+    These are `standby` (before version 13) and, if `brief`, `recovered_at` (version 3).
+    """
+    members = [each if each.standby else msgspec.structs.astuple(each)[:-1] for each in membership.members]
+    fields = members, membership.retired, membership.recovered_at
+    return fields[:-1] if brief and not membership.recovered_at else fields
 
 
 def decode(payload: bytes) -> Membership:
@@ -270,4 +303,6 @@ def decode(payload: bytes) -> Membership:
         )
     if any(len(each.incarnation) not in (0, INCARNATION_SIZE_BYTES) for each in membership.members):
         raise MembershipInvalid("a membership with an incarnation of a wrong size")
+    if any(each.standby and (each.voter or each.returning) for each in membership.members):
+        raise MembershipInvalid("a membership with a standby that votes")
     return membership

@@ -265,6 +265,10 @@ class Replica:
         """
         await self._ask(lambda core, future: core.changes.add_learner(member, future))
 
+    async def make_standby(self, member_id: str) -> None:
+        """Makes a learner a standby; returns when committed. Raises like `add_learner`."""
+        await self._ask(lambda core, future: core.changes.make_standby(member_id, future))
+
     async def check_cluster(self, member: Member) -> None:
         """Raises ClusterDiffers or LeftBehind if a server has the data of another cluster."""
         await self._transport.check_cluster(member.id, Address(member.host, member.port))

@@ -99,6 +99,7 @@ CATALOGUE: dict[str, Kind] = {
     "access-refused": Kind(409, "The change of access is not allowed"),
     "member-exists": Kind(409, "Another member has this id"),
     "member-retired": Kind(409, "The id belonged to a member that was removed, and is never used again"),
+    "member-is-standby": Kind(409, "The member is a standby, which never votes or leads"),
     "address-in-use": Kind(409, "Another member has this address"),
     "other-cluster": Kind(409, "The node has the data of another cluster"),
     "too-many-members": Kind(409, "The cluster has the maximum number of members"),

@@ -75,8 +75,15 @@ class Evidence:
     def check_message(self, source: str, target: str, message: Message) -> None:
         """Raises Violation when a message promises what is not on its sender's disk.
 
-        That is its term, vote or entries. A second vote in one term is a violation, too.
+        That is its term, vote or entries. A second vote in one term is a violation, too, and so is any part
+        of a standby in an election.
         """
+        if isinstance(message, PreVote | RequestVote) or (
+            isinstance(message, PreVoteResponse | VoteResponse) and message.granted
+        ):
+            core = self._servers[source].core
+            if core is not None and source in core.state.committed_membership.standby_ids:
+                raise Violation(f"{source} is a standby, and sends {message}")
         if isinstance(message, _PROMISE_NOTHING):
             return
         rows = self._rows(source)
@@ -106,6 +113,8 @@ class Evidence:
         the leader needs all votes.
         """
         membership = state.membership
+        if state.node_id in membership.standby_ids:
+            raise Violation(f"{state.node_id} is a standby, and leads term {state.term}")
         voters = {
             each.id
             for each in membership.voters

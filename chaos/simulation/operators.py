@@ -20,6 +20,7 @@ from consensus.raft.core import RaftCore
 _NODES_MAX = 8
 _VOTERS_MIN = 2
 _PROMOTIONS_TRIED = 15
+_STANDBY_ONE_IN = 3
 
 
 class Everything(Protocol):
@@ -81,8 +82,15 @@ class Operators:
         leader = self._world.leader()
         return Membership() if leader is None else leader.state.membership
 
+    def _wants_standby(self) -> bool:
+        """The time decides, which is random enough: a draw would change every history that adds a node."""
+        return int(self._world.scheduler.now * 1e6) % _STANDBY_ONE_IN == 0
+
     def _add(self) -> None:
-        """Adds a new node, one that was started before, or a removed one, which must be refused."""
+        """Adds a new node, one that was started before, or a removed one, which must be refused.
+
+        Some are standbys. Their promotion is requested like any other, and must be refused.
+        """
         membership = self._membership()
         strangers = [node for node in self._world.nodes if node.id not in membership.ids]
         if not membership.members or (len(self._world.nodes) >= _NODES_MAX and not strangers):
@@ -92,8 +100,9 @@ class Operators:
         else:
             node = self._rng.choice(strangers)
         number = self._world.nodes.index(node)
-        member = Member(node.id, "zone", "host", number)
-        told = _Told(self._world.counts, "added", partial(self._promote_soon, node.id, _PROMOTIONS_TRIED))
+        member = Member(node.id, "zone", "host", number, standby=self._wants_standby())
+        what = "standbys added" if member.standby else "added"
+        told = _Told(self._world.counts, what, partial(self._promote_soon, node.id, _PROMOTIONS_TRIED))
         self._ask_leaders(lambda core: core.changes.add_learner(member, told))
 
     def _promote_soon(self, node_id: str, tries: int) -> None:
@@ -107,8 +116,14 @@ class Operators:
             self._promote_soon(node_id, tries - 1)
 
     def _promote(self) -> None:
+        """Requests a vote for each learner; for some, to make them standbys first."""
         for learner in self._membership().learners:
+            if self._wants_standby():
+                self._ask_leaders(partial(self._make_standby, learner.id))
             self._ask_leaders(partial(self._give_a_vote, learner.id))
+
+    def _make_standby(self, node_id: str, core: RaftCore) -> None:
+        core.changes.make_standby(node_id, _Told(self._world.counts, "made standbys"))
 
     def _give_a_vote(self, node_id: str, core: RaftCore) -> None:
         core.changes.promote(node_id, _Told(self._world.counts, "promoted"))
@@ -166,7 +181,8 @@ class Operators:
                 return
             if state.incarnation != named[node.id] and (named[node.id] or self._world.counts["disks lost"]):
                 return
-        self._rng.choice(members).lose_disk()
+        standbys = [self._world.node(each) for each in sorted(leader.membership.standby_ids)]
+        self._rng.choice(members + [node for node in standbys if node.core is not None]).lose_disk()
         self._world.counts["disks lost"] += 1
 
 

@@ -365,6 +365,8 @@ def _check_one_change(index: int, old: Membership, new: Membership) -> None:
     changed |= {each for each in new.members if each not in old.members}
     if len({each.id for each in changed}) != 1 or len(old.voter_ids ^ new.voter_ids) > 1:
         raise Violation(f"membership entry {index} changes {sorted(each.id for each in changed)} at once")
+    if (old.standby_ids & new.ids) - new.standby_ids or new.standby_ids & (old.voter_ids | new.voter_ids):
+        raise Violation(f"membership entry {index} lets a standby vote, or forgets that it is one")
     gone = set(old.retired) | (old.ids - new.ids)
     if not gone <= set(new.retired) or new.ids & gone:
         raise Violation(f"membership entry {index} forgets whose id is not to be used again")

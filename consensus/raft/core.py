@@ -446,4 +446,5 @@ class RaftCore:
             caught_up=state.leads and (own or self.replication.caught_up(member.id)),
             last_heard_s=last_heard_s,
             snapshotting=progress is not None and progress.stream is not None,
+            standby=member.standby,
         )

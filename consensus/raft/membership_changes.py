@@ -40,6 +40,11 @@ class MembershipChanges:
         self._check_may_change()
         self._change(self._state.membership.with_learner(member), completion)
 
+    def make_standby(self, member_id: str, completion: Completion) -> None:
+        """Makes a learner a standby. Raises NotLeader, MembershipRefused."""
+        self._check_may_change()
+        self._change(self._state.membership.with_standby(member_id), completion)
+
     def promote(self, member_id: str, completion: Completion) -> None:
         """Makes a learner that has caught up a voter. Raises NotLeader, MembershipRefused."""
         self._check_may_change()

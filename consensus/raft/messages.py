@@ -180,12 +180,13 @@ encode = _encoder.encode
 def encode_for(version: int, message: Message) -> bytes:
     """Encodes a message for a member with this version of the protocol.
 
-    Version 3 refuses messages with fields that it does not know.
+    Members refuse messages with fields that they do not know.
     """
     if version < 4 and isinstance(message, AppendResponse):
         return encode((message.__struct_config__.tag, *msgspec.structs.astuple(message)[:-1]))
-    if version < 4 and isinstance(message, Contacts):
-        return encode((message.__struct_config__.tag, message.index, encodable(message.membership)))
+    if isinstance(message, Contacts):
+        membership = encodable(message.membership, brief=version < 4)
+        return encode((message.__struct_config__.tag, message.index, membership))
     return encode(message)
 
 

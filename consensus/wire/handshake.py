@@ -23,6 +23,9 @@ PROTOCOL_VERSION_MAX = 13
 on N or above, so a cluster can be upgraded one member at a time; the lowest version is dropped a release
 later. Versions 1 and 2 were never released. `storage/command_versions.py` has the commands of each one."""
 
+STANDBY_VERSION = 13
+"""Members of older versions refuse a membership that has a standby."""
+
 RecoveryProof: TypeAlias = Callable[[str, str], bytes]
 """Proves to a member that a recovery gave it up: called with the ids of the recovered member and of that one.
 

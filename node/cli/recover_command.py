@@ -37,9 +37,9 @@ def recover_cluster(
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
 
-    The data is that of a surviving node, or of a backup (stele backup restore), which is verified first. Data
-    that only lost nodes had is lost; the journal and its proofs continue. The lost members must never run
-    again: destroy their data. Afterwards, start the node and add other nodes.
+    The data is that of a surviving node or standby, or of a backup (stele backup restore), which is verified
+    first. Data that only lost nodes had is lost; the journal and its proofs continue. The lost members must
+    never run again: destroy their data. Afterwards, start the node and add other nodes.
 
     Parameters
     ----------
@@ -82,6 +82,11 @@ def recover_cluster(
         return fail(str(error), EXIT_FAILED)
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
     sys.stdout.write(f"{settings.node_id} is now a cluster of its own, {lost}; start it and add nodes\n")
+    if done.silent:
+        sys.stderr.write(
+            f"warning: something accepts connections for {', '.join(done.silent)}, but no node answers. If "
+            "that is a node that hangs, and not a proxy, end its process before you start this one\n"
+        )
     if done.log_key_reset:
         sys.stdout.write("the log has the new key in log_key_file; give clients a new trust policy\n")
     return EXIT_OK

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import hmac
-import socket
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from consensus.errors import InvariantBroken, LogCorrupt
 from consensus.membership import Member, Membership
 from consensus.raft.recovery import make_only_voter, members_of, payloads_after, possible_memberships
+from consensus.wire.probe import Presence, probe
 from node.config import Config, ConfigInvalid, Peer
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.stamps import Stamps
@@ -42,8 +44,6 @@ from storage.store import Store
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, and the lost members."""
 
-_CONNECT_TIMEOUT_S = 3.0
-
 
 class NotRecovered(Exception):
     """The recovery was refused, and changed nothing. The message says what to do."""
@@ -53,12 +53,14 @@ class Recovery(NamedTuple):
     """The result of a recovery.
 
     `is_copy`: the data came from another node or from a backup. `lost`: members that were removed.
-    `log_key_reset`: the log continues with a new key.
+    `log_key_reset`: the log continues with a new key. `silent`: lost members at whose address something
+    accepts connections without answering as that member.
     """
 
     is_copy: bool
     lost: tuple[str, ...]
     log_key_reset: bool = False
+    silent: tuple[str, ...] = ()
 
 
 class _FutureEntry(NamedTuple):
@@ -117,10 +119,11 @@ def recover(
         if is_recovered and log_key is None and discard_from is None:
             return Recovery(True, ())
         is_copy = not _holds_own_key(config, store)
+        silent: tuple[str, ...] = ()
         if not is_recovered and is_copy:
             _check_new(config, members)
         elif not is_recovered:
-            _check_stopped(config, members, others)
+            silent = _check_stopped(config, members, others)
         if is_copy:
             _check_key(config, store)
     finally:
@@ -148,7 +151,7 @@ def recover(
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
     finally:
         store.close()
-    return Recovery(is_copy, tuple(lost), log_key is not None)
+    return Recovery(is_copy, tuple(lost), log_key is not None, silent)
 
 
 def recovery_times(store: Store) -> list[int]:
@@ -282,10 +285,10 @@ def _check_new(config: Config, members: Membership) -> None:
         )
 
 
-def _check_stopped(config: Config, members: Membership, others: list[Member]) -> None:
-    """Raise NotRecovered when another member still listens for its peers: its cluster may be serving.
+def _check_stopped(config: Config, members: Membership, others: list[Member]) -> tuple[str, ...]:
+    """Raise NotRecovered when another member still answers its peers: its cluster may be serving.
 
-    Also for a node that was removed.
+    Also for a node that was removed. Returns the members at whose address something else listens.
     """
     if config.node_id in members.retired:
         raise NotRecovered(
@@ -293,21 +296,23 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
             f"recover its data, copy {config.data_dir / directory.STORE} to a node with a new id: see "
             'docs/runbooks/recovery.md, "Recover from the loss of all nodes"'
         )
-    running = [each.id for each in others if _listens(each.host, each.port)]
+    ask = partial(
+        probe,
+        cluster=config.cluster,
+        node_id=config.node_id,
+        recovered_at=members.recovered_at,
+        secured=not config.replicates_in_plain,
+    )
+    with ThreadPoolExecutor(max(1, len(others))) as pool:
+        found = dict(zip((each.id for each in others), pool.map(ask, others), strict=True))
+    running = [each for each in found if found[each] is Presence.RUNS]
     if running:
         ids = sorted([config.node_id, *(each.id for each in others)])
         raise NotRecovered(
             f"{', '.join(running)} still runs: if a majority of {', '.join(ids)} is alive, "
             "start this node as it is. Otherwise stop the others first, and never start them again"
         )
-
-
-def _listens(host: str, port: int) -> bool:
-    try:
-        with socket.create_connection((host, port), timeout=_CONNECT_TIMEOUT_S):
-            return True
-    except OSError:
-        return False
+    return tuple(each for each in found if found[each] is Presence.SILENT)
 
 
 def _note(own: Peer, lost: list[str], reason: str, log_key: str | None, unapplied_us: int | None) -> bytes:

@@ -57,7 +57,7 @@ async def get_cluster(
     permission="operate",
     body=cluster_schemas.Transfer,
     body_required=False,
-    problems=("transfer-failed",),
+    problems=("transfer-failed", "member-is-standby"),
 )
 async def transfer_leadership(
     call: Call, bodies: Bodies, config: Config, replica: Replica
@@ -77,7 +77,8 @@ async def transfer_leadership(
 
 
 def _check_target(membership: Membership, target_id: str) -> None:
-    """Raise Problem (invalid-field) unless the target is a voter."""
+    """Raise Problem (invalid-field) or MembershipRefused unless the target is a voter."""
+    membership.check_not_standby(target_id)
     target = membership.get(target_id)
     if target is None:
         raise Problem("invalid-field", f"there is no node {target_id!r}", field="target")

@@ -34,6 +34,7 @@ class NewMember(Strict, kw_only=True, frozen=True):
             description="host:port or URL of its API, as members and clients reach it.",
         ),
     ]
+    standby: Annotated[bool, Meta(description="The member is never promoted.")] = False
 
 
 class Transfer(Strict, kw_only=True, frozen=True):

@@ -102,6 +102,7 @@ def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> wire.M
         raft=address(member.host, member.port),
         role=_role(status, seen),
         voter=member.voter,
+        standby=member.standby,
         connected=seen.connected or own,
         healthy=is_healthy(status, seen),
         match_index=seen.match_index,
@@ -114,11 +115,11 @@ def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> wire.M
 
 def _role(
     status: ReplicaStatus, member: MemberStatus
-) -> Literal["leader", "follower", "candidate", "learner", "unknown"]:
+) -> Literal["leader", "follower", "candidate", "learner", "standby", "unknown"]:
     if member.id == status.leader_id:
         return "leader"
     if not member.voter:
-        return "learner"
+        return "standby" if member.standby else "learner"
     if member.id == status.node_id:
         return "candidate" if status.role is Role.CANDIDATE else "follower"
     # Other nodes cannot tell which member is a candidate.
@@ -191,5 +192,5 @@ def _of_members(status: ReplicaStatus) -> Iterator[tuple[str, str]]:
             continue
         elif not is_healthy(status, member):
             yield "member-behind", f"{member.id} in {member.zone} {_describe_fault(status, member)}"
-        elif not member.voter and member.caught_up:
+        elif not member.voter and not member.standby and member.caught_up:
             yield "learner-ready", f"{member.id} is a learner and has caught up: it can be promoted"

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from consensus.membership import Member, Membership
 from consensus.replica import Replica
+from consensus.wire.handshake import STANDBY_VERSION
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
@@ -16,6 +17,7 @@ from node.config import Config, ConfigInvalid, address, check_http_url, is_loopb
 from node.problems import Problem
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
+from node.upkeep.upgrading import Upgrading
 from stele.client import Invalid
 from stele.client.transport.route import is_downgrade, parse_endpoint
 from stele.wire.cluster import MemberInfo
@@ -29,7 +31,7 @@ ROUTES = Routes("cluster", "/v1/cluster/members")
 @ROUTES(
     "POST",
     "",
-    {200: "The node was a member already.", 201: "The node is a learner."},
+    {200: "The node was a member already.", 201: "The node is a learner or a standby."},
     permission="operate",
     body=NewMember,
     answer_headers={"Location": "Path of the member, if it was added."},
@@ -37,18 +39,22 @@ ROUTES = Routes("cluster", "/v1/cluster/members")
         *_CHANGES,
         "member-exists",
         "member-retired",
+        "member-is-standby",
+        "upgrade-incomplete",
         "address-in-use",
         "other-cluster",
         "too-many-members",
     ),
 )
 async def add_member(
-    call: Call, bodies: Bodies, config: Config, replica: Replica, watch: MembershipWatch
+    call: Call, bodies: Bodies, config: Config, replica: Replica, watch: MembershipWatch, upgrading: Upgrading
 ) -> WholeAnswer[MemberInfo]:
-    """Add a node to the cluster as a learner.
+    """Add a node to the cluster as a learner or a standby.
 
     The node must be started with join = true. It receives the log, and has no vote until it is promoted. A
     node that runs with the data of another cluster is refused.
+
+    A standby is never promoted. Adding a learner again with `standby` makes it a standby, permanently.
 
     Clients send their tokens to `http`, so only an administrator's word counts for it. After an operator's
     request it is empty until the node, which has a certificate, states it from its own line in `peers`.
@@ -57,10 +63,16 @@ async def add_member(
     member = _member_of(asked, config)
     if not call.principal.may("grant"):
         member = replace(member, http="")
+    if member.standby:
+        upgrading.require(STANDBY_VERSION)
     await replica.check_cluster(member)
     existing = (await watch.settled()).get(member.id)
     if existing is not None and _same_place(existing, member):
-        return answer_struct(_changed(existing))
+        if not member.standby:
+            replica.membership.check_not_standby(member.id)
+        elif not existing.standby:
+            await replica.make_standby(member.id)
+        return answer_struct(_changed(replace(existing, standby=member.standby)))
     await replica.add_learner(member)
     return answer_struct(_changed(member), status=201, location=f"/v1/cluster/members/{member.id}")
 
@@ -70,13 +82,21 @@ async def add_member(
     "/{member}/promote",
     "The member is a voter.",
     permission="operate",
-    problems=(*_CHANGES, *_KNOWN, "member-not-caught-up", "quorum-at-risk", "too-many-members"),
+    problems=(
+        *_CHANGES,
+        *_KNOWN,
+        "member-is-standby",
+        "member-not-caught-up",
+        "quorum-at-risk",
+        "too-many-members",
+    ),
 )
 async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -> WholeAnswer[MemberInfo]:
     """Promote a learner that has caught up to a voter."""
     (member_id,) = call.names
     membership = await watch.settled()
     member = _known(membership, member_id)
+    membership.check_not_standby(member_id)
     if not member.voter:
         check_voters(membership)
         if not member.http:
@@ -159,7 +179,9 @@ def _member_of(asked: NewMember, config: Config) -> Member:
             f"{host!r} is not on loopback, and this cluster replicates over plain TCP",
             field="raft",
         )
-    return Member(id=asked.id, zone=asked.zone, host=host, port=port, http=url, voter=False, incarnation=b"")
+    return Member(
+        id=asked.id, zone=asked.zone, host=host, port=port, http=url, voter=False, standby=asked.standby
+    )
 
 
 def _same_place(one: Member, other: Member) -> bool:
@@ -178,4 +200,5 @@ def _changed(member: Member) -> MemberInfo:
         raft=address(member.host, member.port),
         http=member.http,
         voter=member.voter,
+        standby=member.standby,
     )

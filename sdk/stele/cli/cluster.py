@@ -15,7 +15,13 @@ from stele.cli.alarms import member_alarms
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import item_of
-from stele.cli.waiting import WAIT_S_DEFAULT, promote_when_caught_up, starting_members, wait_until_whole
+from stele.cli.waiting import (
+    WAIT_S_DEFAULT,
+    promote_when_caught_up,
+    starting_members,
+    wait_for_standby,
+    wait_until_whole,
+)
 from stele.client import BlockingClient, ClusterStatus, NotFound, Unavailable
 
 MEMBER_COLUMNS = ("id", "zone", "role", "voter", "healthy", "lag", "raft", "http")
@@ -117,6 +123,7 @@ def add_member(
     raft: str,
     http: str,
     promote: Flag = False,
+    standby: Flag = False,
     wait_s: WaitS = WAIT_S_DEFAULT,
     session: Session = SESSION,
 ) -> None:
@@ -136,11 +143,16 @@ def add_member(
         host:port of its HTTP API, as reached by the other members and clients.
     promote
         Wait until it has caught up, then make it a voter.
+    standby
+        Never make it a voter: it keeps a copy in another region, for steled recover. A learner that is added
+        again with this flag becomes a standby.
     wait_s
         Timeout for --promote, in seconds.
     """
+    if standby and promote:
+        raise UsageError("a standby never votes: give either --standby or --promote")
     with session.open() as client:
-        member = client.add_member(node, zone=zone, raft=raft, http=http)
+        member = client.add_member(node, zone=zone, raft=raft, http=http, standby=standby)
         if promote:
             member = promote_when_caught_up(client, node, wait_s)
     session.printer().item(member)
@@ -214,7 +226,7 @@ def replace_member(
     """Replace a member, running or not, with a new node.
 
     Start the new node with join = true. It is added, catches up and becomes a voter before the old one is
-    removed.
+    removed. A standby is replaced by a standby.
 
     Parameters
     ----------
@@ -239,8 +251,11 @@ def replace_member(
         known = leaving or coming
         if known is None:
             raise NotFound(f"there is no member {old!r}")
-        client.add_member(new, zone=zone or known.zone, raft=raft, http=http)
-        member = promote_when_caught_up(client, new, wait_s)
+        member = client.add_member(new, zone=zone or known.zone, raft=raft, http=http, standby=known.standby)
+        if known.standby:
+            wait_for_standby(client, new, wait_s)
+        else:
+            member = promote_when_caught_up(client, new, wait_s)
         if leaving is not None:
             _remove(client, old)
             complain(f"{old} is removed")

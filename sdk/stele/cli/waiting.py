@@ -116,7 +116,7 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
             first.append(member.match_index)
             done = member.match_index - first[0]
             bar.update(done, completed=done / (done + member.lag) if done + member.lag else 1.0)
-        if not member.voter and not member.caught_up:
+        if not (member.voter or member.standby or member.caught_up):  # A standby is refused at once.
             return f"{member_id}: {_state_of(member)}"
         try:
             return client.promote_member(member_id)
@@ -130,6 +130,22 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
     promoted = wait_until(f"{member_id} catches up", "entries", look, wait_s, late)
     complain(f"{member_id} is a voter")
     return promoted
+
+
+def wait_for_standby(client: BlockingClient, member_id: str, wait_s: float) -> None:
+    """Wait until a standby has nearly all of the log. Raises Unavailable after `wait_s`, and NotFound."""
+
+    def look(_: Bar) -> MemberStatus | str:
+        status = as_the_leader_sees_it(client)
+        if status is None:
+            return "no leader answers"
+        member = status.member(member_id)
+        if member is None:
+            raise NotFound(f"there is no member {member_id!r}")
+        return member if member.caught_up else f"{member_id}: {_state_of(member)}"
+
+    late = f"repeat the command to continue: {member_id} has not caught up"
+    wait_until(f"{member_id} catches up", "entries", look, wait_s, late)
 
 
 def _state_of(member: MemberStatus) -> str:

@@ -185,20 +185,25 @@ class Client(AccessControl):
         """
         return open_copy(self._transport, database, known)
 
-    async def add_member(self, member_id: str, *, zone: str, raft: str, http: str) -> MemberInfo:
+    async def add_member(
+        self, member_id: str, *, zone: str, raft: str, http: str, standby: bool = False
+    ) -> MemberInfo:
         """Add a node as a learner. Idempotent for a member with the same addresses.
 
         `raft` and `http` ("host:port") are its addresses for the other members. Start the node with
         `join = true`. Raises Conflict for an id or address that is or was in use, and for too many members.
+
+        A `standby` is never promoted. A learner that is added again with `standby` becomes one, permanently.
         """
-        body = encode_json({"id": member_id, "zone": zone, "raft": raft, "http": http})
+        mark = {"standby": True} if standby else {}  # Older nodes refuse the field.
+        body = encode_json({"id": member_id, "zone": zone, "raft": raft, "http": http, **mark})
         answer = await self._transport.call(Request("POST", "/v1/cluster/members", body=body))
         return answer.decode(MemberInfo)
 
     async def promote_member(self, member_id: str) -> MemberInfo:
         """Promote a learner to voter. Idempotent.
 
-        Raises Conflict while it has not caught up, NotFound when there is no such member.
+        Raises Conflict for a standby and while it has not caught up, NotFound when there is no such member.
         """
         answer = await self._transport.call(Request("POST", f"{_member_path(member_id)}/promote"))
         return answer.decode(MemberInfo)

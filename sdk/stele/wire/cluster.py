@@ -12,7 +12,8 @@ from stele.wire.members import Always, Count, Omitted, Response, one_of
 class MemberInfo(Response, frozen=True):
     """A member of the cluster.
 
-    A non-voting member is a learner: it receives the log but does not vote.
+    A non-voting member is a learner: it receives the log but does not vote. A standby is a learner that is
+    never promoted.
     """
 
     id: str
@@ -20,6 +21,7 @@ class MemberInfo(Response, frozen=True):
     http: str
     raft: str
     voter: bool
+    standby: Omitted[bool] = False
 
 
 class MemberStatus(Response, frozen=True, kw_only=True):
@@ -32,8 +34,11 @@ class MemberStatus(Response, frozen=True, kw_only=True):
     zone: str
     http: str
     raft: Always[str] = ""
-    role: Always[Annotated[str, one_of("leader", "follower", "candidate", "learner", "unknown")]] = ""
+    role: Always[
+        Annotated[str, one_of("leader", "follower", "candidate", "learner", "standby", "unknown")]
+    ] = ""
     voter: Always[bool] = True
+    standby: Omitted[bool] = False
     connected: Always[bool | None] = None
     healthy: Always[bool | None] = None
     match_index: Omitted[Count | None] = None

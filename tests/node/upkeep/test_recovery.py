@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import secrets
 import shutil
-import socket
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -164,9 +165,17 @@ def test_a_wrong_name_of_the_cluster_is_said(stopped: ServedNode) -> None:
         recover(other.config, "lightning", lambda: None)
 
 
+@contextmanager
+def running_n1(stopped: ServedNode) -> Iterator[int]:
+    """The replication port of a node that does not know n0."""
+    folder = stopped.directory / "n1"
+    folder.mkdir()
+    with ServedNode(folder, {"node_id": "n1"}) as n1:
+        yield n1.config.raft_port
+
+
 def test_a_node_is_not_recovered_while_others_run(stopped: ServedNode) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as n1:
-        port = n1.getsockname()[1]
+    with running_n1(stopped) as port:
         store = Store.open(stopped.config.data_dir)
         log = DurableLog(store.raft_rows)
         other = Member("n1", "z", "127.0.0.1", port)
@@ -383,10 +392,10 @@ def test_a_node_whose_removal_is_uncommitted_is_recovered_under_a_new_id(stopped
 
 
 def test_an_uncommitted_removal_does_not_hide_a_running_member(stopped: ServedNode) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as n1:
+    with running_n1(stopped) as port:
         store = Store.open(stopped.config.data_dir)
         alone, log = members_of(store.raft_rows), DurableLog(store.raft_rows)
-        both = alone.with_learner(Member("n1", "z", "127.0.0.1", n1.getsockname()[1]))
+        both = alone.with_learner(Member("n1", "z", "127.0.0.1", port))
         for each in (both, Membership(alone.members, ("n1",))):
             log.append_new(log.current_term, Kind.MEMBERSHIP, encode(each))
         log.sync()
