@@ -9,8 +9,11 @@ import stat
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
+from stele.encryption import Recipients
+from stele.encryption.streams import Writable as Writable
+from stele.encryption.streams import encrypting
 from stele.errors import InputError
 from stele.format.api_token import key_id_of
 
@@ -189,37 +192,36 @@ def _sync_directory(path: Path) -> None:
             os.close(descriptor)
 
 
-class Writable(Protocol):
-    """The part of a file object that exports use."""
-
-    def write(self, data: bytes, /) -> int: ...
-
-
 @contextlib.contextmanager
-def destination(path: str | None, *, mode: int = 0o666) -> Iterator[Writable]:
+def destination(
+    path: str | None, *, mode: int = 0o666, recipients: Recipients | None = None
+) -> Iterator[Writable]:
     """Standard output, or a file.
 
     The file appears under its name only when it is complete and synced. Devices and pipes are written to.
-    A symbolic link stays, and its target is replaced.
+    A symbolic link stays, and its target is replaced. A file named .gz is compressed, and then encrypted for
+    any `recipients`; with these, it may also be named .gz.age.
     """
     if path is None or path == "-":
-        yield sys.stdout.buffer
+        with encrypting(sys.stdout.buffer, recipients) as out:
+            yield out
         sys.stdout.buffer.flush()
         return
     target = os.path.realpath(path)
     partial = target + ".part"
     try:
         if is_special(Path(path)):
-            with open(path, "ab") as file:
-                yield file
+            with open(path, "ab") as file, encrypting(file, recipients) as out:
+                yield out
             return
         Path(partial).unlink(missing_ok=True)  # A leftover would keep its mode.
         with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-            if path.endswith(".gz"):
-                with gzip.open(file, "wb") as packed:
-                    yield packed
-            else:
-                yield file
+            with encrypting(file, recipients) as out:
+                if path.endswith((".gz", ".gz.age") if recipients else ".gz"):
+                    with gzip.GzipFile(fileobj=out, mode="wb") as packed:
+                        yield packed
+                else:
+                    yield out
             file.flush()
             os.fsync(file.fileno())
         os.replace(partial, target)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, BinaryIO, NamedTuple
 
 import msgspec
 import obstore
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import LocalStore, ObjectStore
 
@@ -25,20 +25,24 @@ if TYPE_CHECKING:
     from obstore import WritableFile
 
 FORMAT = "stele-backup-1"
+ENCRYPTED_FORMAT = "stele-backup-age-1"
+_NOTICE = b'{"this backup is encrypted, and needs Stele 0.3.0 or later": true}\n'
+"""Takes the name of a plain manifest, so that version 0.2.0 does not restore an older backup unasked."""
 _BACKUPS = "backups"
 _FILES = "files"
 ORPHANED_AFTER = timedelta(days=1)
 
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
 _has_scheme = re.compile("(s3|gs|az|https?):").match
-_is_manifest = re.compile(f"{_BACKUPS}/({_ID})[.]json").fullmatch
+_is_manifest = re.compile(f"{_BACKUPS}/({_ID})([.]age)?[.]json").fullmatch
 
 _UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _NAME = "[0-9]{6,20}[.](sst|log|blob)|(MANIFEST|OPTIONS)-[0-9]{6,20}|CURRENT|IDENTITY|rocksdict-config[.]json"
-_FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+"
+_TAG = "[0-9a-f]{16}"
+_FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+([.]{_TAG}[.]age)?"
 is_database_file = re.compile(_FILE).fullmatch
 """Matches the paths of the files that backups store. No other file may be written or deleted."""
-_is_temporary = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}[.]json)#[0-9]+").fullmatch
+_is_temporary = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}([.]age)?[.]json)#[0-9]+").fullmatch
 
 FileName = Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}([.][a-z]{1,8})?$")]
 """Names of RocksDB files. Excludes paths out of the directory."""
@@ -56,6 +60,14 @@ class BackupInvalid(Exception):
     """A file of a backup is missing or has changed since the backup was made."""
 
 
+class Ciphertext(msgspec.Struct, frozen=True):
+    """An encrypted file as it is stored. Each encryption differs, so a random `tag` gives it its own path."""
+
+    tag: Annotated[str, Meta(pattern=f"^{_TAG}$")]
+    size_bytes: int
+    sha256: str
+
+
 class BackupFile(msgspec.Struct, frozen=True):
     """A file of a database. `modified_us` is microseconds since the epoch."""
 
@@ -63,6 +75,12 @@ class BackupFile(msgspec.Struct, frozen=True):
     size_bytes: int
     modified_us: int
     sha256: str
+    encrypted: Ciphertext | UnsetType = UNSET
+
+    @property
+    def stored(self) -> BackupFile | Ciphertext:
+        """The size and hash of what is stored."""
+        return self.encrypted or self
 
 
 class Origin(NamedTuple):
@@ -87,7 +105,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     `applied_index` is the last Raft log entry applied to it. `recoveries` are the keys of the documents that
     `steled recover` has written. `sha256` covers all other members. Earlier versions wrote neither
-    these nor `cluster_id`.
+    these nor `cluster_id`. Only an encrypted backup has `encrypted_for`, the public keys of its recipients.
     """
 
     format: str = FORMAT
@@ -98,8 +116,17 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     node: str
     database: Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}$")]
     applied_index: int
+    encrypted_for: tuple[str, ...] | UnsetType = UNSET
     files: list[BackupFile]
     sha256: str = ""
+
+    @property
+    def recipients(self) -> tuple[str, ...]:
+        return self.encrypted_for or ()
+
+    @property
+    def manifest_path(self) -> str:
+        return _manifest_path(self.id, is_encrypted=bool(self.recipients))
 
     def with_hash(self) -> Backup:
         unhashed = msgspec.json.encode(msgspec.structs.replace(self, sha256=""))
@@ -110,7 +137,9 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return sum(each.size_bytes for each in self.files)
 
     def path_of(self, file: BackupFile) -> str:
-        return file_path(self.database, file.name, file.modified_us)
+        return file_path(
+            self.database, file.name, file.modified_us, file.encrypted.tag if file.encrypted else ""
+        )
 
 
 def generation(recoveries: Sequence[str]) -> tuple[int, int]:
@@ -173,13 +202,17 @@ def mixed(origins: dict[Origin, list[Backup]]) -> list[Origin]:
     ]
 
 
-def _decode(content: bytes, backup_id: str) -> Backup:
+def _decode(content: bytes, path: str) -> Backup:
     """Raises ValueError for another format or a changed manifest, and MsgspecError for any other file."""
     found = msgspec.json.decode(content, type=Backup)
-    if found.format != FORMAT:
-        raise ValueError(f"it has the format {found.format!r}, not {FORMAT!r}")
-    if found.id != backup_id or (found.sha256 and found != found.with_hash()):
+    is_encrypted = bool(found.recipients)
+    expected = ENCRYPTED_FORMAT if is_encrypted else FORMAT
+    if found.format != expected:
+        raise ValueError(f"it has the format {found.format!r}, not {expected!r}")
+    if found.manifest_path != path or ((found.sha256 or is_encrypted) and found != found.with_hash()):
         raise ValueError("it has changed since the backup was made")
+    if any(bool(each.encrypted) != is_encrypted for each in found.files):
+        raise ValueError("it mixes plain and encrypted files")
     return found
 
 
@@ -192,8 +225,13 @@ def _time_of(backup_id: str) -> datetime:
     return datetime.strptime(backup_id, "%Y%m%dT%H%M%S.%fZ").replace(tzinfo=UTC)
 
 
-def file_path(database: str, name: str, modified_us: int) -> str:
-    return f"{_FILES}/{database}/{name}-{modified_us}"
+def file_path(database: str, name: str, modified_us: int, tag: str = "") -> str:
+    """Only an encrypted file has a `tag`."""
+    return f"{_FILES}/{database}/{name}-{modified_us}" + (f".{tag}.age" if tag else "")
+
+
+def _manifest_path(backup_id: str, *, is_encrypted: bool) -> str:
+    return f"{_BACKUPS}/{backup_id}{'.age' if is_encrypted else ''}.json"
 
 
 class Repository:
@@ -204,6 +242,7 @@ class Repository:
         self.place = place
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest `backups` could not decode, and why, by id."""
+        self._unreadable_paths: list[str] = []
         self._is_local = "://" not in place
         if not place or place.startswith("memory:"):
             raise RepositoryFailed(
@@ -244,6 +283,19 @@ class Repository:
         elif paths:
             obstore.delete(self.store, paths)
 
+    def _delete_manifests(self, ids: Iterable[str]) -> None:
+        """Delete manifests, and the notices beside encrypted ones. Raises BaseError and OSError."""
+        wanted = {_manifest_path(each, is_encrypted=kind) for each in ids for kind in (False, True)}
+        listed = {each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page}
+        self._delete(sorted(wanted & listed, reverse=True))
+
+    def discard(self, paths: list[str]) -> None:
+        """Delete files that no manifest names."""
+        try:
+            self._delete(paths)
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+
     def writer(self, path: str) -> AbstractContextManager[BinaryIO | WritableFile]:
         """A file that replaces `path` when it is closed. Raises BaseError and OSError."""
         return replace_file(self._root, path) if self._root else open_writer(self.store, path)
@@ -256,7 +308,7 @@ class Repository:
 
     def backups(self) -> list[Backup]:
         """All backups except the `unreadable` ones, by cluster, those that contain most last."""
-        found, unreadable = [], {}
+        found, unreadable, unreadable_paths = [], {}, []
         try:
             paths = [each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page]
             # Other files, such as .DS_Store, come from programs that showed or copied the folder.
@@ -265,13 +317,16 @@ class Repository:
                     content = bytes(obstore.get(self.store, manifest[0]).bytes())
                 except FileNotFoundError:  # It was pruned since it was listed.
                     continue
+                if content == _NOTICE:
+                    continue
                 try:
-                    found.append(_decode(content, manifest[1]))
+                    found.append(_decode(content, manifest[0]))
                 except (msgspec.MsgspecError, ValueError) as error:
                     unreadable[manifest[1]] = f"{self.place}: {manifest[0]} is not a backup manifest: {error}"
+                    unreadable_paths.append(manifest[0])
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        self.unreadable = unreadable
+        self.unreadable, self._unreadable_paths = unreadable, unreadable_paths
         return sorted(found, key=_by_content)
 
     def _all_backups(self) -> list[Backup]:
@@ -288,7 +343,7 @@ class Repository:
         """Delete the manifests that cannot be decoded. Their files are then orphans."""
         self.backups()
         try:
-            self._delete([f"{_BACKUPS}/{each}.json" for each in self.unreadable])
+            self._delete(self._unreadable_paths)
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
 
@@ -323,7 +378,7 @@ class Repository:
             sizes = {each.path: each.size_bytes for each in self._list(place)}
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        return [each for each in backup.files if sizes.get(backup.path_of(each)) == each.size_bytes]
+        return [each for each in backup.files if sizes.get(backup.path_of(each)) == each.stored.size_bytes]
 
     def has_files(self, backup: Backup) -> bool:
         """Whether all files of the backup exist with the right size."""
@@ -334,12 +389,13 @@ class Repository:
 
         Its id is made later than all others, even if the clock is wrong.
         """
-        newest = max([*(each.id for each in self.backups()), *self.unreadable], default="")
+        others = self.backups()
+        newest = max([*(each.id for each in others), *self.unreadable], default="")
         if backup.id <= newest:
             backup = msgspec.structs.replace(backup, id=id_at(_time_of(newest) + timedelta(milliseconds=1)))
         backup = backup.with_hash()
         self._check_kept(backup)
-        path = f"{_BACKUPS}/{backup.id}.json"
+        path = backup.manifest_path
         try:
             if self._is_local:
                 os.sync()  # After a power failure, no manifest may name files that were not written.
@@ -347,22 +403,28 @@ class Repository:
             if self._root:
                 with suppress(FileNotFoundError), open_folder(self._root, _BACKUPS):
                     pass  # This refuses a link, which obstore would follow.
-            try:
-                obstore.put(self.store, path, manifest, mode="create")
-            except AlreadyExistsError:
-                # If the answer to the first request was lost, the repeated one finds this object.
-                if bytes(obstore.get(self.store, path).bytes()) != manifest:
-                    raise
+            if backup.recipients and not all(each.recipients for each in others):
+                self._create(_manifest_path(backup.id, is_encrypted=False), _NOTICE)
+            self._create(path, manifest)
             if self._is_local:
                 os.sync()
             try:
                 self._check_kept(backup)  # Again: a renamed directory is created anew for the manifest.
             except RepositoryFailed:
-                self._delete([path])
+                self._delete_manifests([backup.id])
                 raise
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
         return backup
+
+    def _create(self, path: str, content: bytes) -> None:
+        """Write an object that does not exist yet. Raises BaseError and OSError."""
+        try:
+            obstore.put(self.store, path, content, mode="create")
+        except AlreadyExistsError:
+            # If the answer to the first request was lost, the repeated one finds this object.
+            if bytes(obstore.get(self.store, path).bytes()) != content:
+                raise
 
     def _check_kept(self, backup: Backup) -> None:
         """Raise RepositoryFailed unless all files of the backup exist with the right size."""
@@ -373,13 +435,14 @@ class Repository:
             )
 
     def read(self, backup: Backup, file: BackupFile) -> Iterator[bytes]:
-        """The content of a file in chunks.
+        """The stored content of a file in chunks.
 
         Raises BackupInvalid if it is missing or, at the end, damaged.
         """
         path, hashed, size_bytes = backup.path_of(file), hashlib.sha256(), 0
+        stored = file.stored
         try:
-            for piece in read_pieces(self.store, path, file.size_bytes):
+            for piece in read_pieces(self.store, path, stored.size_bytes):
                 hashed.update(piece)
                 size_bytes += len(piece)
                 yield piece
@@ -387,16 +450,16 @@ class Repository:
             raise BackupInvalid(f"{path} is missing") from error
         except (BaseError, OSError) as error:
             raise self.failure(error, path) from error
-        if size_bytes != file.size_bytes or hashed.hexdigest() != file.sha256:
+        if size_bytes != stored.size_bytes or hashed.hexdigest() != stored.sha256:
             raise BackupInvalid(
                 f"{path} has changed since the backup was made: {size_bytes} bytes with the SHA-256 "
-                f"{hashed.hexdigest()}, expected {file.size_bytes} bytes with {file.sha256}"
+                f"{hashed.hexdigest()}, expected {stored.size_bytes} bytes with {stored.sha256}"
             )
 
     def keeps_versions(self, backup: Backup) -> bool:
         """Whether the store gave a backup a version, which a deletion may keep. Raises RepositoryFailed."""
         try:
-            return obstore.head(self.store, f"{_BACKUPS}/{backup.id}.json")["version"] is not None
+            return obstore.head(self.store, backup.manifest_path)["version"] is not None
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
 
@@ -415,12 +478,12 @@ class Repository:
         files = {backup.path_of(file) for backup in removed for file in backup.files} - kept
         try:
             # Manifests first, so that every listed backup is complete.
-            self._delete([f"{_BACKUPS}/{each.id}.json" for each in removed])
+            self._delete_manifests(ids)
             self._delete(sorted(filter(is_database_file, files)))  # A forged manifest may name others.
             # Its last check of the files may have been just before.
             for backup in self.backups():
                 if any(backup.path_of(each) in files for each in backup.files):
-                    self._delete([f"{_BACKUPS}/{backup.id}.json"])
+                    self._delete_manifests([backup.id])
                     raise RepositoryFailed(
                         f"the backup {backup.id} was made at the same time, and needed files that were "
                         "deleted: make it again"

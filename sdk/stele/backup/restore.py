@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import os
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 from stele.backup.directory import new_file, open_folder
 from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository
+from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
+from stele.encryption.streams import decrypted
 from stele.files import owned_by_other
 
 _STORE = "store"
 _PART = "restoring"
+
+_Content = Callable[[BackupFile], Iterator[bytes]]
 
 
 class NotEmpty(Exception):
@@ -32,7 +39,7 @@ class SharedFiles:
         for backup in backups:
             for file in backup.files:
                 self._users.setdefault((backup.path_of(file), file), []).append(backup)
-        self.size_bytes = sum(file.size_bytes for _, file in self._users)
+        self.size_bytes = sum(file.stored.size_bytes for _, file in self._users)
 
     def damage(self, progress: Callable[[int], None]) -> Iterator[tuple[str, set[str]]]:
         """Read all files and check their hashes.
@@ -52,26 +59,63 @@ class SharedFiles:
                     yield str(error), needed_by
 
 
-def restore(repository: Repository, backup: Backup, directory: Path, progress: Callable[[int], None]) -> None:
+def restore(
+    repository: Repository,
+    backup: Backup,
+    directory: Path,
+    progress: Callable[[int], None],
+    *,
+    identities: Identities | None = None,
+) -> None:
     """Write a backup's database to a new data directory. Then run `steled recover`.
 
     The directory gets its name only after everything was verified and synced. Raises NotEmpty, NotWritten,
-    BackupInvalid and RepositoryFailed.
+    BackupInvalid, RepositoryFailed, and IdentityNeeded unless `identities` open an encrypted backup.
     """
+    if backup.recipients and not identities:
+        raise IdentityNeeded(f"the backup {backup.id} is encrypted: {_identity_advice(backup)}")
     refusal = owned_by_other(directory)
     if refusal is not None:
         raise NotWritten(refusal)
     try:
-        _restore(repository, backup, directory, progress)
+        _restore(
+            partial(_content, repository, backup, identities or Identities()), backup, directory, progress
+        )
     except OSError as error:
         raise NotWritten(
             f"{error.filename or directory}: {error.strerror}; the backup has {backup.size_bytes} bytes"
         ) from error
 
 
-def _restore(
-    repository: Repository, backup: Backup, directory: Path, progress: Callable[[int], None]
-) -> None:
+def _identity_advice(backup: Backup) -> str:
+    return f"give --identity with the secret key of {' or '.join(backup.recipients)}"
+
+
+def _content(
+    repository: Repository, backup: Backup, identities: Identities, file: BackupFile
+) -> Iterator[bytes]:
+    """The plaintext of a file in chunks. Raises BackupInvalid, IdentityNeeded and RepositoryFailed."""
+    stored = repository.read(backup, file)
+    if not file.encrypted:
+        yield from stored
+        return
+    path, hashed = backup.path_of(file), hashlib.sha256()
+    try:
+        for piece in decrypted(stored, identities, path):
+            hashed.update(piece)
+            yield piece
+    except IdentityNeeded as error:
+        deque(stored, maxlen=0)  # Only the file's hash tells a damaged header from a wrong key.
+        raise IdentityNeeded(
+            f"no given identity opens the backup {backup.id}: {_identity_advice(backup)}"
+        ) from error
+    except DecryptionFailed as error:
+        raise BackupInvalid(str(error)) from error
+    if hashed.hexdigest() != file.sha256:
+        raise BackupInvalid(f"{path} decrypts to another content than the backup has recorded")
+
+
+def _restore(content: _Content, backup: Backup, directory: Path, progress: Callable[[int], None]) -> None:
     if (directory / _STORE).exists():
         raise NotEmpty(
             f"{directory / _STORE} is a database already: restore into another directory, or move it away"
@@ -82,7 +126,7 @@ def _restore(
         _lock(folder, part)
         _empty(folder)  # A killed restore may have left files.
         try:
-            _write(repository, backup, folder, progress)
+            _write(content, backup, folder, progress)
         except BaseException:
             _empty(folder)
             part.rmdir()
@@ -109,10 +153,10 @@ def _empty(folder: int) -> None:
         os.unlink(name, dir_fd=folder)
 
 
-def _write(repository: Repository, backup: Backup, folder: int, progress: Callable[[int], None]) -> None:
+def _write(content: _Content, backup: Backup, folder: int, progress: Callable[[int], None]) -> None:
     for file in backup.files:
         with new_file(folder, file.name) as target:
-            for piece in repository.read(backup, file):
+            for piece in content(file):
                 target.write(piece)
                 progress(len(piece))
             target.flush()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -29,6 +30,7 @@ from stele.backup.repository import (
 )
 from stele.backup.restore import NotEmpty, NotWritten, SharedFiles, restore
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
+from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.member_addresses import with_reachable_addresses
@@ -41,12 +43,14 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
+from stele.encryption import Identities, Recipients
 from stele.format.wording import plural
 
 COLUMNS = ("id", "cluster", "cluster_id", "node", "size_bytes", "applied_index")
 
 backup_app = App(name="backup", help="Back up the cluster, and restore backups.")
 
+_RECIPIENTS_VARIABLE = "STELE_BACKUP_RECIPIENTS"
 _ID_HELP = "Its id, from stele backup list; by default "
 
 
@@ -80,13 +84,20 @@ def _private_files() -> Iterator[None]:
 
 @backup_app.command
 def create(
-    place: str, /, *, node: str | None = None, whole: Flag = False, session: Session = SESSION
+    place: str,
+    /,
+    *,
+    node: str | None = None,
+    whole: Flag = False,
+    recipient: RecipientTexts = (),
+    plain: Flag = False,
+    session: Session = SESSION,
 ) -> None:
     """Back up the database of one node while the cluster is running.
 
     Needs the role backup. Backups are incremental: only files that the node's newest backup lacks are copied.
     A backup holds everything, including contents and the hashes of API tokens, but not the log key: keep that
-    elsewhere.
+    elsewhere. Without --recipient, the public keys come from STELE_BACKUP_RECIPIENTS, separated by commas.
 
     Parameters
     ----------
@@ -96,8 +107,11 @@ def create(
         The node to back up; by default a follower, to keep load off the leader, and another node if that
         fails. A node that does not reach the leader is refused, because it may lack acknowledged writes.
     whole
-        Copy all files again. This repairs backups of this node in which a file is damaged.
+        Copy all files again. This repairs plain backups of this node in which a file is damaged.
+    plain
+        Do not encrypt, although the place holds encrypted backups or the environment names recipients.
     """
+    recipients = _recipients(recipient, plain=plain)
     with session.open() as client:
         status = client.cluster(consistency="strong")
         cluster_id, recoveries = _cluster_id(client), _recoveries(client)
@@ -117,10 +131,16 @@ def create(
                 f"{place} holds backups of a cluster that was recovered later and replaces this one: stop "
                 "these nodes, or back them up to another folder"
             )
+        if not (recipients or plain) and any(each.recipients for each in backups):
+            raise UsageError(
+                f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
+                f"{_RECIPIENTS_VARIABLE}, or confirm with --plain"
+            )
         candidates = [_member(status, node)] if node else _candidates(status, backups)
         # If one advertised address is unreachable from here, the others probably are, too.
         *preferred, last = sorted(candidates, key=lambda each: each in advertised)
-        copy = partial(_copy, session, repository, [] if whole else backups)
+        reusable = [] if whole else [each for each in backups if each.recipients == recipients.names]
+        copy = partial(_copy, session, repository, recipients, reusable)
         for member in preferred:
             try:
                 backup, copied_size_bytes = asyncio.run(copy(member))
@@ -135,7 +155,31 @@ def create(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )
         _point_out_less([*backups, backup], backup)
+        _point_out_plain(place, [*backups, backup])
     session.printer().item({**_shown(backup), "copied_size_bytes": copied_size_bytes})
+
+
+def _recipients(given: tuple[str, ...], *, plain: bool) -> Recipients:
+    """Those of the options, or else of the environment."""
+    if given and plain:
+        raise UsageError("give either --recipient or --plain")
+    listed = os.environ.get(_RECIPIENTS_VARIABLE)
+    if given or plain or listed is None:
+        return Recipients.parse(given)
+    found = Recipients.parse(filter(str.strip, re.split(r"[,\n]|\s(?=age1|ssh-)", listed)))
+    if not found:
+        raise UsageError(f"{_RECIPIENTS_VARIABLE} is empty: set it to public keys, or unset it")
+    return found
+
+
+def _point_out_plain(place: str, backups: list[Backup]) -> None:
+    """Warn of plain backups among encrypted ones."""
+    count = sum(not each.recipients for each in backups)
+    if 0 < count < len(backups):
+        complain(
+            f"warning: {place} also holds {plural(count, 'backup')} without encryption: see stele backup "
+            "list, and stele backup prune"
+        )
 
 
 def _cluster_id(client: BlockingClient) -> str:
@@ -155,13 +199,17 @@ def _recoveries(client: BlockingClient) -> tuple[str, ...]:
 
 
 async def _copy(
-    session: Session, repository: Repository, backups: list[Backup], member: MemberStatus
+    session: Session,
+    repository: Repository,
+    recipients: Recipients,
+    backups: list[Backup],
+    member: MemberStatus,
 ) -> tuple[Backup, int]:
     """Back up one node; also returns the bytes copied."""
     earlier = next((each for each in reversed(backups) if each.node == member.id), None)
     with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
         async with session.open_one(member.http) as client:
-            copying = Copying(client, repository, lambda done, _: bar.update(done))
+            copying = Copying(client, repository, lambda done, _: bar.update(done), recipients=recipients)
             return await copying.run(earlier), copying.copied_size_bytes
 
 
@@ -183,8 +231,14 @@ def _candidates(status: ClusterStatus, backups: list[Backup]) -> list[MemberStat
     )
 
 
-def _shown(backup: Backup) -> dict[str, str | int]:
-    return {name: getattr(backup, name) for name in COLUMNS}
+def _shown(backup: Backup) -> dict[str, object]:
+    encryption = {"encrypted": True, "recipients": list(backup.recipients)} if backup.recipients else {}
+    return {name: getattr(backup, name) for name in COLUMNS} | encryption
+
+
+def _print_list(output: Output, backups: list[Backup]) -> None:
+    default = {"encrypted": False} if any(each.recipients for each in backups) else {}
+    output.printer().items([default | _shown(each) for each in backups], (*COLUMNS, *default))
 
 
 def _some(repository: Repository, place: str) -> list[Backup]:
@@ -210,7 +264,7 @@ def list_backups(place: str, /, *, output: Output = OUTPUT) -> None:
     """List all backups in a place, the most complete one last."""
     with _opened(place) as repository:
         backups = _some(repository, place)
-        output.printer().items(map(_shown, backups), COLUMNS)
+        _print_list(output, backups)
         _point_out_less(backups)
 
 
@@ -224,7 +278,7 @@ def verify_backups(
 ) -> None:
     """Read all backups and check every file, shared ones once. Exit code 6 if one has changed.
 
-    Lists the intact backups.
+    Lists the intact backups. Encrypted backups need no key.
     """
     with _opened(place) as repository:
         found = _some(repository, place) if backup is None else [repository.get(backup)]
@@ -236,7 +290,7 @@ def verify_backups(
                 damaged |= needed_by
                 others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
                 complain(f"{what}; needed by {max(needed_by)}{others}")
-        output.printer().items([_shown(each) for each in found if each.id not in damaged], COLUMNS)
+        _print_list(output, [each for each in found if each.id not in damaged])
         if damaged:
             raise BackupInvalid(f"{len(damaged)} of {count} backups are damaged")
 
@@ -248,17 +302,19 @@ def restore_backup(
     /,
     *,
     backup: Annotated[str | None, Parameter(help=f"{_ID_HELP}the most complete one.")] = None,
+    identity: IdentityFiles = (),
     output: Output = OUTPUT,
 ) -> None:
     """Write a backup to a new data directory, verified.
 
     Then run `steled recover`, and `stele erasure repeat` for the erasures made since the backup.
     """
+    identities = Identities.read(identity)
     with _opened(place) as repository:
         found = repository.get(backup)
         _point_out_less(repository.backups(), found)
         with _bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
-            restore(repository, found, directory, progress)
+            restore(repository, found, directory, progress, identities=identities)
     advise_repeating(f"the backup {found.id}")
     output.printer().item(_shown(found))
 
@@ -327,6 +383,7 @@ def prune(
                 f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
                 "can contain erased contents: prune again after a day"
             )
+        _point_out_plain(place, repository.backups())
         for origin in unsure:
             complain(
                 f"kept {plural(len(origins[origin]), 'backup')} of an earlier version, which may belong to "

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import re
 import sys
 
 from stele.errors import InputError as InputError
 from stele.errors import UsageError as UsageError
 from stele.format.visible import make_visible
+
+_SECRET_KEY = re.compile("(?<=AGE-SECRET-KEY-)[A-Z0-9-]+", re.IGNORECASE)
+"""Usage errors quote arguments, which may be the words of an identity file."""
 
 
 class Exit(enum.IntEnum):
@@ -40,5 +44,5 @@ def complain(text: str) -> None:
 def print_error_line(text: str) -> None:
     """Print a line on standard error, if it is open."""
     with contextlib.suppress(OSError):
-        sys.stderr.write(f"{make_visible(text)}\n")
+        sys.stderr.write(f"{make_visible(_SECRET_KEY.sub('…', text))}\n")
         sys.stderr.flush()

@@ -17,6 +17,7 @@ from stele.client import (
     VerificationFailed,
 )
 from stele.client.trust.memory import state_path
+from stele.encryption import DecryptionFailed
 from stele.files import write_private
 from stele.hardware import HardwareKeyError, TokenUnavailable
 from stele.source.errors import Gap
@@ -45,7 +46,7 @@ def exit_of(error: Exception) -> Exit:
         # The trust settings or the version are wrong: nothing was verified, so no verification failed.
         case NotTrusted() | InvalidPolicy() | InvalidVerifierKey() | NewerFormat():
             return Exit.ERROR
-        case VerificationFailed() | VerificationError():
+        case VerificationFailed() | VerificationError() | DecryptionFailed():
             return Exit.VERIFICATION_FAILED
         case _:
             return Exit.ERROR

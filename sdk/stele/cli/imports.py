@@ -8,6 +8,7 @@ from pathlib import Path
 from cyclopts import App
 
 from stele.cli.connection import SESSION, InputArgument, Session
+from stele.cli.encryption import IdentityFiles
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import complain
 from stele.cli.progress import TERMINAL
@@ -28,6 +29,7 @@ def import_journal(
     until_seq: int | None = None,
     until_time: str | None = None,
     target_policy: Path | None = None,
+    identity: IdentityFiles = (),
     session: Session = SESSION,
 ) -> None:
     """Import an export into another cluster.
@@ -52,7 +54,7 @@ def import_journal(
     until = Until(until_seq, until_time)
     target = replace(session, policy=target_policy, verifier_key=None)
     target.trust()  # Refuse an unreadable policy before the long work.
-    export = verify_export_file(file, policy_of(session, session.verifier_key))
+    export = verify_export_file(file, policy_of(session, session.verifier_key), identity=identity)
     with target.open() as client:
         imported = import_export(client, export, until, observer=TERMINAL)
     warn_of_weak_proof(target)

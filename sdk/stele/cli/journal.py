@@ -9,7 +9,8 @@ from typing import Annotated, Any
 from cyclopts import App, Parameter
 
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Session
-from stele.cli.exits import Exit, InputError, complain
+from stele.cli.encryption import RecipientTexts
+from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import TERMINAL
 from stele.client import SignedCheckpoint
@@ -149,6 +150,7 @@ def export(
     file: File = None,
     from_seq: Annotated[int, Parameter(name="--from")] = 0,
     to_seq: Annotated[int | None, Parameter(name="--to")] = None,
+    recipient: RecipientTexts = (),
     connection: Connection = CONNECTION,
 ) -> None:
     """Export the journal as NDJSON, which `stele verify --file` checks offline.
@@ -160,14 +162,19 @@ def export(
     Parameters
     ----------
     file
-        File to write, atomically and for its owner only; .gz is compressed. By default standard output.
+        File to write, atomically and for its owner only; .gz is compressed, as is .gz.age with
+        --recipient. By default standard output.
     from_seq
         The first block.
     to_seq
         The end, exclusive; by default all present blocks.
     """
+    if recipient and (file or "-") == "-" and sys.stdout.isatty():
+        raise UsageError("an encrypted export is binary: give -o FILE, or redirect standard output")
     with connection.open() as client:
-        withheld = export_journal(client.ledger(ledger), file or "-", from_seq, to_seq, observer=TERMINAL)
+        withheld = export_journal(
+            client.ledger(ledger), file or "-", from_seq, to_seq, observer=TERMINAL, recipients=recipient
+        )
     if withheld:
         complain(
             f"warning: contents are missing from {plural(withheld, 'revision')}, so the export cannot be "

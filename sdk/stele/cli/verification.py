@@ -11,6 +11,7 @@ from typing import Annotated, Any
 from cyclopts import Parameter
 
 from stele.cli.connection import SESSION, Connection, Flag, InputArgument, KeyText, Session, read_policy
+from stele.cli.encryption import IdentityFiles
 from stele.cli.erasure_lists import is_list_file, show_report, verify_list_file
 from stele.cli.exits import UsageError, complain
 from stele.cli.progress import TERMINAL
@@ -18,6 +19,7 @@ from stele.cli.receipts import read_authorities, verify_receipt_file
 from stele.cli.root_counts import root_counts_item
 from stele.client.times import is_future, time_text
 from stele.client.trust.policy import parse_key
+from stele.encryption import Identities
 from stele.format.deprecation import moved
 from stele.format.wording import plural
 from stele.index_workers import usable_cores
@@ -42,6 +44,7 @@ def verify(
     accept_text_timestamp: Flag = False,
     signer: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     signers_required: int | None = None,
+    identity: IdentityFiles = (),
     session: Session = SESSION,
 ) -> None:
     """Verify a whole journal, or a receipt.
@@ -90,6 +93,8 @@ def verify(
     is_receipt = what is not None and ("." in what or "/" in what)
     if ledger is not None and file is None and not is_receipt:
         raise UsageError("--ledger is for receipts and exports")
+    if identity and file is None:
+        raise UsageError("--identity is for exports: name the export with --file")
     if signer and not is_receipt:
         raise UsageError("--signer is for receipts; in a journal, all signatures and rules are checked")
     if attachment is not None and not is_receipt:
@@ -126,7 +131,7 @@ def verify(
         return
     if file is not None:
         policy = policy_of(session, key)
-        report = verify_export_file(file, policy, key_option="--key").report
+        report = verify_export_file(file, policy, key_option="--key", identity=identity).report
         _check_ledger(report.name, ledger, policy)
     else:
         session = replace(session, verifier_key=key)
@@ -212,16 +217,17 @@ def policy_of(connection: Connection, key: str | None) -> TrustPolicy | None:
 
 
 def verify_export_file(
-    file: str, trust: TrustPolicy | None, *, key_option: str = "--verifier-key"
+    file: str, trust: TrustPolicy | None, *, key_option: str = "--verifier-key", identity: Sequence[str] = ()
 ) -> VerifiedExport:
     """Verify an export. `key_option` is the command's option for a key, for the warning without one."""
+    identities = Identities.read(identity)
     if trust is None:
         complain(
             f"without --policy or {key_option} only internal consistency is checked, which shows damage but "
             "not forgery"
         )
     try:
-        return VerifiedExport(file, trust, observer=TERMINAL, cores=usable_cores())
+        return VerifiedExport(file, trust, observer=TERMINAL, cores=usable_cores(), identities=identities)
     except Unsigned:
         complain("if the keys were rotated after the policy was made, run `stele policy update`")
         raise

@@ -25,7 +25,6 @@ from stele.format.names import table_number
 from stele.format.times import format_time, parse_time
 from stele.journal.export_summary import Change, ExportSummary, decode_block
 from stele.journal.verifying import VerifiedExport
-from stele.load.sources import opened
 from stele.observer import Observer
 from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_replaced
@@ -93,7 +92,7 @@ class EarlyEnd:
         yield from self._appended
 
     def _read(self) -> Iterator[bytes]:
-        with opened(self._export.path) as source:
+        with self._export.open() as source:
             yield from islice(self._export.reread(source), 1, None)
 
     def _append_erasures(self, needed: set[int]) -> None:

@@ -7,10 +7,13 @@ cluster imports them. The export is therefore extended by the later blocks, and 
 from __future__ import annotations
 
 import os
+import shutil
 from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import nullcontext
 from itertools import chain, islice
 from pathlib import Path
-from tempfile import TemporaryFile
+from tempfile import TemporaryDirectory, TemporaryFile
 from typing import TypeVar
 
 import msgspec
@@ -18,6 +21,9 @@ from msgspec import UNSET, Raw, UnsetType
 
 from stele.client import BlockingLedger, ServerFailed, Unavailable
 from stele.client.journal.export import ExportHead
+from stele.encryption import Identities, Recipients
+from stele.encryption.keys import temporary_keys
+from stele.encryption.streams import decrypting, encrypting
 from stele.files import destination, is_special
 from stele.format.wording import plural
 from stele.load.sources import opened
@@ -39,14 +45,42 @@ def export_journal(
     to_seq: int | None = None,
     *,
     observer: Observer = LOGGING,
+    recipients: Iterable[str] = (),
 ) -> int:
     """Export as `stele export` does, proved if the client has a trust policy.
 
-    Returns the number of revisions that lack their contents. Raises Unavailable if erasures have overtaken
-    the export, InputError, VerificationFailed.
+    `recipients` are public keys to encrypt for. Returns the number of revisions that lack their contents.
+    Raises Unavailable if erasures have overtaken the export, InputError, VerificationFailed.
     """
-    file, withheld = os.fspath(file), 0
-    with destination(file, mode=_EXPORT_MODE) as out:
+    file, keys = os.fspath(file), Recipients.parse(recipients)
+    if file.endswith(".age") and not keys:
+        observer.warn(f"warning: despite its name, {file} is not encrypted: give --recipient")
+    withheld, end_seq = _write(journal, file, from_seq, to_seq, keys, observer)
+    if withheld and (from_seq, to_seq) == (0, None) and file != "-" and not is_special(Path(file)):
+        if not keys:
+            withheld, end_seq = _extend(journal, file, withheld, end_seq, keys, Identities())
+        elif _erased_from(journal, end_seq):
+            withheld, end_seq = _repeat_encrypted(journal, file, keys, observer)
+    # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
+    if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
+        raise Unavailable(
+            f"the export cannot be imported, because an erasure removed {plural(withheld, 'revision')} while "
+            "it ran: repeat it. A whole export with -o FILE includes such erasures"
+        )
+    return withheld
+
+
+def _write(
+    journal: BlockingLedger,
+    file: str,
+    from_seq: int,
+    to_seq: int | None,
+    recipients: Recipients,
+    observer: Observer,
+) -> tuple[int, int]:
+    """Write blocks to a file. Returns how many contents it lacks, and its end."""
+    withheld = 0
+    with destination(file, mode=_EXPORT_MODE, recipients=recipients) as out:
         lines = journal.export(from_seq, to_seq, verify=journal.verifies)
         first = next(lines)
         head = ExportHead.parse(first)
@@ -56,16 +90,25 @@ def export_journal(
                 out.write(line + b"\n")
                 withheld += withheld_in(line, head.to_seq)
                 bar.update(number, completed=number)
-    is_whole, end_seq = (from_seq, to_seq) == (0, None), head.to_seq
-    if withheld and is_whole and file != "-" and not is_special(Path(file)):
-        withheld, end_seq = _extend(journal, file, withheld, end_seq)
-    # If more contents are missing than were erased, a permission is missing, and a repeat cannot help.
-    if to_seq is None and withheld and withheld <= _erased_from(journal, end_seq):
-        raise Unavailable(
-            f"the export cannot be imported, because an erasure removed {plural(withheld, 'revision')} while "
-            "it ran: repeat it. A whole export with -o FILE includes such erasures"
-        )
-    return withheld
+    return withheld, head.to_seq
+
+
+def _repeat_encrypted(
+    journal: BlockingLedger, file: str, recipients: Recipients, observer: Observer
+) -> tuple[int, int]:
+    """Export again and extend that, because this process cannot read `file`. Returns as `_extend`."""
+    own, identities = temporary_keys()
+    with TemporaryDirectory(dir=Path(file).parent) as folder:
+        draft = os.path.join(folder, "draft.gz" if file.endswith((".gz", ".gz.age")) else "draft")
+        withheld, end_seq = _write(journal, draft, 0, None, own, observer)
+        if withheld:
+            withheld, end_seq = _extend(journal, draft, withheld, end_seq, own, identities)
+        with (
+            opened(draft, identities=identities) as source,
+            destination(file, mode=_EXPORT_MODE, recipients=recipients) as out,
+        ):
+            shutil.copyfileobj(source.unpacked, out)
+    return withheld, end_seq
 
 
 def _erased_from(journal: BlockingLedger, from_seq: int) -> int:
@@ -76,27 +119,38 @@ def _erased_from(journal: BlockingLedger, from_seq: int) -> int:
     return erasures.revision_count
 
 
-def _extend(journal: BlockingLedger, file: str, withheld: int, end_seq: int) -> tuple[int, int]:
+def _extend(
+    journal: BlockingLedger,
+    file: str,
+    withheld: int,
+    end_seq: int,
+    recipients: Recipients,
+    identities: Identities,
+) -> tuple[int, int]:
     """Extend an export by the erasures that were committed meanwhile.
 
     Returns how many contents it still lacks, and its new end.
     """
     for _ in range(_EXTENSIONS_MAX):
-        with opened(file) as source, TemporaryFile(dir=Path(file).parent) as tail:
+        with opened(file, identities=identities) as source, TemporaryFile(dir=Path(file).parent) as tail:
             former = source.begin()
             former.readline()  # The head is replaced.
             lines = journal.export(end_seq, verify=journal.verifies)
             head, erasures = from_first_block(next(lines)), LateErasures()
-            for line in lines:
-                erasures.note(line)
-                tail.write(line + b"\n")
+            with encrypting(tail, recipients) as out:
+                for line in lines:
+                    erasures.note(line)
+                    out.write(line + b"\n")
             if not erasures:
                 break
             tail.seek(0)
             withheld, end_seq = 0, ExportHead.parse(head).to_seq
-            with destination(file, mode=_EXPORT_MODE) as out:
+            with (
+                decrypting(tail, identities, file) if identities else nullcontext(tail) as later,
+                destination(file, mode=_EXPORT_MODE, recipients=recipients) as out,
+            ):
                 out.write(head + b"\n")
-                for line in chain(former, tail):
+                for line in chain(former, later):
                     marked = erasures.marked(line.removesuffix(b"\n"))
                     withheld += withheld_in(marked, end_seq)
                     out.write(marked + b"\n")

@@ -28,7 +28,6 @@ from stele.format.times import parse_time
 from stele.format.wording import plural
 from stele.journal.early_end import EarlyEnd
 from stele.journal.verifying import VerifiedExport
-from stele.load.sources import opened
 from stele.observer import LOGGING, Observer
 from stele.rules.system import ATTACHMENTS_TABLE, is_roots_name
 
@@ -95,7 +94,7 @@ def import_export(
     Raises InputError, Conflict, Unavailable, VerificationFailed.
     """
     file, end = export.path, _early_end(export, until or Until(), observer)
-    with opened(file) as source:
+    with export.open() as source:
         lines = export.reread(source)
         head = ExportHead.parse(next(lines))
         ledger = client.ledger(head.name)
@@ -144,7 +143,7 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
         observer.warn(
             f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time"
         )
-    with opened(file) as source:
+    with export.open() as source:
         if not source.rewindable:
             raise InputError("the export must be read twice: give a regular file")
         last_seq = until.seq if until.at_us is None else _seq_at(export.reread(source), until.at_us)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from itertools import islice, zip_longest
 
@@ -14,6 +15,7 @@ from stele.client import BlockingLedger, SignedCheckpoint, TrustPolicy, Unavaila
 from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
+from stele.encryption import Identities
 from stele.errors import InputError
 from stele.index_workers import IndexWorkers
 from stele.load.sources import Source, opened
@@ -88,15 +90,18 @@ class VerifiedExport:
         *,
         observer: Observer = LOGGING,
         cores: int = 1,
+        identities: Identities | None = None,
     ) -> None:
         """Without `trust`, only internal consistency is checked. Raises InputError, VerificationError.
 
-        With several `cores`, child processes recompute large provable indexes.
+        With several `cores`, child processes recompute large provable indexes. An encrypted file needs
+        `identities`.
         """
         self.path = os.fspath(path)
+        self._identities = identities or Identities()
         self._digests: list[bytes] = []
         with (
-            opened(self.path) as source,
+            self.open() as source,
             observer.progress("verifying", "blocks", total=source.size_bytes) as bar,
             IndexWorkers(cores) as workers,
         ):
@@ -108,8 +113,12 @@ class VerifiedExport:
                 new_replay=workers.new_replay,
             )
 
+    def open(self) -> AbstractContextManager[Source]:
+        """The file, decrypted and decompressed as it is read. Raises InputError."""
+        return opened(self.path, identities=self._identities)
+
     def _blocks(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
-        with opened(self.path) as source:
+        with self.open() as source:
             yield from islice(journal_lines(source), from_seq + 1, to_seq + 1)
 
     def _recorded(self, source: Source, bar: Meter) -> Iterator[bytes]:

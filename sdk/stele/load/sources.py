@@ -1,4 +1,4 @@
-"""Input from files, gzip and standard input, decoded to UTF-8."""
+"""Input from files, gzip, age and standard input, decoded to UTF-8."""
 
 from __future__ import annotations
 
@@ -10,10 +10,12 @@ import stat
 import tempfile
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import BinaryIO, Literal, cast
 
+from stele.encryption import Identities, IdentityNeeded
+from stele.encryption.streams import AGE_STARTS, decrypting
 from stele.errors import InputError, UsageError
 from stele.load.standard_input import standard_input
 from stele.text import NotText, Utf8Stream, check_encoding, restored
@@ -46,7 +48,7 @@ _UNREADABLE = {
 class Source:
     """An open input.
 
-    `raw` is the file before decompression, `size_bytes` its size, if it has one.
+    `raw` is the file before decryption and decompression, `size_bytes` its size, if it has one.
     """
 
     name: str
@@ -76,8 +78,14 @@ class Source:
 
 
 @contextmanager
-def opened(path: str, encoding: str | None = None, *, cure: str = "save it as UTF-8") -> Iterator[Source]:
-    """Open a file, or standard input for "-"; decompress gzip.
+def opened(
+    path: str,
+    encoding: str | None = None,
+    *,
+    cure: str = "save it as UTF-8",
+    identities: Identities | None = None,
+) -> Iterator[Source]:
+    """Open a file, or standard input for "-"; decompress gzip. Only callers with `identities` can decrypt.
 
     `encoding` is that of a file without a byte order mark, by default UTF-8. `cure` is the advice that the
     error gives for text in another encoding. Raises InputError, also for errors while reading, and UsageError
@@ -88,13 +96,15 @@ def opened(path: str, encoding: str | None = None, *, cure: str = "save it as UT
     except NotText as error:
         raise UsageError(f"--encoding: {error}") from error
     try:
-        if path == STANDARD_INPUT:
-            with standard_input() as stream:
-                yield _source(path, stream, None, codec)
-            return
-        with open(path, "rb") as raw:
-            status = os.fstat(raw.fileno())
-            yield _source(path, raw, status.st_size if stat.S_ISREG(status.st_mode) else None, codec)
+        with ExitStack() as stack:
+            if path == STANDARD_INPUT:
+                raw, size_bytes = stack.enter_context(standard_input()), None
+            else:
+                raw = stack.enter_context(open(path, "rb"))
+                status = os.fstat(raw.fileno())
+                size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else None
+            plain = stack.enter_context(_plain(path, raw, identities))
+            yield _source(path, raw, plain, size_bytes, codec)
     except ConnectionError:
         raise  # An error of standard output or the network, not of this input.
     except NotText as error:
@@ -104,10 +114,25 @@ def opened(path: str, encoding: str | None = None, *, cure: str = "save it as UT
         raise InputError(f"cannot read {path}: {reason}") from error
 
 
-def _source(path: str, raw: BinaryIO, size_bytes: int | None, encoding: str) -> Source:
+@contextmanager
+def _plain(path: str, raw: BinaryIO, identities: Identities | None) -> Iterator[io.BufferedReader]:
     buffered: io.BufferedReader = (
         raw if isinstance(raw, io.BufferedReader) else io.BufferedReader(cast("io.RawIOBase", raw))
     )
+    if not buffered.peek(max(map(len, AGE_STARTS))).startswith(AGE_STARTS):
+        yield buffered
+    elif identities:
+        with decrypting(buffered, identities, path) as plain:
+            yield plain
+    elif identities is None:
+        raise InputError(f"{path} is encrypted with age; decrypt it first")
+    else:
+        raise IdentityNeeded(f"{path} is encrypted: give --identity with the secret key of a recipient")
+
+
+def _source(
+    path: str, raw: BinaryIO, buffered: io.BufferedReader, size_bytes: int | None, encoding: str
+) -> Source:
     start = buffered.peek(max(map(len, _UNREADABLE)))
     for magic, kind in _UNREADABLE.items():
         if start.startswith(magic):
