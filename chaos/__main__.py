@@ -14,7 +14,7 @@ from typing import Annotated, Literal
 import msgspec
 from cyclopts import App, Parameter, validators
 
-from chaos import limits, report
+from chaos import limits, region, report
 from chaos.lab import image, namespaces
 from chaos.lifecycle import seeds as lifecycles
 from chaos.lifecycle.outcome import summary as lifecycle_summary
@@ -22,7 +22,7 @@ from chaos.model import search
 from chaos.model.player import Player
 from chaos.model.script import read_script
 from chaos.run import TRIALS, Plan, planned, run
-from chaos.schedule import ScheduleInvalid, find
+from chaos.schedule import REGION_LOST, ScheduleInvalid, find
 from chaos.shrink import shrink
 from chaos.simulation import seeds as simulated
 from chaos.simulation.seeds import Size, nodes_of, parse_seeds
@@ -111,7 +111,8 @@ def run_lab(
     zones: number of availability zones
     clients: number of concurrent clients
     operations: slow clients down to about this total, and shorten bulk trials alike; for quicker checks
-    scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes
+    scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes;
+        or region-lost, which continues from a standby
     trial: run only this trial beside the clients, such as files; may be repeated
     network: namespaces, proxies where those are not allowed, or auto: whichever works
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto
@@ -125,7 +126,7 @@ def run_lab(
         return 2
     trials = tuple(each for name, each in known.items() if name in trial) or TRIALS
     try:
-        schedule = None if scenario is None else find(scenario)
+        schedule = None if scenario is None or scenario == REGION_LOST else find(scenario)
     except ScheduleInvalid as error:
         print(error, file=sys.stderr)
         return 2
@@ -138,6 +139,10 @@ def run_lab(
     sizes = minutes * 60, nodes, zones, clients
     plan = Plan(folder.resolve(), chosen, *sizes, images=images, upgrade_to=upgrade_to)
     plan = replace(plan, zone_latency_s=zone_latency_ms / 1_000, operations_max=operations, trials=trials)
+    if scenario == REGION_LOST:
+        outcome = asyncio.run(region.run(plan, partial(print, flush=True)))
+        print(outcome)
+        return 1 if outcome.anomalies else 0
     return _run(plan if schedule is None else planned(plan, schedule), folder)
 
 

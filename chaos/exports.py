@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 import aiohttp
@@ -11,6 +11,7 @@ import aiohttp
 from chaos import limits
 from chaos.lab.access import HEADERS
 from chaos.lab.cluster import Cluster
+from chaos.lab.node import Node
 
 _PIECE_BYTES = 1 << 20
 
@@ -37,12 +38,12 @@ async def _size(session: aiohttp.ClientSession, endpoint: str, ledger: str) -> i
         return -1
 
 
-async def fetch(cluster: Cluster, ledger: str, folder: Path) -> Mapping[str, Path]:
-    """Every node's own export, as a file each. Raises aiohttp.ClientError."""
+async def fetch(nodes: Iterable[Node], ledger: str, folder: Path) -> Mapping[str, Path]:
+    """Each node's own export, as a file each. Raises aiohttp.ClientError."""
     timeout = aiohttp.ClientTimeout(total=None, sock_read=limits.READY_TIMEOUT_S)
     exports: dict[str, Path] = {}
     async with aiohttp.ClientSession(timeout=timeout, headers=HEADERS) as session:
-        for node in cluster.nodes.values():
+        for node in nodes:
             exports[node.id] = folder / f"journal-{node.id}.ndjson"
             url = f"{node.http}/v1/ledgers/{ledger}/export?consistency=snapshot"
             async with session.get(url, raise_for_status=True) as answer:

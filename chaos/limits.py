@@ -81,6 +81,12 @@ QUIET_TIMEOUT_S = 60.0
 SAMPLE_PERIOD_S = 1.0
 """How often descriptors and memory of the processes are sampled."""
 
+REGION_LATENCY_S = 0.04
+"""Latency between the voters and a standby, one way."""
+
+REGION_LOAD_S_MAX = 30.0
+"""The load before a region is lost. Its history is checked as a whole."""
+
 ZONE_LATENCY_MS = 1.0
 ZONE_LATENCY_MS_MAX = 200.0
 """Latency from one zone to another, one way; a millisecond is usual within a region."""

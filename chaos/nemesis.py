@@ -129,6 +129,7 @@ class Nemesis:
     def _operations(self) -> dict[str, Callable[[Node], Fault]]:
         makers: dict[str, Callable[[Node], Fault]] = {
             "membership change": lambda _: MembershipChange(self._cluster),
+            "standby member": lambda _: MembershipChange(self._cluster, standby=True),
             "leadership transfer": lambda _: Transfer(self._cluster),
             "rolling restart": lambda _: RollingRestart(self._cluster),
             "certificate rotation": partial(CertificateRotation, self._cluster),

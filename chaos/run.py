@@ -434,7 +434,7 @@ class Laboratory:
             await node.start()
         await self._cluster.until_ready(list(self._cluster.nodes))
         await until_equal(self._cluster, LEDGER)
-        exports = await fetch(self._cluster, LEDGER, self._plan.folder)
+        exports = await fetch(self._cluster.nodes.values(), LEDGER, self._plan.folder)
         return Collected(exports, await self._verifier_key())
 
     async def judge_trials(self) -> None:

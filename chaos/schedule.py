@@ -16,6 +16,8 @@ from chaos.lab.cluster import zones_of
 from chaos.report.families import family
 
 BUILT_IN = Path(__file__).parent / "schedules"
+REGION_LOST = "region-lost"
+"""A scenario without a schedule (chaos/region.py)."""
 _ROLES = frozenset({"leader", "follower", "random"})
 _FAULTS_MAX = 1_000
 _SECONDS_MAX = limits.MINUTES_MAX * 60
@@ -59,7 +61,7 @@ def find(name: str) -> Schedule:
     if not path.is_file():
         path = BUILT_IN / f"{name}.toml"
     if not path.is_file():
-        known = ", ".join(sorted(each.stem for each in BUILT_IN.glob("*.toml")))
+        known = ", ".join(sorted([REGION_LOST, *(each.stem for each in BUILT_IN.glob("*.toml"))]))
         raise ScheduleInvalid(f"no scenario {name}: neither a file nor one of {known}")
     try:
         return parse(path.read_text(encoding="utf-8"), name)

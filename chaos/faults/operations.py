@@ -17,12 +17,15 @@ _NO_MEMBER = frozenset({"member-removed", "member-unknown"})
 
 
 class MembershipChange:
-    """Adds a node, promotes it once it has caught up and, to heal, removes it. Ids are never reused."""
+    """Adds a node, promotes it once it has caught up and, to heal, removes it. Ids are never reused.
 
-    kind = "membership change"
+    A standby is not promoted.
+    """
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, *, standby: bool = False) -> None:
+        self.kind = "standby member" if standby else "membership change"
         self.targets: tuple[str, ...] = ()
+        self._is_standby = standby
         self._cluster = cluster
         self._node: Node | None = None
         self._done: list[str] = []
@@ -33,16 +36,16 @@ class MembershipChange:
         self._node = node = await self._cluster.spare()
         self.targets = (node.id,)
         await node.start()
-        at = self._cluster.network.address(node.id)
-        member = {
-            "id": node.id,
-            "zone": node.zone,
-            "raft": f"{at}:{limits.RAFT_PORT}",
-            "http": f"{at}:{limits.HTTP_PORT}",
-        }
-        await self._insist(node, "added", "POST", "/v1/cluster/members", member)
-        # Refused until it has caught up.
-        await self._insist(node, "promoted", "POST", f"/v1/cluster/members/{node.id}/promote")
+        raft, http = self._cluster.addresses(node.id)
+        member = {"id": node.id, "zone": node.zone, "raft": raft, "http": http}
+        if self._is_standby:
+            await self._insist(node, "added", "POST", "/v1/cluster/members", {**member, "standby": True})
+            await self._cluster.until_following(node)
+            self._done.append("caught up")
+        else:
+            await self._insist(node, "added", "POST", "/v1/cluster/members", member)
+            # Refused until it has caught up.
+            await self._insist(node, "promoted", "POST", f"/v1/cluster/members/{node.id}/promote")
 
     async def heal(self) -> str:
         node = self._node

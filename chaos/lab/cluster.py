@@ -12,7 +12,7 @@ import aiohttp
 from chaos import limits
 from chaos.lab import shim
 from chaos.lab.access import HEADERS
-from chaos.lab.network import Network
+from chaos.lab.network import CLIENTS, Network
 from chaos.lab.node import Node, Place
 from node import certificates
 from node.trust.keys.signing_keys import create_log_key
@@ -85,19 +85,30 @@ class Cluster:
         if self._shim is not None:
             node.use_shim(self._shim)
 
-    async def spare(self) -> Node:
+    async def spare(self, zone: str = "") -> Node:
         """Creates a node with a new id that can be added later. It is not started and never in `nodes`."""
         node_id = f"n{len(self.nodes) + len(self._joined)}"
-        zone = sorted(set(self.zones.values()))[len(self._joined) % len(set(self.zones.values()))]
+        zones = sorted(set(self.zones.values()))
+        zone = zone or zones[len(self._joined) % len(zones)]
         await self.network.add(node_id, zone)
         certificates.create(self.certificates, CLUSTER, [node_id], _CERTIFICATE_DAYS)
-        settings = {**self._settings(node_id, zone, self.nodes), "join": True}
+        raft, http = self.addresses(node_id)
+        peers = [
+            *(self._peer(node_id, each) for each in self.nodes),
+            f"{node_id},{zone},{raft},http://{http}",
+        ]
+        settings = {**self._settings(node_id, zone, ()), "peers": peers, "join": True}
         node = Node(self._place(node_id, zone), self.network, settings)
         if node.image is not None:
             await node.image.make()
         self._use_shim(node)
         self._joined.append(node)
         return node
+
+    def addresses(self, spare_id: str) -> tuple[str, str]:
+        """A spare's addresses for replication and HTTP. With proxies, all nodes share one link to it."""
+        raft, http = (self.network.dial(source, spare_id) for source in (next(iter(self.nodes)), CLIENTS))
+        return f"{raft}:{limits.RAFT_PORT}", f"{http}:{limits.HTTP_PORT}"
 
     def _peer(self, source: str, node_id: str) -> str:
         address = self.network.dial(source, node_id)
@@ -201,6 +212,24 @@ class Cluster:
             dead = [node.id for node in self.nodes.values() if node.pid is None]
             raise NotWhole(
                 f"not whole after {limits.CONVERGE_TIMEOUT_S:.0f} s: members {seen}, not running {dead}"
+            ) from error
+
+    async def until_following(self, standby: Node) -> None:
+        """Waits until a standby has what the voters have now, without a vote. Raises TimeoutError."""
+        seen, index = None, 0
+        try:
+            async with asyncio.timeout(limits.CHANGE_TIMEOUT_S):
+                while True:
+                    members = await self.members()
+                    index = index or max((each.get("match_index", 0) for each in members.values()), default=0)
+                    seen = members.get(standby.id)
+                    if seen and not seen["voter"] and seen.get("match_index", 0) >= index > 0:
+                        return
+                    await asyncio.sleep(limits.POLL_S)
+        except TimeoutError as error:
+            log_file = standby.place.log_file
+            raise TimeoutError(
+                f"{standby.id} does not reach entry {index}: {seen}; see {log_file}"
             ) from error
 
     async def ask(

@@ -97,6 +97,8 @@ class Namespaces:
         self._addresses[node_id] = f"10.77.{self._zones.index(zone) + 1}.{len(self._addresses) + 1}"
 
     async def add(self, node_id: str, zone: str) -> None:
+        if zone not in self._zones:
+            self._zones.append(zone)
         self._give_address(node_id, zone)
         await self._connect(node_id)
         self._zone_of[node_id] = zone

@@ -64,7 +64,7 @@ class Network(Protocol):
         ...
 
     async def add(self, node_id: str, zone: str) -> None:
-        """Adds a node to an existing zone."""
+        """Adds a node to a new or existing zone."""
         ...
 
     def address(self, node_id: str) -> str:

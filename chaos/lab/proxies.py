@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+from collections import deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
@@ -51,15 +52,15 @@ class Proxies:
                 await self._open((source, target))
 
     async def add(self, node_id: str, zone: str) -> None:
-        # Other nodes learn its address from the log and dial it directly: it can join, but not be cut off.
+        # Other nodes learn one address from the log, so they all share a link to it, or dial it directly.
         self._numbers[node_id] = len(self._numbers)
         for other in list(self._numbers):
             await self._open((node_id, other))
-        await self._open((CLIENTS, node_id))
+            await self._open((other, node_id))
 
     async def _open(self, link: Link) -> None:
         source, target = link
-        if target == CLIENTS or source == target:
+        if target == CLIENTS or self.dial(source, target) == self.address(target):
             return
         for port in (limits.HTTP_PORT, limits.RAFT_PORT):
 
@@ -111,13 +112,13 @@ class Proxies:
         return Told(carried=self._carried, late_s=self._late_s)
 
     async def _wait_as_shaped(self, size_bytes: int) -> None:
-        """Delays chunks one after the other, so that a delay also limits the throughput of a connection."""
+        """Applies jitter and bandwidth to one chunk after the other. Only `delay_s` overlaps."""
         shape = self._shape
-        wait_s = shape.delay_s + random.random() * shape.jitter_s
+        wait_s = random.random() * shape.jitter_s
         if shape.bytes_per_s is not None:
             wait_s += size_bytes / shape.bytes_per_s
         self._carried += 1
-        self._late_s += wait_s
+        self._late_s += shape.delay_s + wait_s
         await asyncio.sleep(wait_s)
 
     def _change(self) -> None:
@@ -150,7 +151,14 @@ class Proxies:
                 each.close()
 
     async def _pump(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Forwards chunks, buffering at most one, so that back-pressure reaches the sender."""
+        """Forwards chunks, buffering only delayed ones, so that back-pressure reaches the sender."""
+        delayed: deque[bytes] = deque()
+
+        def deliver() -> None:
+            oldest = delayed.popleft()
+            if not writer.is_closing():
+                writer.write(oldest)
+
         with suppress(OSError):
             while chunk := await reader.read(_CHUNK_BYTES):
                 if link in self._lossy and random.random() * 100 < self._percent:
@@ -164,8 +172,14 @@ class Proxies:
                     self._held += 1
                     while link in self._blocked:
                         await self._changed.wait()
-                writer.write(chunk)
+                delayed.append(chunk)
+                if link in self._shaped and self._shape.delay_s:
+                    asyncio.get_running_loop().call_later(self._shape.delay_s, deliver)
+                else:
+                    deliver()
                 await writer.drain()
+            while delayed:
+                await asyncio.sleep(limits.POLL_S)
             # A blocked link holds back the end of the stream, too.
             while link in self._blocked:
                 await self._changed.wait()

@@ -30,7 +30,7 @@ class Nodes:
         for method, given in answers.items():
             self._answers[method], self._last[method] = iter(given), given[-1]
         self.nodes = {"n0": SimpleNamespace(id="n0")}
-        self.network = SimpleNamespace(address=lambda _: "127.0.0.1")
+        self.addresses = lambda _: ("127.0.0.1:7500", "127.0.0.1:7400")
         self.killed = False
 
     async def until_whole(self) -> None:

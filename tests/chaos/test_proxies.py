@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from chaos import limits
-from chaos.lab.network import CLIENTS
+from chaos.lab.network import CLIENTS, Shape
 from chaos.lab.proxies import Proxies
 
 ZONES = {"n0": "zone-a", "n1": "zone-b"}
@@ -75,4 +75,16 @@ async def test_loss_is_a_stall(network: Proxies) -> None:
     writer.write(b"late\n")
     assert await reader.readline() == b"late\n"
     assert await network.dropped() == 1
+    writer.close()
+
+
+async def test_a_delay_keeps_the_order_when_it_ends(network: Proxies) -> None:
+    reader, writer = await asyncio.open_connection(network.dial("n0", "n1"), limits.RAFT_PORT)
+    await network.shape([("n0", "n1")], Shape(delay_s=0.05))
+    writer.write(b"delayed\n")
+    while not (await network.told()).carried:  # noqa: ASYNC110
+        await asyncio.sleep(0.001)
+    await network.shape([], Shape())
+    writer.write(b"prompt\n")
+    assert [await reader.readline(), await reader.readline()] == [b"delayed\n", b"prompt\n"]
     writer.close()

@@ -26,3 +26,14 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
     assert verdict["faults"].keys() == {each.kind for each in find("short").faults}
     assert verdict["judged"][Files.name] > 0
     assert verdict["judged"][Keeping.name] > 0
+
+
+@pytest.mark.slow
+@pytest.mark.faults
+@pytest.mark.timeout(600)
+def test_a_standby_takes_over_from_a_lost_region(tmp_path):
+    out = tmp_path / "run"
+    options = "--seed=0", "--minutes=0.04", "--operations=6000", "--disks=folders", f"--out={out}"
+    subprocess.run([sys.executable, "-m", "chaos", "run", "--scenario=region-lost", *options], check=True)
+    outcome = json.loads((out / "region.json").read_text())
+    assert min(outcome["kept_blocks"], outcome["lost_writes"], outcome["new_writes"]) > 0
