@@ -14,6 +14,7 @@ from stele.cli.context import Context, assignments, context_of
 from stele.cli.exits import UsageError
 from stele.cli.output import Printer, item_of
 from stele.cli.queries import value_of
+from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import Revision
 from stele.load.sources import STANDARD_INPUT, read_whole
@@ -35,6 +36,7 @@ DOCUMENT_COLUMNS = ("key", "version", "seq", "at", "data")
 Repeated = Annotated[tuple[str, ...], Parameter(negative="")]
 
 document_app = App(name="document", help="Write and read documents.")
+document_app.command(revert)
 
 
 @document_app.command
