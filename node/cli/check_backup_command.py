@@ -25,6 +25,8 @@ from node.cli.stored_journals import LedgerCheck, StoredJournals, named_ledgers
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten, restore
+from stele.cli.encryption import IdentityFiles
+from stele.encryption import EncryptionError, Identities
 from stele.format.visible import make_visible
 from stele.format.wording import plural
 from stele.text import NotText, restored
@@ -68,6 +70,7 @@ def check_backup(
     *,
     policy: Annotated[tuple[Path, ...], Parameter(negative="", env_var="STELE_POLICY")] = (),
     backup: str | None = None,
+    identity: IdentityFiles = (),
     temp_dir: Path | None = None,
     json_output: Annotated[bool, Parameter(name="--json", negative="")] = False,
 ) -> int:
@@ -95,7 +98,7 @@ def check_backup(
     """
     report = _Report()
     try:
-        policies = _read_policies(policy)
+        policies, identities = _read_policies(policy), Identities.read(identity)
         if temp_dir is not None and not temp_dir.is_dir():
             raise _CannotCheck(f"--temp-dir: there is no directory {temp_dir}")
         with private_folder(temp_dir, "stele-check-backup-") as folder, show_progress() as show:
@@ -103,14 +106,21 @@ def check_backup(
                 repository = Repository(place)
                 report.backup = repository.get(backup)
                 report.warnings += repository.unreadable.values()
-                _restore(repository, report.backup, folder, show)
+                _restore(repository, report.backup, identities, folder, show)
                 _check(report, report.backup, folder, policies, show)
             except BackupInvalid as error:
                 report.data.add("backup", str(error))
     except Interrupted as interrupt:
         return fail("interrupted; the temporary folder was deleted", _EXIT_BY_SIGNAL + interrupt.number)
-    except (_CannotCheck, RepositoryFailed, FormatUnknown, NewerFormat, PermissionError) as error:
-        return fail(make_visible(str(error)), EXIT_USAGE)
+    except (
+        _CannotCheck,
+        EncryptionError,
+        RepositoryFailed,
+        FormatUnknown,
+        NewerFormat,
+        PermissionError,
+    ) as error:
+        return fail(str(error), EXIT_USAGE)
     except (NotWritten, DiskSpaceShort, StorageFailed, OSError) as error:
         return fail(
             f"cannot use the temporary folder: {error}. Choose another disk with --temp-dir",
@@ -138,7 +148,9 @@ def _read_policies(paths: Sequence[Path]) -> list[TrustPolicy]:
     return policies
 
 
-def _restore(repository: Repository, backup: Backup, folder: Path, show: Progress) -> None:
+def _restore(
+    repository: Repository, backup: Backup, identities: Identities, folder: Path, show: Progress
+) -> None:
     size_bytes, done_bytes = backup.size_bytes, 0
     needed_bytes = size_bytes + storage_limits.START_DISK_FREE_SIZE_BYTES_MIN
     if (free_bytes := directory.free_size_bytes(folder)) < needed_bytes:
@@ -151,7 +163,7 @@ def _restore(repository: Repository, backup: Backup, folder: Path, show: Progres
         done_bytes += piece_size_bytes
         show("restoring: bytes", done_bytes, size_bytes)
 
-    restore(repository, backup, folder, progress)
+    restore(repository, backup, folder, progress, identities=identities)
 
 
 def _check(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+from stele.cli.exits import print_error_line
 
 EXIT_OK = 0
 EXIT_FAILED = 1
@@ -11,5 +11,5 @@ EXIT_USAGE = 2
 
 
 def fail(message: str, code: int) -> int:
-    sys.stderr.write(f"steled: {message}\n")
+    print_error_line(f"steled: {message}")
     return code

@@ -112,8 +112,8 @@ class StoredJournals:
         check = partial(LedgerCheck, ledger=info.name, unsigned_blocks=info.size)
         if info.importing:
             excuse = "its import is unfinished, and replicas sign it only afterwards"
-        elif info.created_at > self._settled_at_us:
-            excuse = "it was created just before the backup, and is not signed yet"
+        elif not self._has_old_seal(info, 0):
+            excuse = "it is new, and the replicas had not signed it yet"
         else:
             excuse = None
         if excuse is None or info.name in self._required:

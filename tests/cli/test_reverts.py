@@ -1,0 +1,105 @@
+"""stele document revert"""
+
+import json
+import os
+
+import pytest
+
+from stele.cli import reverts
+from stele.client import BlockingClient, Delete, Put
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def books(stele, ledger):
+    with BlockingClient(os.environ["STELE_ENDPOINTS"], typed=False) as client:
+        yield client.ledger(ledger)
+
+
+def write(books, table="t", **documents):
+    operations = [Delete(table, key) if d is None else Put(table, key, d) for key, d in documents.items()]
+    return books.write(operations).seq
+
+
+def contents(books, table="t"):
+    return {each.key: json.dumps(each.data) for each in books.scan(table)}
+
+
+def revert(stele, books, *arguments, table="t"):
+    done = stele("document", "revert", books.name, table, *arguments, "-o", "json")
+    return done.code, *(done.json[each] for each in ("reverted", "unchanged", "skipped"))
+
+
+def test_deletes_updates_and_inserts_are_undone_in_several_transactions(stele, books, monkeypatch):
+    monkeypatch.setattr(reverts, "_WRITES_MAX", 2)
+    books.create_table("typed", ["total DECIMAL(20, 2)"])
+    ion = {"$ion": {"due": "timestamp"}, "due": "2031-05-09", "fee": 1e21, "none": None}
+    write(books, "typed", a={"total": "123456789012345678.50"}, b=ion, c={"on": True}, d={"n": 1})
+    before = contents(books, "typed")
+    first = write(books, "typed", a=None, c={"on": 1}, d={"n": 2}, new={})
+    write(books, other_table={})
+    last = write(books, "typed", b=None, d={"n": 3})
+    mistaken, blocks = contents(books, "typed"), f"{first}-{last}"
+    assert revert(stele, books, blocks, "--dry-run", table="typed") == (0, 5, 0, 0)
+    assert contents(books, "typed") == mistaken
+    assert revert(stele, books, blocks, first, "--context", "reason=oops", table="typed") == (0, 5, 0, 0)
+    assert (contents(books, "typed"), list(contents(books))) == (before, ["other_table"])
+    assert next(books.history("typed", "a")).context == {"reason": "oops"}
+    assert revert(stele, books, blocks, table="typed") == (0, 0, 5, 0)
+
+
+def test_other_writes_stay_also_if_they_race(stele, books, monkeypatch):
+    keys = ["plain", "between", "later", "much_later", "deleted_again", "racing"]
+    write(books, **{key: {"n": 0} for key in keys})
+    first = write(books, **dict.fromkeys(keys))
+    write(books, between={"n": 1}, later={"n": 1}, much_later={"n": 1}, deleted_again={"n": 1})
+    write(books, much_later={"n": 2}, deleted_again=None)
+    second, undo_of = write(books, between=None), reverts._undo_of
+
+    def racing(ledger, table, key, versions):
+        planned = undo_of(ledger, table, key, versions)
+        if key == "racing":
+            write(books, racing={"n": 1})
+            write(books, racing=None)
+        return planned
+
+    monkeypatch.setattr(reverts, "_undo_of", racing)
+    assert revert(stele, books, first, second) == (4, 2, 0, 4)
+    found = {each.key: each.data["n"] for each in books.scan("t")}
+    assert found == {"plain": 0, "between": 1, "later": 1, "much_later": 2}
+
+
+def test_erasures_and_rules_are_kept_under_a_policy(stele, books, tmp_path):
+    books.create_index("t", "by_n", ["n"], unique=True)
+    write(books, old={"n": 1}, new={"n": 2}, taken={"n": 3}, fine={"n": 4})
+    mistake = write(books, old=None, new={"n": 5}, taken=None, fine=None)
+    write(books, taker={"n": 3})
+    for key, version in (("old", 0), ("new", 1)):
+        erased = stele("erasure", "create", books.name, "t", key, "--versions", version, "--reason", "asked")
+        assert erased.code == 0, erased.err
+    assert stele("policy", "make", books.name, "-o", tmp_path / "policy").code == 0
+    assert revert(stele, books, mistake, "--policy", tmp_path / "policy") == (4, 1, 0, 3)
+    assert {each.key for each in books.scan("t") if each.data} == {"fine", "taker"}
+
+
+def test_files_of_a_deleted_document_stay_as_superseded(stele, books):
+    file = books.attach("t", "a", b"signed", name="lease.pdf", data={"n": 0})
+    assert revert(stele, books, write(books, a={"n": 1})) == (0, 1, 0, 0)
+    assert [each.id for each in books.attachments("t", "a")] == [file.id]
+    assert revert(stele, books, write(books, a=None)) == (0, 1, 0, 0)
+    assert books.attachments("t", "a") == []
+    assert file.id in stele("attachment", "list", books.name, "t", "a", "--superseded").out
+    assert stele("attachment", "get", books.name, "t", "a", file.id, "-o", "-").out == "signed"
+
+
+def test_wrong_blocks_write_nothing(stele, books):
+    seq = write(books, a={})
+    for blocks in ([], ["x"], ["3-2"], [0], [seq, "0-999999999999"]):
+        assert stele("document", "revert", books.name, "t", *blocks).code == 2
+    assert list(contents(books)) == ["a"]
+    books.drop_table("t")
+    books.create_table("t")
+    write(books, a={})
+    assert stele("document", "revert", books.name, "t", seq).code == 2
+    assert list(contents(books)) == ["a"]
