@@ -266,15 +266,21 @@ def tpch_command(
 
 
 @app.command(name="backup")
-def backup_command(*, documents: Documents = limits.QUERY_DOCUMENTS, data: Path | None = None) -> None:
-    """Measure single puts during a backup, and the size of the next backup.
+def backup_command(
+    *,
+    documents: Documents = limits.QUERY_DOCUMENTS,
+    file_mib: Annotated[int, Parameter(validator=validators.Number(gte=0, lte=1024))] = 256,
+    data: Path | None = None,
+) -> None:
+    """Measure single puts during a backup, the size of the next backup, and the cost of encryption.
 
     Parameters
     ----------
     documents: number of documents in the cluster
+    file_mib: size of a file that is added before encryption is measured, so that copying outweighs startup
     data: folder for the cluster's data; by default a temporary one under var/
     """
-    _with_stele(lambda stele: backup.run(stele, documents, _show), data)
+    _with_stele(lambda stele: backup.run(stele, documents, file_mib, _show), data)
 
 
 @app.command(name="attachment")

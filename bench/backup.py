@@ -1,16 +1,23 @@
-"""Measures single puts during `stele backup create`, and what an incremental backup copies."""
+"""Measures single puts during `stele backup create`, what an increment copies, and encryption."""
 
 import asyncio
+import json
+import random
+import shutil
+import statistics
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
+
+import pyrage
 
 from bench import limits, queries, throughput
 from bench.connection import BenchmarkError, Measurement, measure
 from bench.stele import Stele
 
 
-async def run(peer: Stele, documents: int, report: Callable[[str], None]) -> None:
+async def run(peer: Stele, documents: int, file_mib: int, report: Callable[[str], None]) -> None:
     """One connection puts, alone and during backups in turns. All share the machine and its disk."""
     leader, puts = await peer.leader(), peer.puts()
     await queries.load(leader, documents)
@@ -29,24 +36,61 @@ async def run(peer: Stele, documents: int, report: Callable[[str], None]) -> Non
     await measure(leader, puts, connections=1, seconds=limits.SECONDS_A_MEASUREMENT)
     said = await _back_up(peer, limits.BACKUP_ROUNDS - 1)
     report(f"The next one in the same place, after more puts:\n{said}")
+    await _add_file(peer, file_mib)
+    await _compare_encryption(peer, report)
+
+
+async def _add_file(peer: Stele, size_mib: int) -> None:
+    file, some = peer.folder / "file.bin", random.Random(1)
+    with file.open("wb") as out:
+        out.writelines(some.randbytes(1 << 20) for _ in range(size_mib))
+    await _stele(peer, "attachment", "put", "bench", "transfers", "with-a-file", file, "--data", "{}")
+    await throughput.rest([peer])
+
+
+async def _compare_encryption(peer: Stele, report: Callable[[str], None]) -> None:
+    """Full backups of an idle cluster, plain and encrypted in turns. Times are of the whole command."""
+    recipient = str(pyrage.x25519.Identity.generate().to_public())
+    options = {"plain": ["--plain"], "encrypted": ["--recipient", recipient]}
+    rates: dict[str, list[float]] = {name: [] for name in options}
+    place, (follower, _), size_mb = peer.folder / "backup-full", await peer.follower(), 0.0
+    for _ in range(1 + limits.BACKUP_SPEED_ROUNDS):
+        for name, own in options.items():
+            began_s = time.perf_counter()
+            said = await _stele(peer, "backup", "create", place, "--node", follower, "-o", "json", *own)
+            size_mb = json.loads(said)["copied_size_bytes"] / 1e6
+            rates[name].append(size_mb / (time.perf_counter() - began_s))
+            shutil.rmtree(place)
+    report(f"Full backups of {size_mb:,.0f} MB\n\n| | median MB/s | least | most |\n|:--|--:|--:|--:|")
+    medians = {}
+    for name, (_, *warm) in rates.items():  # The first round flushes memtables and fills the page cache.
+        medians[name] = statistics.median(warm)
+        report(f"| {name} | {medians[name]:,.0f} | {min(warm):,.0f} | {max(warm):,.0f} |")
+    report(f"\nEncryption keeps {medians['encrypted'] / medians['plain']:.2f} of the speed.")
 
 
 async def _back_up(peer: Stele, number: int) -> str:
     """Back up a follower to the folder with this number; returns the command's output."""
-    leader, (follower, _) = await peer.leader(), await peer.follower()
+    follower, _ = await peer.follower()
+    return await _stele(peer, "backup", "create", peer.folder / f"backup-{number}", "--node", follower)
+
+
+async def _stele(peer: Stele, *arguments: str | Path) -> str:
+    """Run a command; returns its output."""
+    leader = await peer.leader()
     process = await asyncio.create_subprocess_exec(
         Path(sys.executable).with_name("stele"),
-        *("backup", "create", peer.folder / f"backup-{number}", "--node", follower),
+        *arguments,
         *("--endpoints", f"http://{leader.host}:{leader.port}"),
         stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
+        stderr=asyncio.subprocess.PIPE,
     )
     try:
         async with asyncio.timeout(limits.BACKUP_TIMEOUT_S):
-            output, _ = await process.communicate()
+            output, errors = await process.communicate()
     finally:
         if process.returncode is None:
             process.kill()
     if process.returncode:
-        raise BenchmarkError(f"stele backup create failed: {output.decode()}")
+        raise BenchmarkError(f"stele {arguments[0]} {arguments[1]} failed: {errors.decode()}")
     return output.decode()

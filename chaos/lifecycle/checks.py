@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from chaos.checkers.traces import search_bytes, search_files
@@ -163,6 +164,18 @@ def wait_for_erasures(copy: Copy) -> None:
 def search_folder(world: World, copy: Copy, folder: Path, name: str) -> None:
     found = search_files(folder, [each.encode() for each in world.marks])
     _compare_marks(world, copy, {each.decode() for each in found}, f"the files of {name}")
+
+
+def search_backups(world: World, copy: Copy, folder: Path) -> None:
+    """Encrypted backups show no content, and with the key they show what plain ones do."""
+    if world.age_key is None:
+        search_folder(world, copy, folder, "a pruned backup")
+        return
+    if readable := search_files(folder, [each.encode() for each in world.marks]):
+        world.violated("an encrypted backup shows no content", f"found {sorted(readable)}")
+    with TemporaryDirectory(dir=world.folder) as plain:
+        world.age_key.decrypt_folder(folder, Path(plain))
+        search_folder(world, copy, Path(plain), "a pruned backup")
 
 
 def _compare_marks(world: World, copy: Copy, found: set[str], place: str) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
+from chaos.checkers.traces import search_bytes
 from chaos.lifecycle import checks, steps
 from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
@@ -34,18 +35,18 @@ def crash(world: World) -> None:
 
 def back_up(world: World) -> None:
     """Makes a backup, maybe while erasures are pending, and prunes the earlier ones."""
-    live, waits = world.live, world.chance(0.5)
+    live, key, waits = world.live, world.age_key, world.chance(0.5)
     folder = world.folder / f"backups-{live.node.folder.name}"
     world.say("back up")
     if waits:
         checks.wait_for_erasures(live)
-    live.node.stele("backup", "create", folder)
+    live.node.stele("backup", "create", folder, *(["--recipient", key.recipient] if key else []))
     world.backup = Backup(
         folder, live.node.cluster, live.node.log_key_file.read_bytes(), [*live.past], [*live.policies]
     )
     if waits:
         stele("backup", "prune", folder, "--keep", 1)
-        checks.search_folder(world, live, folder, "a pruned backup")
+        checks.search_backups(world, live, folder)
 
 
 def restore(world: World) -> None:
@@ -54,7 +55,8 @@ def restore(world: World) -> None:
     world.say("restore the latest backup")
     copy = Copy(world.new_node(backup.cluster, backup.log_key), backup.past)
     copy.policies += backup.policies
-    stele("backup", "restore", backup.folder, copy.node.data)
+    identity = ["--identity", world.age_key.file] if world.age_key else []
+    stele("backup", "restore", backup.folder, copy.node.data, *identity)
     copy.node.steled("recover", "--reason", "a test")
     copy.node.start()
     copy.connect()
@@ -63,9 +65,9 @@ def restore(world: World) -> None:
 
 def import_journal(world: World) -> None:
     """Imports an export into a new cluster, whole or up to an earlier block."""
-    live, file = world.live, world.folder / "export.ndjson"
+    live = world.live
     steps_lost = world.rng.randrange(min(len(live.past), 15)) if world.chance(0.7) else 0
-    export_journal(live.ledger, file)
+    export = _verified_export(world)
     copy = world.new_cluster(live.past[: len(live.past) - steps_lost])
     until = None
     if steps_lost:
@@ -74,12 +76,24 @@ def import_journal(world: World) -> None:
         commit = max([last + 1, *live.state_at(-steps_lost).transactions])
         until = Until(last + int(world.rng.random() * (commit - last)))
     world.say(f"import into {copy.node.cluster}, without the last {steps_lost} steps")
-    export = VerifiedExport(file, TrustPolicy.parse(live.policy))
     if world.attempt("an import", set(), lambda: import_export(copy.client, export, until)):
         copy.state.repeat(live.state.erased(), obeys_rules=False)  # The export lacks these contents.
         _replace_live(world, copy)
     else:
         copy.node.kill()
+
+
+def _verified_export(world: World) -> VerifiedExport:
+    live, key, file = world.live, world.age_key, world.folder / "export.ndjson"
+    if key is None:
+        export_journal(live.ledger, file)
+        return VerifiedExport(file, TrustPolicy.parse(live.policy))
+    from stele.encryption import Identities  # Earlier commits lack it.
+
+    export_journal(live.ledger, file, recipients=[key.recipient])
+    if readable := search_bytes(file.read_bytes(), [each.encode() for each in world.marks]):
+        world.violated("an encrypted export shows no content", f"found {sorted(readable)}")
+    return VerifiedExport(file, TrustPolicy.parse(live.policy), identities=Identities.read([key.file]))
 
 
 def _replace_live(world: World, copy: Copy) -> None:

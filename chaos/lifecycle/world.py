@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from chaos.lifecycle.age_key import key_of
 from chaos.lifecycle.nodes import Node
 from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.state import File, State
@@ -108,6 +109,7 @@ class World:
         self.rng = random.Random(outcome.seed)
         self.marks: list[str] = []
         self.files: list[File] = []
+        self.age_key = key_of(outcome.seed, folder)
         self.backup: Backup | None = None
         self.receipts: list[Proof] = []
         self.lists: list[Proof] = []

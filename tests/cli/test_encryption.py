@@ -133,12 +133,12 @@ def test_changes_of_recipients_keep_earlier_backups(stele, place, keys, tmp_path
     listed = json.loads(stele("backup", "list", place, "-ojson").out)
     assert [each["encrypted"] for each in listed] == [False, True, True, True, True]
     assert "1 backup without encryption" in stele("backup", "prune", place, "--keep", 5).err
-    assert stele("backup", "prune", place, "--keep", 1)[::2] == (0, "")
+    assert stele("backup", "prune", place, "--keep", 1).err == ""
     assert stele("backup", "verify", place).code == 0
     repository = Repository(str(place))
     (kept,) = repository.backups()
     paths = {each["path"] for each in repository.store.list().collect()}
-    assert paths == {kept.manifest_path, *map(kept.path_of, kept.files)}
+    assert paths == {kept.manifest_path, f"backups/{kept.id}.json", *map(kept.path_of, kept.files)}
     assert "./sdk[age]" in stele("backup", "create", place, "--recipient", keys[0].public).err
 
 

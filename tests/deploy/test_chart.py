@@ -149,6 +149,15 @@ def test_backups_and_monitoring_come_when_they_are_asked_for(helm: Path) -> None
     assert ("ServiceMonitor", "bank") in found
 
 
+def test_the_backup_job_gets_public_keys_only(helm):
+    found = render(helm, "backup.enabled=true", "backup.recipients={age1a,ssh-ed25519 AAAA b}")
+    job = found["CronJob", "bank-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]
+    assert job["args"] == ["--recipient=age1a", "--recipient=ssh-ed25519 AAAA b"]
+    for wrong in ("{AGE-SECRET-KEY-1QQQ}", "age1a"):
+        with pytest.raises(subprocess.CalledProcessError):
+            render(helm, "backup.enabled=true", f"backup.recipients={wrong}")
+
+
 def test_a_sink_is_scraped_and_does_not_count_as_a_node(helm):
     found = render(helm, "monitoring.enabled=true", *SINK)
     pod = found["StatefulSet", "bank-sink-lake"]["spec"]["template"]

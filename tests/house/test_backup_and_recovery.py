@@ -14,7 +14,7 @@ from tests.waiting import eventually
 def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
     parts = sections("operate/backup") | sections("runbooks/recovery")
-    hosts.follow(parts["Back up"] + parts["Prune"])
+    hosts.follow(parts["Back up"] + parts["Test a restore"] + parts["Prune"])
     hosts.run("stele receipt get accounts balances ada -o ada.json")
     for node_id in ("n1", "n2"):
         hosts.crash(node_id)

@@ -25,6 +25,8 @@ backup:
   schedule: "17 2 * * *"
   place: s3://bucket/stele
   tokenSecret: stele-backup
+  # Public keys (age1… or SSH) to encrypt for. Keep their secret keys outside Kubernetes.
+  recipients: []
   # Credentials of the object store, as environment variables.
   credentialsSecret: ""
 

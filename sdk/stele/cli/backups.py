@@ -48,7 +48,11 @@ from stele.format.wording import plural
 
 COLUMNS = ("id", "cluster", "cluster_id", "node", "size_bytes", "applied_index")
 
-backup_app = App(name="backup", help="Back up the cluster, and restore backups.")
+backup_app = App(
+    name="backup",
+    help="Back up the cluster, and restore backups.\n\n"
+    "To test that a backup can be restored, and is genuine, run steled check-backup.",
+)
 
 _RECIPIENTS_VARIABLE = "STELE_BACKUP_RECIPIENTS"
 _ID_HELP = "Its id, from stele backup list; by default "
@@ -278,7 +282,8 @@ def verify_backups(
 ) -> None:
     """Read all backups and check every file, shared ones once. Exit code 6 if one has changed.
 
-    Lists the intact backups. Encrypted backups need no key.
+    Lists the intact backups. Encrypted backups need no key. This compares hashes of files only: steled
+    check-backup also verifies the data and its signatures.
     """
     with _opened(place) as repository:
         found = _some(repository, place) if backup is None else [repository.get(backup)]

@@ -1,4 +1,11 @@
 {{- if .Values.backup.enabled }}
+{{- $recipients := .Values.backup.recipients | default list }}
+{{- if not (kindIs "slice" $recipients) }}
+{{- fail "backup.recipients must be a list of public keys" }}
+{{- end }}
+{{- if regexMatch "(?i)AGE-SECRET-KEY-|PRIVATE KEY" (toString $recipients) }}
+{{- fail "backup.recipients has a secret key: give its public key, which age-keygen -y prints" }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -20,6 +27,12 @@ spec:
               image: {{ include "stele.image" . }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               command: [stele, backup, create, {{ .Values.backup.place | quote }}]
+              {{- with $recipients }}
+              args:
+                {{- range . }}
+                - {{ printf "--recipient=%v" . | quote }}
+                {{- end }}
+              {{- end }}
               securityContext: {{- include "stele.security" . | nindent 16 }}
               env: {{- include "stele.client" . | nindent 16 }}
               {{- with .Values.backup.credentialsSecret }}
