@@ -86,6 +86,7 @@ nav:
       - operate/hsm.md
       - operate/disk.md
       - operate/backup.md
+      - operate/encryption.md
       - operate/clusters.md
       - operate/move.md
   - Runbooks:
@@ -96,6 +97,7 @@ nav:
       - runbooks/mistakes.md
       - runbooks/source.md
       - runbooks/recovery.md
+      - runbooks/region.md
       - runbooks/attack.md
   - Reference:
       - reference/glossary.md

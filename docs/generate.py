@@ -25,7 +25,15 @@ from node.config import Config
 from node.problems import CATALOGUE
 from stele.cli.main import build_app
 
-PACKAGES = ("stele.client", "stele.verify", "stele.load", "stele.journal", "stele.sql", "stele.hardware")
+PACKAGES = (
+    "stele.client",
+    "stele.verify",
+    "stele.load",
+    "stele.journal",
+    "stele.encryption",
+    "stele.sql",
+    "stele.hardware",
+)
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 Json = dict[str, Any]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 
 import pytest
 
@@ -15,6 +16,9 @@ def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
     parts = sections("operate/backup") | sections("runbooks/recovery")
     hosts.follow(parts["Back up"] + parts["Test a restore"] + parts["Prune"])
+    if shutil.which("age"):
+        encryption = sections("operate/encryption")
+        hosts.follow(encryption["Make a key"] + encryption["Backups"] + encryption["Exports"])
     hosts.run("stele receipt get accounts balances ada -o ada.json")
     for node_id in ("n1", "n2"):
         hosts.crash(node_id)
