@@ -160,6 +160,7 @@ class Node:
         for name, work in {
             "clocks": services.clocks.run,
             "disk space": services.disk_space.run,
+            "standby lag": services.standby_lag.run,
             "cosigning": services.signing.cosign,
             "tokens": services.signing.watch_tokens,
             "key publishing": services.signing.publishing.run,

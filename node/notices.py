@@ -1,8 +1,8 @@
 """Messages between nodes besides Raft: tagged MessagePack arrays.
 
 They are decoded strictly. Most are questions or carry their own signature, so the sender does not matter.
-Only TimeTold, KeysHeld, DiskLow, AccessRequired and VersionKnown are believed because of the sender's
-identity.
+Only TimeTold, KeysHeld, DiskLow, AccessRequired, VersionKnown and StandbyBehind are believed because of the
+sender's identity.
 """
 
 from __future__ import annotations
@@ -86,6 +86,13 @@ class VersionKnown(Struct, frozen=True, tag=10, array_like=True, forbid_unknown_
     version: Annotated[int, Meta(ge=1, le=2**32)]
 
 
+class StandbyBehind(Struct, frozen=True, tag=11, array_like=True, forbid_unknown_fields=True, gc=False):
+    """The lag of a standby, as the leader has measured it (upkeep/standby_lag.py)."""
+
+    member: Text
+    lag_s: Annotated[float, Meta(ge=0, le=2**32)]
+
+
 NodeNotice: TypeAlias = (
     Cosigned
     | Wanted
@@ -97,6 +104,7 @@ NodeNotice: TypeAlias = (
     | DiskLow
     | AccessRequired
     | VersionKnown
+    | StandbyBehind
 )
 
 encode_notice = msgspec.msgpack.Encoder().encode
@@ -116,6 +124,11 @@ def is_about_disks(body: bytes) -> bool:
 def is_about_versions(body: bytes) -> bool:
     """Whether a notice is VersionKnown, without decoding it."""
     return body[1:2] == b"\x0a"
+
+
+def is_about_standbys(body: bytes) -> bool:
+    """Whether a notice is StandbyBehind, without decoding it."""
+    return body[1:2] == b"\x0b"
 
 
 def decode_notice(peer_id: str, body: bytes) -> NodeNotice | None:

@@ -351,13 +351,13 @@ def membership_readings(status: ReplicaStatus) -> list[Measurement]:
     """Gauges of the membership, and of each member's progress, as this node sees them."""
     others = [member for member in status.members if member.id != status.node_id]
     own = [member.voter for member in status.members if member.id == status.node_id]
-    voters = sum(member.voter for member in status.members)
+    kinds = ["voter" if each.voter else "standby" if each.standby else "learner" for each in status.members]
     return [
         Measurement(
             "stele_raft_members",
-            "Members of the cluster. Learners receive the log and have no vote.",
+            "Members of the cluster. Learners and standbys receive the log and have no vote.",
             ("kind",),
-            [(("voter",), float(voters)), (("learner",), float(len(status.members) - voters))],
+            [((kind,), float(kinds.count(kind))) for kind in ("voter", "learner", "standby")],
         ),
         _single("stele_raft_is_voter", "1 if this node has a vote.", any(own)),
         _single("stele_raft_is_member", "1 if this node is a member, as far as it knows.", bool(own)),
@@ -390,6 +390,16 @@ def membership_readings(status: ReplicaStatus) -> list[Measurement]:
             "stele_raft_learner_lag_entries", "Log entries a learner is behind (leader only).", False, status
         ),
     ]
+
+
+def standby_reading(lags_s: dict[str, float]) -> Measurement:
+    """The gauge of the standbys' lags."""
+    return Measurement(
+        "stele_standby_lag_seconds",
+        "Time since the standby was last known to hold every committed write.",
+        ("peer",),
+        [((member_id,), lag_s) for member_id, lag_s in lags_s.items()],
+    )
 
 
 def _lags(name: str, help_text: str, voters: bool, status: ReplicaStatus) -> Measurement:

@@ -84,6 +84,7 @@ from node.telemetry import (
     Readings,
     health_readings,
     node_readings,
+    standby_reading,
     store_readings,
 )
 from node.tracing import Tracing
@@ -105,6 +106,7 @@ from node.upkeep.resources import ResourceWatch, few_open_files
 from node.upkeep.retention_expiry import RetentionExpiry, check_time
 from node.upkeep.scrubbing import Scrubbing
 from node.upkeep.snapshots import Sink, Source
+from node.upkeep.standby_lag import StandbyLag
 from node.upkeep.upgrading import Upgrading
 from storage import directory
 from storage.commands import Command
@@ -223,6 +225,8 @@ class Services:
         # A new leader has not applied all proposals of the previous one yet.
         self.quotas = Quotas(store, lambda key: replica.is_new_leader or self.committer.is_pending(key))
         self.membership = MembershipWatch(replica, self.metrics.membership_changes.inc)
+        self.standby_lag = StandbyLag(replica)
+        replica.on_notice(self.standby_lag.take)
         self.scrubbing = Scrubbing(store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s)
         self.erasing = Erasing(store, replica, self.committer, self.stamps)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps)
@@ -366,6 +370,7 @@ class Services:
         yield from node_readings(
             self.replica, self.committer, self.sessions, self.scrubbing, self.disk_space, self.clocks
         )
+        yield standby_reading(self.standby_lag.lags_s())
         yield from store_readings(self.store, self.signing.cosigning)
         yield from health_readings(self.health.alarms(), self.expiry)
 

@@ -72,6 +72,13 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} lacks {{ $value }} entries of the log"
           action: "Look at its disk and network; do not restart another node meanwhile"
+      - alert: SteleStandbyBehind
+        expr: max by (job, peer) (stele_standby_lag_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.peer }} may lack the writes of the last {{ $value | humanizeDuration }}"
+          action: "Check that it runs, and the network between the regions (docs/runbooks/region.md)"
       - alert: SteleUnsealed
         expr: min by (job, ledger) (stele_ledger_unsealed_blocks) > 10000
         for: 5m

@@ -53,6 +53,21 @@ tests:
               summary: "The disk of n0 is nearly full: it accepts no writes as leader"
               action: "Give it a larger disk (docs/runbooks/hosts.md, A disk is full)"
       - {alertname: SteleErrors, eval_time: 9m, exp_alerts: []}
+  - name: a standby falls behind, and several nodes report it
+    interval: 15s
+    input_series:
+      - {series: 'stele_standby_lag_seconds{job="stele", instance="n0", peer="n3"}', values: "0x8 15+15x20"}
+      - {series: 'stele_standby_lag_seconds{job="stele", instance="n1", peer="n3"}', values: "0x8 14+15x20"}
+      - {series: 'stele_standby_lag_seconds{job="stele", instance="n0", peer="n4"}', values: "0.1x30"}
+    alert_rule_test:
+      - {alertname: SteleStandbyBehind, eval_time: 3m, exp_alerts: []}
+      - alertname: SteleStandbyBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, peer: n3}
+            exp_annotations:
+              summary: "The standby n3 may lack the writes of the last 3m 0s"
+              action: "Check that it runs, and the network between the regions (docs/runbooks/region.md)"
   - name: a second cluster, which has a leader and the same ledgers, hides nothing
     interval: 15s
     input_series:

@@ -32,6 +32,15 @@ def test_the_leader_comes_first_and_the_failed_last() -> None:
     assert sorted(route.order(10 + ENDPOINT_DOWN_S + 1)) == [A, B, C]
 
 
+def test_a_standby_is_used_only_if_it_is_given() -> None:
+    members = [MemberStatus(id="a", zone="z", http=A), MemberStatus(id="b", zone="y", http=B, standby=True)]
+    for given, order in (([A], [A]), ([B], [A, B])):
+        route = Route(given)
+        route.learn(ClusterStatus(cluster="c", node="a", members=members, leader="a"), 0)
+        route.answered(given[0], "b")
+        assert (route.order(0), route.refresh_due(100)) == (order, False)
+
+
 def test_a_leader_hint_is_followed() -> None:
     route = Route([A, B, C])
     route.learn(status("a"), 0)

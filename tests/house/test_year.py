@@ -41,8 +41,8 @@ PARTS = {
         ("verify/audits", "The yearly audit"),
     ],
 }
-# Run by Hosts.found and test_backup_and_recovery.py.
-OTHER_PAGES = {"operate/install", "operate/backup", "runbooks/recovery"}
+# Run by Hosts.found, test_backup_and_recovery.py and test_region.py.
+OTHER_PAGES = {"operate/install", "operate/backup", "runbooks/recovery", "runbooks/region"}
 NOTICED_WITHIN_S = 60.0
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from consensus.membership import Membership
 from consensus.replica import Replica
@@ -18,7 +19,10 @@ from node.problems import Problem
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.membership import with_addresses
+from node.upkeep.standby_lag import StandbyLag
+from stele.format.times import datetime_of
 from stele.wire.cluster import ClusterStatus, Transferred
+from storage.store import Store
 
 ROUTES = Routes("cluster", "/v1/cluster")
 
@@ -36,6 +40,8 @@ async def get_cluster(
     reads: Reads,
     clocks: Clocks,
     disk_space: DiskSpace,
+    standby_lag: StandbyLag,
+    store: Store,
 ) -> WholeAnswer[ClusterStatus]:
     """Get the state of the cluster.
 
@@ -45,9 +51,18 @@ async def get_cluster(
     if query.consistency == "strong":
         await reads.strong()  # Raises NotLeader on a follower, and the request is forwarded.
     membership = with_addresses(replica.membership, config.peers)
-    return answer_struct(
-        cluster_view(config.cluster, replica.status(), membership, clocks.off_s(), disk_space.warnings())
+    view = cluster_view(
+        config.cluster,
+        replica.status(),
+        membership,
+        clocks.off_s(),
+        disk_space.warnings(),
+        standby_lag.lags_s(),
     )
+    if config.node_id in membership.standby_ids:
+        last_us = max((each.last_at for each in store.machine.ledgers.values()), default=0)
+        view = replace(view, last_block_at=datetime_of(last_us) if last_us else None)
+    return answer_struct(view)
 
 
 @ROUTES(

@@ -16,6 +16,9 @@ MEMBER_SILENCE_S_MAX = 3.0
 """A member that the leader has not heard from for this long is unhealthy. Heartbeats are sent ten times a
 second."""
 
+STANDBY_LAG_S_MAX = 10.0
+"""A standby that lags more gets a warning."""
+
 _ASK_THE_LEADER = "only the leader knows how far the others are; ask with ?consistency=strong"
 
 
@@ -25,11 +28,12 @@ def cluster_view(
     membership: Membership,
     clocks_off: Mapping[str, float],
     disks_low: Sequence[str],
+    standby_lags_s: Mapping[str, float],
 ) -> wire.ClusterStatus:
     """The cluster as the node with this status sees it.
 
     `clocks_off` maps members with a wrong clock to its offset in seconds. `disks_low` has a text for each
-    member with little free disk space.
+    member with little free disk space. `standby_lags_s` has the known lags of standbys.
     """
     return wire.ClusterStatus(
         cluster=cluster,
@@ -38,7 +42,7 @@ def cluster_view(
         term=status.term,
         quorum=membership.quorum if membership.voters else 0,
         members=[
-            _member(status, each, member)
+            _member(status, each, member, standby_lags_s.get(each.id))
             for each, member in zip(status.members, membership.members, strict=True)
         ],
         zones=_zones(status),
@@ -46,6 +50,7 @@ def cluster_view(
             wire.ClusterWarning(kind=kind, detail=detail)
             for kind, detail in (
                 *_warnings(status),
+                *_of_standbys(standby_lags_s),
                 *_of_clocks(clocks_off),
                 *(("disk-low", detail) for detail in disks_low),
             )
@@ -92,7 +97,9 @@ def healthy_voters(status: ReplicaStatus) -> set[str]:
     return {member.id for member in status.members if member.voter and is_healthy(status, member)}
 
 
-def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> wire.MemberStatus:
+def _member(
+    status: ReplicaStatus, seen: MemberStatus, member: Member, lag_s: float | None
+) -> wire.MemberStatus:
     leads = status.role is Role.LEADER
     own = seen.id == status.node_id
     return wire.MemberStatus(
@@ -107,6 +114,7 @@ def _member(status: ReplicaStatus, seen: MemberStatus, member: Member) -> wire.M
         healthy=is_healthy(status, seen),
         match_index=seen.match_index,
         lag=None if seen.match_index is None else max(0, status.last_index - seen.match_index),
+        lag_s=lag_s,
         caught_up=(own or seen.caught_up) if leads else None,
         last_heard_s=None if own or seen.last_heard_s is None else round(seen.last_heard_s, 3),
         snapshotting=seen.snapshotting if leads else None,
@@ -170,6 +178,12 @@ def _describe_fault(status: ReplicaStatus, member: MemberStatus) -> str:
     if member.last_heard_s is None:
         return "has not sent anything yet"
     return f"has been silent for {member.last_heard_s:.0f} s"
+
+
+def _of_standbys(lags_s: Mapping[str, float]) -> Iterator[tuple[str, str]]:
+    for member_id, lag_s in lags_s.items():
+        if lag_s > STANDBY_LAG_S_MAX:
+            yield "standby-behind", f"the standby {member_id} may lack the writes of the last {lag_s:,.0f} s"
 
 
 def _of_clocks(clocks_off: Mapping[str, float]) -> Iterator[tuple[str, str]]:

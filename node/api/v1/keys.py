@@ -108,6 +108,9 @@ async def post_key_statement(
         if statement.node_id is None:
             await holders.check(statement.keys[0])
         elif statement.action == "set":
+            if statement.node_id in replica.membership.standby_ids:
+                detail = f"{statement.node_id} is a standby: it does not cosign, and has no key to rotate"
+                raise Problem("key-statement-refused", detail)
             await signing.rotation_cosigned(statement.node_id)
         await signing.keys.record(note)
         # Another node may lose its key right after this answer.

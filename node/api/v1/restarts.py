@@ -48,7 +48,7 @@ class LeadersView:
                     await self.reads.strong()
             except (ConsensusError, TimeoutError):
                 return None
-        return cluster_view(self.config.cluster, replica.status(), replica.membership, {}, [])
+        return cluster_view(self.config.cluster, replica.status(), replica.membership, {}, [], {})
 
 
 def not_counted(cluster: ClusterStatus, node_id: str) -> str | None:
@@ -57,7 +57,7 @@ def not_counted(cluster: ClusterStatus, node_id: str) -> str | None:
     if own is None:
         return "the leader does not know this node as a member"
     if not own.voter:
-        return "this node is a learner: it has no vote"
+        return f"this node is a {'standby' if own.standby else 'learner'}: it has no vote"
     if own.snapshotting is True:
         return "this node is still receiving a snapshot"
     if not own.healthy:

@@ -1,4 +1,8 @@
-"""Records keys in the journal: this node's and, on the leader, those of others."""
+"""Records keys in the journal: this node's and, on the leader, those of others.
+
+A standby has no recorded key until a recovery makes it a voter. Trust policies that follow the keys, and
+cosigned answers, need a majority of the recorded replicas: its key would raise that majority.
+"""
 
 from __future__ import annotations
 
@@ -158,6 +162,8 @@ class KeyPublishing:
         named = [str(key) for key in history.replicas.get(self._node_id, ())]
         if named == self._own.keys.verifier_keys:
             return None
+        if self._node_id in self._speaker.membership.standby_ids:
+            return None
         if named:
             return (
                 f"the journal names another key of {self._own.name} than cosigner_key_file holds; if that "
@@ -205,16 +211,19 @@ class KeyPublishing:
         if history.log is None:
             return _Unsigned(set_log_text(log.verifier_key()), [log])
         self._own.named_in(self._node_id, history)
-        if not history.replicas.get(self._node_id) and self._why_unusable(history) is None:
+        # Until its log names it as a member, a new node cannot know whether it is a standby.
+        membership = self._speaker.membership
+        cosigns = self._node_id in membership.ids - membership.standby_ids
+        if cosigns and not history.replicas.get(self._node_id) and self._why_unusable(history) is None:
             own = self._own.keys
             return _Unsigned(set_replica_text(self._node_id, own.verifier_keys), [log, own.plain])
         return self._retirement(history, log)
 
     def _retirement(self, history: KeyHistory, signer: SigningKey) -> _Unsigned | None:
-        """On the leader, a statement that retires the keys of a removed member."""
+        """On the leader, a statement that retires the keys of a removed member, or of a standby."""
         if not self._speaker.is_leader or not self._speaker.membership_committed:
             return None
-        for node_id in self._speaker.membership.retired:
+        for node_id in (*self._speaker.membership.retired, *sorted(self._speaker.membership.standby_ids)):
             keys = history.replicas.get(node_id)
             if keys:
                 return _Unsigned(retire_replica_text(node_id, [str(key) for key in keys]), [signer])

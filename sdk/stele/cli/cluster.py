@@ -24,7 +24,7 @@ from stele.cli.waiting import (
 )
 from stele.client import BlockingClient, ClusterStatus, NotFound, Unavailable
 
-MEMBER_COLUMNS = ("id", "zone", "role", "voter", "healthy", "lag", "raft", "http")
+MEMBER_COLUMNS = ("id", "zone", "role", "voter", "healthy", "lag", "lag_s", "raft", "http")
 ZONE_COLUMNS = ("zone", "voters", "can_lose", "why")
 
 cluster_app = App(name="cluster", help="Show the cluster, change its members, transfer its leadership.")
@@ -100,7 +100,8 @@ def _print_status(status: ClusterStatus, output: Output, *, members_only: bool) 
     if output.format == "table" and not members_only:
         apart = {"members", "zones", "warnings", "missing"}
         printer.item({name: value for name, value in item_of(status).items() if name not in apart})
-    printer.items(members, MEMBER_COLUMNS)
+    has_standby = any(member.standby for member in status.members)
+    printer.items(members, [each for each in MEMBER_COLUMNS if each != "lag_s" or has_standby])
     if output.format == "table" and not members_only:
         zones = ({"zone": zone} | item_of(found) for zone, found in sorted(status.zones.items()))
         printer.items(zones, ZONE_COLUMNS)

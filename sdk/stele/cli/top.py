@@ -165,7 +165,11 @@ def _table(
             member.zone,
             member.id,
             member.role,
-            "-" if member.lag is None else str(member.lag),
+            f"{member.lag_s:,.1f} s"
+            if member.lag_s is not None
+            else "-"
+            if member.lag is None
+            else str(member.lag),
             reading.rate(earlier, "writes"),
             reading.rate(earlier, "reads"),
             reading.slowest_s(earlier),

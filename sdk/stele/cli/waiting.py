@@ -65,11 +65,11 @@ def as_the_leader_sees_it(client: BlockingClient) -> ClusterStatus | None:
 def starting_members(connection: Connection, status: ClusterStatus) -> list[str]:
     """What members do that are not connected because they are starting.
 
-    The first start of a new version may convert the data for minutes.
+    The first start of a new version may convert the data for minutes. Nothing waits for a standby.
     """
     found = []
     for member in status.members:
-        if member.connected is False:
+        if member.connected is False and not member.standby:
             try:
                 with connection.open_one_blocking(member.http, timeout_s=STARTING_TIMEOUT_S) as client:
                     client.alarms()

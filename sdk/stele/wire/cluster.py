@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from stele.wire.members import Always, Count, Omitted, Response, one_of
+from stele.wire.members import Always, Count, Omitted, Response, Time, one_of
 
 
 class MemberInfo(Response, frozen=True):
@@ -27,7 +27,7 @@ class MemberInfo(Response, frozen=True):
 class MemberStatus(Response, frozen=True, kw_only=True):
     """A member as seen by one node.
 
-    Only the leader knows the others' `lag`, in log entries.
+    Only the leader knows the others' `lag`, in log entries. A standby also has `lag_s`, in seconds.
     """
 
     id: str
@@ -43,6 +43,9 @@ class MemberStatus(Response, frozen=True, kw_only=True):
     healthy: Always[bool | None] = None
     match_index: Omitted[Count | None] = None
     lag: Omitted[Annotated[Count | None, Meta(description="Log entries it is behind the leader.")]] = None
+    lag_s: Omitted[
+        Annotated[float | None, Meta(description="Seconds since a standby was known to hold every write.")]
+    ] = None
     caught_up: Omitted[bool | None] = None
     last_heard_s: Omitted[Annotated[float | None, Meta(description="Seconds since its last message.")]] = None
     snapshotting: Omitted[Annotated[bool | None, Meta(description="Whether it is receiving a snapshot.")]] = (
@@ -84,6 +87,8 @@ class ClusterStatus(Response, frozen=True):
     ] = False
     missing: Omitted[list[str] | None] = None
     """What the cluster lacks for full redundancy, such as a lagging voter. Only the leader knows."""
+    last_block_at: Omitted[Time | None] = None
+    """On a standby, the time of the newest block that it has applied, in any ledger."""
 
     def member(self, member_id: str) -> MemberStatus | None:
         """The member with this id, or None."""

@@ -44,7 +44,7 @@ def view(
         membership_index=2,
         change_pending=False,
     )
-    return cluster_view("c", status, Membership(members), clocks_off or {}, ())
+    return cluster_view("c", status, Membership(members), clocks_off or {}, (), {})
 
 
 def kinds(cluster: ClusterStatus) -> list[str]:

@@ -41,7 +41,8 @@ class Route:
     """The given endpoints, the nodes learned, and the last known leader.
 
     Order of preference: the leader, the endpoint that answered last, the others in their order. Endpoints
-    that refused a connection recently come last, but are still tried.
+    that refused a connection recently come last, but are still tried. A standby is used only if it is
+    one of the given endpoints, because it is far away and may lag.
     """
 
     def __init__(self, endpoints: Sequence[str], *, learns: bool = True) -> None:
@@ -52,6 +53,7 @@ class Route:
         self.endpoints = unique
         self._learns = learns
         self._url_of_node: dict[str, str] = {}
+        self._standby_ids: set[str] = set()
         self._leader_url: str | None = None
         self._last_good: str | None = None
         self._down_until_s: dict[str, float] = {}
@@ -82,7 +84,7 @@ class Route:
         """
         self._last_good = url
         self._down_until_s.pop(url, None)
-        if node_id is None:
+        if node_id is None or node_id in self._standby_ids:
             return
         known = self._url_of_node.get(node_id)
         if known is None:
@@ -124,8 +126,9 @@ class Route:
         self._refreshed_s = now_s
         self._refresh_wanted = False
         learned: dict[str, str] = {}
+        self._standby_ids = {member.id for member in status.members if member.standby}
         for member in status.members[:ENDPOINTS_MAX]:
-            if is_downgrade(self.endpoints, member.http):
+            if member.standby or is_downgrade(self.endpoints, member.http):
                 continue
             try:
                 learned[member.id] = parse_endpoint(member.http)
