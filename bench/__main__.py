@@ -36,6 +36,7 @@ from bench import (
     security,
     sink,
     source,
+    standby,
     statemap,
     throughput,
     tpch,
@@ -219,6 +220,24 @@ def catch_up_command(
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: catch_up.run(stele, writes, seconds, _show), data)
+
+
+@app.command(name="standby")
+def standby_command(
+    *,
+    seconds: Seconds = limits.STANDBY_SECONDS,
+    rounds: Repeats = limits.STANDBY_ROUNDS,
+    data: Path | None = None,
+) -> None:
+    """Measure single puts without a standby, and with a distant, slow, paused or stopped one.
+
+    Parameters
+    ----------
+    seconds: duration of each measurement
+    rounds: how often the cases take turns
+    data: folder for the cluster's data; by default a temporary one under var/
+    """
+    _with_folder(lambda folder: uvloop.run(standby.run(folder.resolve(), seconds, rounds, _show)), data)
 
 
 @app.command(name="queries")
@@ -432,7 +451,7 @@ def state_map_command(*, documents: Documents = limits.STATE_MAP_DOCUMENTS, data
     documents: number of documents to write
     data: folder for the store; by default a temporary one under var/
     """
-    _with_store(statemap.run, documents, data)
+    _with_folder(lambda folder: statemap.run(documents, folder, _show), data)
 
 
 @app.command(name="disk")
@@ -444,19 +463,17 @@ def disk_command(*, documents: Documents = limits.DISK_DOCUMENTS, data: Path | N
     documents: number of flights to write, at most 336,776
     data: folder for the store; by default a temporary one under var/
     """
-    _with_store(disk.run, min(documents, flights.COUNT), data)
+    _with_folder(lambda folder: disk.run(min(documents, flights.COUNT), folder, _show), data)
 
 
-def _with_store(
-    measured: Callable[[int, Path, Callable[[str], None]], None], documents: int, data: Path | None
-) -> None:
+def _with_folder(measured: Callable[[Path], None], data: Path | None) -> None:
     """Run a measurement in a folder for stores; remove it at the end if it is temporary."""
     Path("var").mkdir(exist_ok=True)
     folder = data or Path(tempfile.mkdtemp(prefix="bench-", dir="var"))
     try:
         folder.mkdir(parents=True, exist_ok=True)
         print("\n".join(report.machine(folder)), end="\n\n", flush=True)
-        measured(documents, folder, _show)
+        measured(folder)
     finally:
         if data is None:
             shutil.rmtree(folder)

@@ -16,7 +16,7 @@ from chaos import folder, limits
 from chaos.checkers import takeover
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.replicas import check_disks, check_exports
-from chaos.exports import fetch
+from chaos.exports import fetch, until_equal
 from chaos.faults.fault import took_effect
 from chaos.faults.partitions import isolated
 from chaos.history import Operation, write_history
@@ -176,7 +176,7 @@ class _Region:
         """The old cluster continues from its disks. A client verifies a block that the new one lacks."""
         await self._ask(self._voters[0], "PUT", "{}/tables/{}/documents/{}".format(*_SEEN), {"lost": True})
         await self._stele(self._voters, "document", "get", *_SEEN, self._old_policy)
-        await self._ask(self._voters[0], "GET", LEDGER)
+        await until_equal(self._cluster, LEDGER)
         (self._old_export,) = (await fetch(self._voters[:1], LEDGER, self._plan.folder)).values()
 
     async def _unfence(self) -> None:
