@@ -11,7 +11,6 @@ from typing import Any
 
 from stele.encryption.errors import EncryptionUnavailable, KeyInvalid
 from stele.extras import install_advice
-from stele.text import NotText, restored
 
 RECIPIENTS_MAX = 100
 _IDENTITY_FILE_SIZE_BYTES_MAX = 1 << 20
@@ -120,7 +119,4 @@ def _identity_text(path: str) -> str:
         raise KeyInvalid(f"cannot read the identity file {path}: {error.strerror}") from error
     if len(content) > _IDENTITY_FILE_SIZE_BYTES_MAX:
         raise KeyInvalid(f"{path} is too large for an identity file")
-    try:
-        return restored(content).encode("ascii", "replace").decode()
-    except NotText:
-        raise KeyInvalid(f"{path} is not text: give a file that age-keygen wrote") from None
+    return content.decode("utf-8-sig", "replace")
