@@ -143,6 +143,7 @@ async def test_a_rollback_is_refused_with_both_checkpoints() -> None:
     assert refused.value.remembered == long.checkpoint()
     assert refused.value.seen == short.checkpoint()
     assert f"size {long.size}, now {short.size}" in str(refused.value)
+    assert "steled recover" in str(refused.value), "a standby that took over has a shorter journal"
     assert "\u2014" not in str(refused.value), "signatures are for machines"
 
 

@@ -160,15 +160,15 @@ def parse_key(text: str) -> VerifierKey:
 
 
 def forget_hint(ledger: str, verifier_key: str | None) -> str:
-    """Advice for a ledger that was deleted on purpose, or restored from a backup.
+    """Advice for a ledger that was deleted on purpose, restored or recovered.
 
     With the verifier key, under which checkpoints are remembered, the command needs no other option.
     """
     command = ["stele", "checkpoint", "forget", ledger]
     command += [] if verifier_key is None else ["--verifier-key", verifier_key]
     return (
-        f"If that was meant, as after a restore, forget the old one (`{shlex.join(command)}`, or forget() of "
-        "the client's memory)"
+        "If that was meant, as after a restore or steled recover, forget the old one "
+        f"(`{shlex.join(command)}`, or forget() of the client's memory)"
     )
 
 
