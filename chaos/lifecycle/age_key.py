@@ -25,5 +25,5 @@ class AgeKey:
 
 
 def key_of(seed: int, folder: Path) -> AgeKey | None:
-    """Odd seeds encrypt, unless they play a commit that cannot."""
-    return AgeKey(folder / "identity.txt") if seed % 2 and find_spec("stele.encryption") else None
+    """Two of three seeds encrypt, unless they play a commit that cannot."""
+    return AgeKey(folder / "identity.txt") if seed % 3 != 1 and find_spec("stele.encryption") else None

@@ -88,12 +88,10 @@ def _verified_export(world: World) -> VerifiedExport:
     if key is None:
         export_journal(live.ledger, file)
         return VerifiedExport(file, TrustPolicy.parse(live.policy))
-    from stele.encryption import Identities  # Earlier commits lack it.
-
     export_journal(live.ledger, file, recipients=[key.recipient])
     if readable := search_bytes(file.read_bytes(), [each.encode() for each in world.marks]):
         world.violated("an encrypted export shows no content", f"found {sorted(readable)}")
-    return VerifiedExport(file, TrustPolicy.parse(live.policy), identities=Identities.read([key.file]))
+    return VerifiedExport(file, TrustPolicy.parse(live.policy), identities=[key.file])
 
 
 def _replace_live(world: World, copy: Copy) -> None:

@@ -65,22 +65,21 @@ def restore(
     directory: Path,
     progress: Callable[[int], None],
     *,
-    identities: Identities | None = None,
+    identities: Identities | Iterable[str | os.PathLike[str]] | None = None,
 ) -> None:
     """Write a backup's database to a new data directory. Then run `steled recover`.
 
     The directory gets its name only after everything was verified and synced. Raises NotEmpty, NotWritten,
     BackupInvalid, RepositoryFailed, and IdentityNeeded unless `identities` open an encrypted backup.
     """
-    if backup.recipients and not identities:
+    keys = Identities.read(identities or ())
+    if backup.recipients and not keys:
         raise IdentityNeeded(f"the backup {backup.id} is encrypted: {_identity_advice(backup)}")
     refusal = owned_by_other(directory)
     if refusal is not None:
         raise NotWritten(refusal)
     try:
-        _restore(
-            partial(_content, repository, backup, identities or Identities()), backup, directory, progress
-        )
+        _restore(partial(_content, repository, backup, keys), backup, directory, progress)
     except OSError as error:
         raise NotWritten(
             f"{error.filename or directory}: {error.strerror}; the backup has {backup.size_bytes} bytes"

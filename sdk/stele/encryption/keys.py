@@ -73,8 +73,10 @@ class Identities:
     keys: tuple[Any, ...] = field(default=(), repr=False)
 
     @classmethod
-    def read(cls, paths: Iterable[str | os.PathLike[str]]) -> Identities:
+    def read(cls, paths: Identities | Iterable[str | os.PathLike[str]]) -> Identities:
         """Read files of `age-keygen`, or SSH keys. Raises KeyInvalid and EncryptionUnavailable."""
+        if isinstance(paths, Identities):
+            return paths
         given = [paths] if isinstance(paths, str | os.PathLike) else paths
         return cls(tuple(key for path in given for key in _identities_in(os.fspath(path))))
 

@@ -90,15 +90,15 @@ class VerifiedExport:
         *,
         observer: Observer = LOGGING,
         cores: int = 1,
-        identities: Identities | None = None,
+        identities: Identities | Iterable[str | os.PathLike[str]] | None = None,
     ) -> None:
         """Without `trust`, only internal consistency is checked. Raises InputError, VerificationError.
 
         With several `cores`, child processes recompute large provable indexes. An encrypted file needs
-        `identities`.
+        `identities`: the paths of identity files.
         """
         self.path = os.fspath(path)
-        self._identities = identities or Identities()
+        self._identities = Identities.read(identities or ())
         self._digests: list[bytes] = []
         with (
             self.open() as source,
