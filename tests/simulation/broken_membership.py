@@ -143,3 +143,14 @@ def change_that_nobody_could_commit(patch: pytest.MonkeyPatch) -> None:
 def forgotten_and_still_a_voter(patch: pytest.MonkeyPatch) -> None:
     """A disk that was restored from an old copy counts as the one that it was."""
     patch.setattr(Progress, "denies", lambda self, read_round: None)
+
+
+def standby_is_promoted(patch: pytest.MonkeyPatch) -> None:
+    """A promotion gives a standby a vote."""
+
+    def promoted(self: Membership, member_id: str) -> Membership:
+        member = msgspec.structs.replace(self[member_id], voter=True, returning=False, standby=False)
+        return self._replacing(member) if self[member_id].standby else original(self, member_id)
+
+    original = Membership.promoted
+    patch.setattr(Membership, "promoted", promoted)

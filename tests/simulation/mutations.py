@@ -247,6 +247,7 @@ MUTATIONS = [
         test=test_membership_changes.test_the_leadership_goes_to_voters_only,
     ),
     Mutation("ids are used again", membership.ids_are_used_again, first=15),
+    Mutation("a standby is promoted", membership.standby_is_promoted, first=3),
     Mutation(
         "a lost disk keeps its vote",
         membership.lost_disk_keeps_its_vote,
