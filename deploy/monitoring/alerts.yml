@@ -73,7 +73,8 @@ groups:
           summary: "{{ $labels.peer }} lacks {{ $value }} entries of the log"
           action: "Look at its disk and network; do not restart another node meanwhile"
       - alert: SteleStandbyBehind
-        expr: max by (job, peer) (stele_standby_lag_seconds) > 60
+        # The leader's value: a follower that is cut off counts on, however current the standby is.
+        expr: max by (job, peer) (stele_standby_lag_seconds and on (job, instance) stele_raft_role{role="leader"} == 1) > 60
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -53,12 +53,15 @@ tests:
               summary: "The disk of n0 is nearly full: it accepts no writes as leader"
               action: "Give it a larger disk (docs/runbooks/hosts.md, A disk is full)"
       - {alertname: SteleErrors, eval_time: 9m, exp_alerts: []}
-  - name: a standby falls behind, and several nodes report it
+  - name: a standby falls behind; a follower that is cut off takes another for behind, too
     interval: 15s
     input_series:
       - {series: 'stele_standby_lag_seconds{job="stele", instance="n0", peer="n3"}', values: "0x8 15+15x20"}
       - {series: 'stele_standby_lag_seconds{job="stele", instance="n1", peer="n3"}', values: "0x8 14+15x20"}
       - {series: 'stele_standby_lag_seconds{job="stele", instance="n0", peer="n4"}', values: "0.1x30"}
+      - {series: 'stele_standby_lag_seconds{job="stele", instance="n1", peer="n4"}', values: "0x8 14+15x20"}
+      - {series: 'stele_raft_role{job="stele", instance="n0", role="leader"}', values: "1x30"}
+      - {series: 'stele_raft_role{job="stele", instance="n1", role="leader"}', values: "0x30"}
     alert_rule_test:
       - {alertname: SteleStandbyBehind, eval_time: 3m, exp_alerts: []}
       - alertname: SteleStandbyBehind

@@ -161,15 +161,12 @@ def _table(
             table.add_row(member.zone, member.id, "unreachable", *["-"] * 6, style="red")
             continue
         earlier = before.get(member.id)
+        entries = "-" if member.lag is None else str(member.lag)
         table.add_row(
             member.zone,
             member.id,
             member.role,
-            f"{member.lag_s:,.1f} s"
-            if member.lag_s is not None
-            else "-"
-            if member.lag is None
-            else str(member.lag),
+            entries if member.lag_s is None else f"{member.lag_s:,.1f} s",
             reading.rate(earlier, "writes"),
             reading.rate(earlier, "reads"),
             reading.slowest_s(earlier),
