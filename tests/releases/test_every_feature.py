@@ -1,0 +1,292 @@
+"""A cluster of 0.2.0 that uses its features is upgraded under writes. programs/features.py is its client."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import ssl
+import subprocess
+import sys
+from collections import defaultdict
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from chaos.lab import shim
+from chaos.lab.access import FIRST_TOKEN, TOKEN
+from chaos.lab.clock import Clock
+from stele.client import BlockingClient, ConstraintViolation
+from storage.check import fsck
+from tests import commands
+from tests.cluster.members import Members
+from tests.node.provider import Provider
+from tests.node.qldb import driver
+from tests.node.trust.test_timestamping import Authority
+from tests.ports import free_port
+from tests.qldb.export.synthetic import write_sample
+from tests.releases import environment_of, python, tree_of
+from tests.releases.record import PROGRAMS
+from tests.required import lacking
+from tests.waiting import eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+RELEASE = "4deb6e8f"
+DAY_S = 86_400
+NOT_FOUND, CONFLICT, KEPT = 3, 4, 8
+STELED = (
+    "import node.upkeep.{0} as expiry, runpy; expiry.EXPIRY_INTERVAL_S = 0.5; "
+    "runpy.run_module('node.cli.main', run_name='__main__')"
+)
+
+
+class Secured(Members):
+    """Nodes with TLS and access control, which share a clock and look for expired contents often."""
+
+    def __init__(self, root, clock):
+        super().__init__(root, insecure=False, access_control=True, first_token=FIRST_TOKEN)
+        self.clock = clock
+        self.trees = dict.fromkeys(self.http, tree_of(RELEASE))
+        self.configure(
+            **{f"{each}_ca_file": f"{root}/tls/ca.pem" for each in ("raft", "http", "http_client")},
+            **{f"{each}_certificate_file": f"{root}/tls/NODE.pem" for each in ("raft", "http")},
+            **{f"{each}_key_file": f"{root}/tls/NODE-key.pem" for each in ("raft", "http")},
+        )
+
+    def url(self, node_id):
+        return f"https://127.0.0.1:{self.http[node_id]}"
+
+    def configure(self, **settings):
+        text = "".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items())
+        for node_id in self.http:
+            with (self.root / f"{node_id}.toml").open("a") as file:
+                file.write(text.replace("NODE", node_id))
+
+    def start(self, *node_ids):
+        for node_id in node_ids or self.http:
+            tree = self.trees.get(node_id)
+            program = STELED.format("expiring" if tree else "retention_expiry")
+            with (self.root / f"{node_id}.log").open("ab") as log:
+                self._processes[node_id] = subprocess.Popen(
+                    [sys.executable, "-Pc", program, "serve", "--config", self.root / f"{node_id}.toml"],
+                    stdout=log,
+                    stderr=log,
+                    env={**(environment_of(tree) or os.environ), **self.clock.environment},
+                )
+        self.until_whole()
+
+    def until_whole(self):
+        stele("cluster status --wait --wait-s 90")
+
+
+def stele(command, code=0):
+    done = commands.stele(*shlex.split(command))
+    assert done.code == code, done.err
+    return done.out
+
+
+def old(module, command):
+    return python(tree_of(RELEASE), "-m", module, *shlex.split(command))
+
+
+def features(release, *steps):
+    return python(release and tree_of(release), PROGRAMS / "features.py", *steps)
+
+
+@contextmanager
+def old_process(*arguments, **options):
+    command = [sys.executable, "-P", *map(str, arguments)]
+    with subprocess.Popen(command, env=environment_of(tree_of(RELEASE)), **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def rotate_keys(steled):
+    steled("keys rotate-replica --config n1.toml")
+    steled("keys add-log-key --config n0.toml")
+    steled("keys rotate-log --config n0.toml")
+
+
+def start_witness(stack):
+    """Returns the line of a policy that names it."""
+    port, name = free_port(), "witness.example/w1"
+    command = f"-m stele.cli witness --name {name} --logs policy --data witness --port {port}"
+    witness = stack.enter_context(old_process(*command.split(), stderr=subprocess.PIPE, text=True))
+    key = re.search(rf"{name}\S+", witness.stderr.readline())[0]
+    return f"witness w1 {key} http://127.0.0.1:{port}\n"
+
+
+@pytest.fixture
+def members(tmp_path, monkeypatch):
+    """The old cluster after a key rotation, with contents that are three days old."""
+    library = shim.build(tmp_path)
+    if library is None or shutil.which("openssl") is None:
+        lacking("needs a C compiler and openssl")
+    clock = Clock(library, tmp_path / "clock")
+    members = Secured(tmp_path, clock)
+    (tmp_path / "other").mkdir()
+    other = Members(tmp_path / "other", ids=["n9"], cluster="other")
+    other.trees = {"n9": tree_of(RELEASE)}
+    monkeypatch.chdir(tmp_path)
+    for name, value in {
+        "XDG_STATE_HOME": tmp_path / "memory",
+        "STELE_ENDPOINTS": ",".join(map(members.url, members.http)),
+        "STELE_TOKEN_FILE": tmp_path / "admin.token",
+        "STELE_CA_FILE": tmp_path / "tls/ca.pem",
+        "AWS_CA_BUNDLE": tmp_path / "tls/ca.pem",
+        "OTHER": other.url("n9"),
+    }.items():
+        monkeypatch.setenv(name, str(value))
+    Path("admin.token").touch(0o600)
+    Path("admin.token").write_text(TOKEN)
+    write_sample(tmp_path / "exports")
+
+    clock.set(-3 * DAY_S)
+    with monkeypatch.context() as earlier:
+        for name, value in clock.environment.items():
+            earlier.setenv(name, value)
+        hosts = ",".join(f"{each}=127.0.0.1" for each in members.http)
+        old(
+            "node.cli.main", f"certificates create --cluster stele --out tls --nodes n0,n1,n2 --hosts {hosts}"
+        )
+    old("node.cli.main", "certificates client loader --cluster stele --out tls")
+
+    with ExitStack() as stack:
+        stack.enter_context(other.running())
+        stack.enter_context(members.running())
+        features(RELEASE, "past")
+        members.stop_everything()
+        clock.set(0)
+        members.start()
+        rotate_keys(lambda command: old("node.cli.main", command))
+        old("stele.cli", "policy update policy -o policy")
+
+        witness = start_witness(stack)
+        Path("witnesses").write_text(f"{witness}quorum w1\n")
+        replicas, _, _ = Path("policy").read_text().rpartition("quorum ")
+        Path("witnessed.policy").write_text(f"{replicas}{witness}group both all replicas w1\nquorum both\n")
+        provider, authority = (
+            stack.enter_context(Provider()),
+            stack.enter_context(Authority(tmp_path / "authority")),
+        )
+        stack.callback(authority.shutdown)
+        Path("nurse.jwt").write_text(provider.token(groups=["nurses"]))
+        members.configure(
+            **{name: value for name, value in provider.settings.items() if name.startswith("oidc")},
+            witnesses_file=str(tmp_path / "witnesses"),
+            timestamp_url=authority.url,
+            timestamp_ca_file=str(authority.ca_file),
+            timestamp_interval_s=3,
+            read_log_tables=["bank/accounts"],
+            read_log_file=f"{tmp_path}/NODE.reads",
+        )
+        members.stop_everything()
+        members.start()
+        yield members
+
+
+def aws_credentials():
+    key_id, secret = (line.partition("=")[2] for line in Path("aws").read_text().split())
+    return {"key_id": key_id, "secret": secret}
+
+
+def upgrade_under_writes(members):
+    log = Path("acknowledged")
+    arguments = PROGRAMS / "writer.py", "policy", *map(members.url, members.http)
+    with log.open("w") as output, old_process(*arguments, stdin=subprocess.PIPE, stdout=output) as writer:
+
+        def write_more():
+            wanted = log.read_text().count("\n") + 30
+            eventually(lambda: writer.poll() or log.read_text().count("\n") >= wanted, "it writes")
+
+        write_more()
+        for node_id in members.http:
+            members.stop(node_id)
+            del members.trees[node_id]
+            members.start(node_id)
+            lead(node_id)
+            write_more()
+            yield
+        writer.stdin.close()
+        assert writer.wait() == 0
+    acknowledged = defaultdict(list)
+    for key, number in map(json.loads, log.read_text().splitlines()):
+        acknowledged[key].insert(0, number)
+    with connect() as client:
+        for key, numbers in acknowledged.items():
+            assert [each.data["n"] for each in client.ledger("books").history("cars", key)] == numbers
+
+
+def connect():
+    tls = ssl.create_default_context(cafile="tls/ca.pem")
+    return BlockingClient(os.environ["STELE_ENDPOINTS"], token=TOKEN, tls=tls)
+
+
+def lead(node_id):
+    with connect() as client:
+        if client.cluster(consistency="strong").leader != node_id:
+            client.transfer_leadership(node_id)
+
+
+def use_new_features():
+    for statement in (
+        "CREATE TABLE fees (id INT, account STRING REFERENCES accounts, PRIMARY KEY (id))",
+        "INSERT INTO fees (id, account) VALUES (1, 'ada')",
+    ):
+        stele(f'query bank "{statement}"')
+    with connect() as client, pytest.raises(ConstraintViolation):
+        client.ledger("bank").query("INSERT INTO fees (id, account) VALUES (2, 'nobody')")
+    assert "300" in stele(
+        """query bank "SELECT COUNT(*) FROM postings WHERE account < 'a9'" --cosigned --policy policy"""
+    )
+    stele("hold conceal bank patients")
+    stele("erasure create bank patients case.1 --all --reason asked", CONFLICT)
+    rotate_keys(lambda command: commands.steled(*command.split()))
+    stele("policy update policy -o newest.policy")
+    stele("verify bank --policy newest.policy")
+
+
+def restore(folder):
+    """Make a cluster of the backup from before the upgrade, and repeat the later erasures there."""
+    restored = Members(folder, ids=["n3"])
+    stele(f"backup restore {folder}/backups {folder}/n3")
+    commands.steled("recover", "--config", folder / "n3.toml", "--reason", "a fire")
+    with restored.running():
+        there = f"--endpoints {restored.url('n3')}"
+        stele(f"cluster status --wait {there}")
+        assert "P-18" in stele(f"document get bank patients later {there}")
+        stele(f"erasure repeat bank erasures.list --list-policy policy --yes {there}", KEPT)
+        stele(f"document get bank patients later {there}", NOT_FOUND)
+        stele(f"document get bank visits held {there}")  # The backup has its hold.
+    assert fsck.check(folder / "n3").findings == []
+
+
+def test_every_feature_survives_an_upgrade_under_writes(members, tmp_path):
+    before = json.loads(features(RELEASE, "use", "answers"))
+    shutil.copytree("backups", "restored/backups")
+    shutil.copy("log-key.pem", "restored")
+    session = driver.Driver(members.url("n0"), "dmv", **aws_credentials())
+    session.run("CREATE TABLE Person")
+    session.run("INSERT INTO Person ?", "{name: ada, born: 1815-12-10T, height: 1.650}")
+    people = session.run("SELECT * FROM _ql_committed_Person")
+
+    for _ in upgrade_under_writes(members):
+        assert json.loads(features(RELEASE, "answers")) == before
+    reads = Path("n2.reads").stat().st_size
+    assert json.loads(features(None, "answers")) == before
+    assert Path("n2.reads").stat().st_size > reads
+    session = driver.Driver(members.url("n0"), "dmv", **aws_credentials())  # Sessions end with their node.
+    assert session.run("SELECT * FROM _ql_committed_Person") == people
+    session.run("UPDATE Person SET height = 1.66")
+
+    features(RELEASE, "finish", "verify")
+    features(None, "verify")
+    use_new_features()
+    for node_id in members.http:
+        members.stop(node_id)
+        assert fsck.check(tmp_path / node_id).findings == []
+    restore(tmp_path / "restored")
