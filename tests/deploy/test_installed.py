@@ -1,6 +1,7 @@
 """The wheels work without extras, outside the checkout."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -31,6 +32,13 @@ def install(folder):
     return venv / "bin"
 
 
+def follow_readme(commands, port):
+    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
+    script = "".join(blocks).replace(":7400", f":{port}")
+    environment = {**os.environ, "PATH": f"{commands}:/usr/bin:/bin"}
+    assert b"100.50" in subprocess.check_output(["bash", "-euc", script], env=environment)
+
+
 def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     commands = install(tmp_path)
@@ -52,6 +60,7 @@ def test_demo_query_verify_and_backup(tmp_path, monkeypatch):
     with subprocess.Popen([commands / "steled", "demo", f"--port={port}", "--ready-file=ready"]) as demo:
         try:
             eventually(lambda: demo.poll() or Path("ready").exists(), "the demo is ready")
+            follow_readme(commands, port)
             stele("table", "create", "sample", "own")
             stele("document", "put", "sample", "own", "large", json.dumps({"numbers": [0.5] * 20_000}))
             assert "20000" in stele("query", "sample", "SELECT SIZE(numbers) FROM own")
