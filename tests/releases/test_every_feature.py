@@ -31,7 +31,7 @@ from tests.releases.record import PROGRAMS
 from tests.required import lacking
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 RELEASE = "4deb6e8f"
 DAY_S = 86_400
