@@ -27,7 +27,7 @@ from storage.check.findings import Progress
 from storage.journal.blocks import Journal
 from storage.store import LedgerInfo, Store
 
-SIGNING_DELAY_US = 5_000_000
+SIGNING_DELAY_US = 30_000_000
 """A seal of this age is expected to have a cosigned checkpoint."""
 
 _CAUSES = (
@@ -41,7 +41,7 @@ class LedgerCheck(msgspec.Struct, kw_only=True):
 
     A checkpoint that satisfies a policy covers the first `signed_blocks`, the last of which has the time
     `signed_until`. The `unsigned_blocks` after them are only consistent. `unchecked`: no block is signed,
-    and none can be yet. `note` is the reason of a failure, or a warning.
+    and none can be yet. `note` says why a ledger is not verified.
     """
 
     ledger: str
@@ -94,13 +94,13 @@ class StoredJournals:
         note = None
         if self._has_old_seal(info, signed.size):
             note = (
-                f"the blocks from {signed.size} on were sealed well before the backup, but {refusal}. A "
-                "cosigner may have been down, or the blocks are forged. After a recovery, add the new policy "
-                "with another --policy"
+                f"the blocks from {signed.size} on were sealed well before the backup, but {refusal}. After "
+                "a recovery, add the new policy with another --policy. Otherwise a cosigner was down, or the "
+                "blocks are forged"
             )
         return LedgerCheck(
             ledger=info.name,
-            result="verified",
+            result="verified" if note is None else "failed",
             signed_blocks=signed.size,
             unsigned_blocks=info.size - signed.size,
             signed_until=parse_header(self._store.journal(info.name).header(signed.size - 1)).at,

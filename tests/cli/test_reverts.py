@@ -7,6 +7,7 @@ import pytest
 
 from stele.cli import reverts
 from stele.client import BlockingClient, Delete, Put
+from tests.node.guarded import Guarded
 
 pytestmark = pytest.mark.system
 
@@ -87,10 +88,30 @@ def test_files_of_a_deleted_document_stay_as_superseded(stele, books):
     file = books.attach("t", "a", b"signed", name="lease.pdf", data={"n": 0})
     assert revert(stele, books, write(books, a={"n": 1})) == (0, 1, 0, 0)
     assert [each.id for each in books.attachments("t", "a")] == [file.id]
-    assert revert(stele, books, write(books, a=None)) == (0, 1, 0, 0)
+    done = stele("document", "revert", books.name, "t", write(books, a=None), "-o", "json")
+    assert (done.code, done.json["reverted"], done.json["without_files"]) == (4, 1, 1)
+    assert "lease.pdf" in done.err
     assert books.attachments("t", "a") == []
     assert file.id in stele("attachment", "list", books.name, "t", "a", "--superseded").out
     assert stele("attachment", "get", books.name, "t", "a", file.id, "-o", "-").out == "signed"
+
+
+def test_the_roles_of_one_table_are_enough(alone, tmp_path, monkeypatch):
+    with (
+        Guarded(tmp_path, {"access_control": True}) as node,
+        BlockingClient(node.url, token=node.admin) as client,
+    ):
+        client.create_ledger("l")
+        (books := client.ledger("l")).create_table("t")
+        write(books, a={"n": 0}, b={"n": 0})
+        first = write(books, a=None, b={"n": 1}, new={})
+        write(books, between={})
+        last = write(books, b={"n": 2})
+        node.token("owner", "reader", ledger="l", table="t")
+        monkeypatch.setenv("STELE_TOKEN", node.token("owner", "writer", ledger="l", table="t"))
+        monkeypatch.setenv("STELE_ENDPOINTS", node.url)
+        assert revert(alone, books, first, last) == (0, 3, 0, 0)
+        assert contents(books) == {"a": '{"n": 0}', "b": '{"n": 0}', "between": "{}"}
 
 
 def test_wrong_blocks_write_nothing(stele, books):

@@ -22,6 +22,7 @@ from stele.client import (
     ConditionFailed,
     ConstraintViolation,
     Delete,
+    Forbidden,
     Put,
     Unchanged,
     UniqueViolation,
@@ -36,11 +37,15 @@ _blocks_match = re.compile("([0-9]{1,18})(?:-([0-9]{1,18}))?").fullmatch
 
 
 class _Undo(NamedTuple):
-    """The write that reverts a document, if the document has not changed since block `read_seq`."""
+    """The write that reverts a document, if the document has not changed since block `read_seq`.
+
+    `files` are the names of a deleted document's files, which the write does not bring back.
+    """
 
     operation: Put | Delete
     read_seq: int
     size_bytes: int
+    files: list[str]
 
 
 class _Left(NamedTuple):
@@ -64,8 +69,8 @@ def revert(
 
     Each document gets its earlier content as a new revision, under the same key; a document that the blocks
     created is deleted. Documents that were written since, or whose contents are erased, stay as they are: the
-    command names them, and exits with 4. It writes up to 1,000 documents in a transaction. Repeat it after an
-    interruption.
+    command names them, and exits with 4. It does the same for a deleted document that comes back without its
+    files. It writes up to 1,000 documents in a transaction. Repeat it after an interruption.
 
     Parameters
     ----------
@@ -75,7 +80,7 @@ def revert(
         Count the documents, and write nothing.
     """
     spans = _spans(blocks)
-    counts: Counter[str] = Counter(reverted=0, unchanged=0, skipped=0)
+    counts: Counter[str] = Counter(reverted=0, unchanged=0, skipped=0, without_files=0)
     with session.open() as client:
         target = client.ledger(ledger, signer=author.key()).with_context(context_of(context))
         written = _versions_written(target, table, spans)
@@ -88,9 +93,17 @@ def revert(
                     counts["unchanged" if left.why is None else "skipped"] += 1
                     if left.why is not None:
                         complain(f"skipped {left.key!r}: {left.why}")
-                bar.update(counts.total(), completed=counts.total())
+                left_keys = {each.key for each in refused}
+                for undo in (each for each in undos if each.files and each.operation.key not in left_keys):
+                    counts["without_files"] += 1
+                    complain(
+                        f"{undo.operation.key!r} comes back without its files {undo.files}: attach them "
+                        "again; stele attachment list --superseded has their ids"
+                    )
+                done = counts.total() - counts["without_files"]
+                bar.update(done, completed=done)
     session.printer().item({**counts, "dry_run": dry_run})
-    return Exit.REFUSED if counts["skipped"] else Exit.OK
+    return Exit.REFUSED if counts["skipped"] or counts["without_files"] else Exit.OK
 
 
 def _spans(blocks: Sequence[str]) -> list[range]:
@@ -121,15 +134,34 @@ def _versions_written(ledger: BlockingLedger, table: str, spans: Sequence[range]
     if spans[-1].stop > size:
         raise UsageError(f"there is no block {spans[-1].stop - 1}: the journal has blocks 0 to {size - 1}")
     written: dict[str, range] = {}
-    for span in spans:
-        for block in ledger.blocks(span.start, limit=len(span)):
-            for leaf in (each["leaf"] for each in block["revisions"] if each["leaf"]["table"] == info.id):
-                key, version = leaf["key"], leaf["version"]
-                is_next = key in written and written[key].stop == version
-                written[key] = range(written[key].start if is_next else version, version + 1)
+    for key, version in _revisions(ledger, info.id, spans):
+        is_next = key in written and written[key].stop == version
+        written[key] = range(written[key].start if is_next else version, version + 1)
     if not written:
         raise UsageError(f"these blocks have written no document of {info.id}: see stele block show")
     return written
+
+
+def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) -> Iterator[tuple[str, int]]:
+    """The keys and versions that the blocks have written to the table, each key's oldest first."""
+    try:
+        ledger.block(spans[0].start)
+    except (
+        Forbidden
+    ):  # A reader of one table cannot read blocks. The history is slower, because it is a scan.
+        literal = table_id.replace("'", "''")
+        statement = (
+            "SELECT VALUE [k, h.metadata.version, h.blockAddress.sequenceNo] "  # noqa: S608
+            f"FROM history('{literal}') AS h BY k WHERE h.blockAddress.sequenceNo BETWEEN ? AND ?"
+        )
+        for key, version, seq in ledger.rows(statement, spans[0].start, spans[-1][-1]):
+            if any(seq in span for span in spans):
+                yield key, version
+        return
+    for span in spans:
+        for block in ledger.blocks(span.start, limit=len(span)):
+            leaves = (each["leaf"] for each in block["revisions"])
+            yield from ((each["key"], each["version"]) for each in leaves if each["table"] == table_id)
 
 
 def _plan(ledger: BlockingLedger, table: str, written: dict[str, range]) -> Iterator[_Undo | _Left]:
@@ -159,7 +191,12 @@ def _undo_of(ledger: BlockingLedger, table: str, key: str, versions: range) -> _
     if current.version != versions[-1]:
         return written_since
     operation = Delete(table, key) if data is None else Put(table, key, data)
-    return _Undo(operation, current.read_seq, len(text) + 2 * len(msgspec.json.encode(key)))
+    files = _file_names(ledger, table, key) if current.data is None else []
+    return _Undo(operation, current.read_seq, len(text) + 2 * len(msgspec.json.encode(key)), files)
+
+
+def _file_names(ledger: BlockingLedger, table: str, key: str) -> list[str]:
+    return [each.name for each in ledger.attachments(table, key, verify=False)]
 
 
 def _batches(planned: Iterable[_Undo | _Left]) -> Iterator[list[_Undo | _Left]]:

@@ -236,8 +236,8 @@ def test_policies_across_a_rotation_and_a_recovery(check, tmp_path):
         run("policy", "make", "bank", "--required", 1, "-o", recovered)
         sign(run, recovered, "later")
         run("backup", "create", tmp_path / "continued")
-    bank = check(tmp_path / "continued", rotated)[2]["bank"]
-    assert (bank["unsigned_blocks"] > 0, bool(bank["note"])) == (True, True)
+    code, _, ledgers = check(tmp_path / "continued", rotated)
+    assert (code, ledgers["bank"]["result"], "recovery" in ledgers["bank"]["note"]) == (1, "failed", True)
     code, _, ledgers = check(tmp_path / "continued", recovered)
     assert (code, ledgers["bank"]["unsigned_blocks"], ledgers["bank"]["note"]) == (0, 0, None)
 
