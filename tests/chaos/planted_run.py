@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from chaos.lab import namespaces
-from chaos.run import Plan, run
+from chaos.run import TRIALS, Plan, run
 
 _NODES = 3
 _PLANTED = Path(__file__).with_name("planted")
@@ -27,6 +27,8 @@ def main(bug: str, folder: Path, kinds: str, seconds: float, seed: int) -> None:
         _NODES,
         kinds=tuple(kinds.split(";")),
         environment=environment,
+        # The clients find these bugs. Trials would take most of their processor time.
+        trials=TRIALS if bug == "none" else (),
     )
     folder.mkdir(parents=True)
     result = asyncio.run(run(plan, lambda line: print(line, file=sys.stderr, flush=True)))
