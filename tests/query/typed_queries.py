@@ -12,6 +12,8 @@ from tests.query.typed_tables import FIELDS, kind_of
 
 _PAIR = re.compile("«(.*?)¦(.*?)»")
 _KEYS = {next(iter(fields)) for fields in FIELDS.values()}
+_USES_OF_W_MAX = 2
+"""w may join three tables, and a product of nine tables does not fit in memory."""
 
 
 class Statement(NamedTuple):
@@ -41,7 +43,7 @@ class _Queries:
         self.dice = dice
         self.write = Expressions(dice, self.subquery)
         self.pick = self.write.pick
-        self.numbers = count(1)
+        self.numbers, self.uses_of_w = count(1), count(1)
         self.tables = {
             table: [Column(table, name, kind_of(each), True) for name, each in fields.items()]
             for table, fields in FIELDS.items()
@@ -151,7 +153,8 @@ class _Queries:
         if depth > 0 and self.chance(0.15):
             head, query, columns = self.derived(alias, outer, depth - 1)
             return f"({query}) AS {head}", columns
-        table = "w" if "w" in self.tables and self.chance(0.5) else self.pick(*FIELDS)
+        is_w = "w" in self.tables and self.chance(0.5) and next(self.uses_of_w) <= _USES_OF_W_MAX
+        table = "w" if is_w else self.pick(*FIELDS)
         is_taken = any(each.table == table for level in (earlier, *outer.levels) for each in level)
         if not is_taken and self.chance(0.8):
             return table, self.tables[table]
