@@ -102,7 +102,9 @@ class Expressions:
         if kind not in PYTHON_TYPES:
             return self.literal(kind)
         others = ("2026-01-31", "2026-01-31 10:00:00", "2026-01-31 11:00+01") if kind == "TIMESTAMP" else ()
-        return f"'{self.dice.choice(VALUES[kind] + others)}'"
+        text = self.dice.choice(VALUES[kind] + others)
+        # The constant keeps its offset, so write this instant with an offset that has its day in UTC.
+        return f"'{text}'".replace("2026-02-01T00:30:00.5+01:00", "2026-01-31T22:30:00.5-01:00")
 
     def parameter(self, kind, *, is_compared):
         if self.is_repeatable:
