@@ -16,7 +16,10 @@ from stele.format.api_token import new_token
 
 
 def test_a_plain_address_is_not_learned() -> None:
-    members = [SimpleNamespace(id="a", http="http://a:1"), SimpleNamespace(id="b", http="https://b:1")]
+    members = [
+        SimpleNamespace(id="a", http="http://a:1", standby=False),
+        SimpleNamespace(id="b", http="https://b:1", standby=False),
+    ]
     status: Any = SimpleNamespace(members=members, leader="a")
     route = Route(["https://c:1"])
     route.learn(status, 0.0)

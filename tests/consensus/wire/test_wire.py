@@ -317,7 +317,7 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
         "InstallSnapshot": 5,
         "Contacts": 2,
         "Notice": 1,
-        "Member": 8,
+        "Member": 9,
         "Membership": 3,
     }, "leave the new field out for older versions in `encode_for`, then count it here"
 
