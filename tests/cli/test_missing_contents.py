@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.api.v1 import journal as journal_api
 from stele.client import BlockingClient, BlockingLedger, Ledger
 from storage.apply import erasure
+from storage.journal import blocks
 from storage.rows import RevisionRow
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
@@ -35,16 +35,17 @@ def node(alone: Stele, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
 def test_a_content_without_an_erasure_fails(
     alone: Stele, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
-    honest = journal_api._revision_body
+    honest = blocks._encoded_revision
 
-    def shown(leaf: bytes, row: RevisionRow, call: Any, later: Any) -> bytes:
+    def shown(leaf: bytes, row: RevisionRow, shows: Any, later: range) -> bytes:
         if b"secret" not in row.payload:
-            return honest(leaf, row, call, later)
-        if fault == "hidden" or (fault == "marked only when asked" and "/export" in call.raw_path):
+            return honest(leaf, row, shows, later)
+        is_export = later.start > 0
+        if fault == "hidden" or (fault == "marked only when asked" and is_export):
             return b'{"leaf":%b}' % leaf
-        return honest(leaf, row._replace(salt=b"", payload=b"", erased_by=1000), call, later)
+        return honest(leaf, row._replace(salt=b"", payload=b"", erased_by=1000), shows, later)
 
-    monkeypatch.setattr(journal_api, "_revision_body", shown)
+    monkeypatch.setattr(blocks, "_encoded_revision", shown)
     for command in ("verify shop", "audit shop --copy copy", "report create shop --begin 2026-01-01"):
         failed = alone(*command.split())
         assert failed.code == 6, (command, failed.out, failed.err)
