@@ -23,6 +23,7 @@ from tests.cluster.cluster import Cluster
 from tests.house.tree import ROOT, relative
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
+from tests.waiting import eventually
 
 BLOCK = re.compile(r"^( *)```sh\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 SHOWN_PORT = 7400
@@ -111,7 +112,9 @@ def follow(document: Path, cluster: Cluster, tmp_path: Path) -> None:
 
 def test_commands_that_the_demo_prints_work(cluster: Cluster, tmp_path: Path) -> None:
     """As typed by someone who has just seen them, without the environment activated."""
-    printed = (cluster.root / "demo.log").read_text(encoding="utf-8")
+    log = cluster.root / "demo.log"
+    eventually(lambda: b"Try:\n" in log.read_bytes(), "the demo has printed its commands")
+    printed = log.read_text(encoding="utf-8")
     commands = [line.strip() for line in printed.split("Try:\n", 1)[1].split("\n\n", 1)[0].splitlines()]
     assert len(commands) == 3
     # The demo runs in this folder too, so a relative path that it prints is right here.
