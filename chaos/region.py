@@ -200,7 +200,7 @@ class _Region:
             except commands.CommandFailed as failure:
                 error = str(failure)
             if "steled recover" not in error:
-                self._found.append(Anomaly("a client of lost blocks is told of the recovery", error))
+                self._found.append(Anomaly("the error after lost blocks names the recovery", error))
         await self._stele(standby, "checkpoint", "forget", LEDGER, self._new_policy)
         await self._stele(standby, "document", "get", *key, self._new_policy)
         members = (await self._cluster.ask("GET", self._standby, "/v1/cluster") or {}).get("members", [])

@@ -96,6 +96,14 @@ def test_files_of_a_deleted_document_stay_as_superseded(stele, books):
     assert stele("attachment", "get", books.name, "t", "a", file.id, "-o", "-").out == "signed"
 
 
+def test_an_erasure_of_an_older_version_does_not_stop_a_revert(stele, books):
+    books.attach("t", "a", b"erased", name="old.pdf", data={"n": 0})
+    write(books, a={"n": 1})
+    books.erase("t", "a", [0], reason="asked")
+    assert revert(stele, books, write(books, a=None)) == (0, 1, 0, 0)
+    assert contents(books) == {"a": '{"n": 1}'}
+
+
 def test_the_roles_of_one_table_are_enough(alone, tmp_path, monkeypatch):
     with (
         Guarded(tmp_path, {"access_control": True}) as node,

@@ -106,12 +106,9 @@ def promote_when_caught_up(client: BlockingClient, member_id: str, wait_s: float
     first: list[int] = []
 
     def look(bar: Bar) -> MemberInfo | str:
-        status = as_the_leader_sees_it(client)
-        if status is None:
-            return "no leader answers"
-        member = status.member(member_id)
+        member = _member_at_leader(client, member_id)
         if member is None:
-            raise NotFound(f"there is no member {member_id!r}")
+            return "no leader answers"
         if member.match_index is not None and member.lag is not None:
             first.append(member.match_index)
             done = member.match_index - first[0]
@@ -136,16 +133,24 @@ def wait_for_standby(client: BlockingClient, member_id: str, wait_s: float) -> N
     """Wait until a standby has nearly all of the log. Raises Unavailable after `wait_s`, and NotFound."""
 
     def look(_: Bar) -> MemberStatus | str:
-        status = as_the_leader_sees_it(client)
-        if status is None:
-            return "no leader answers"
-        member = status.member(member_id)
+        member = _member_at_leader(client, member_id)
         if member is None:
-            raise NotFound(f"there is no member {member_id!r}")
+            return "no leader answers"
         return member if member.caught_up else f"{member_id}: {_state_of(member)}"
 
     late = f"repeat the command to continue: {member_id} has not caught up"
     wait_until(f"{member_id} catches up", "entries", look, wait_s, late)
+
+
+def _member_at_leader(client: BlockingClient, member_id: str) -> MemberStatus | None:
+    """A member as the leader sees it, or None if no leader answers. Raises NotFound."""
+    status = as_the_leader_sees_it(client)
+    if status is None:
+        return None
+    member = status.member(member_id)
+    if member is None:
+        raise NotFound(f"there is no member {member_id!r}")
+    return member
 
 
 def _state_of(member: MemberStatus) -> str:

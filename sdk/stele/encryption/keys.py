@@ -85,7 +85,7 @@ class Identities:
 
 
 def temporary_keys() -> tuple[Recipients, Identities]:
-    """A new pair for temporary files, which nobody can read once this process has ended."""
+    """A key pair for temporary files. The secret key exists only in memory."""
     key = pyrage().x25519.Identity.generate()
     return Recipients.parse([str(key.to_public())]), Identities((key,))
 
