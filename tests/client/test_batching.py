@@ -202,3 +202,19 @@ async def test_each_write_has_the_token_of_its_caller():
         await asyncio.gather(*tasks)
     assert server.senders == {str(n): f"Bearer {tokens[n % 2]}" for n in range(8)}
     assert len(server.requests) == 4
+
+
+async def test_a_cancelled_close_leaves_no_connection_open():
+    server = Recorder()
+    async with serving(server.handle) as url, Client(url) as client:
+        callers = put_all(client, ["a", "slow", "b"])
+        await eventually_async(lambda: len(server.requests) == 2, "the batch has arrived")
+        session = client._transport._connections.session()
+        closing = asyncio.create_task(client.close())
+        await asyncio.sleep(0)
+        for each in (closing, *callers):
+            each.cancel()
+        await asyncio.wait([closing, *callers])
+        server.released.set()
+        assert closing.cancelled()
+        assert session.closed

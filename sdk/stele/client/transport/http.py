@@ -10,7 +10,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from types import TracebackType
 from urllib.parse import quote
@@ -225,10 +225,11 @@ class Transport:
 
     async def close(self) -> None:
         watch, self._watch = self._watch, None
-        await self._batches.close()
-        if watch is not None:
-            await watch.close()
-        await self._connections.close()
+        async with AsyncExitStack() as steps:  # Runs all steps, last first, also after a cancellation.
+            steps.push_async_callback(self._connections.close)
+            if watch is not None:
+                steps.push_async_callback(watch.close)
+            steps.push_async_callback(self._batches.close)
 
     async def __aenter__(self) -> Transport:
         return self
