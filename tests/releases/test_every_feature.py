@@ -21,14 +21,18 @@ from stele.client import BlockingClient, ConstraintViolation
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import Members
+from tests.hardware.softhsm import MODULE, SoftHsm
 from tests.node.provider import Provider
 from tests.node.qldb import driver
+from tests.node.qldb.aws import serving
+from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import environment_of, python, tree_of
+from tests.releases import environment_of, outside, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.required import lacking
+from tests.sink.test_events import SECRETS, mock_brokers, receiving
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -111,6 +115,18 @@ def rotate_keys(steled):
     steled("keys rotate-log --config n0.toml")
 
 
+def add_other_keys(hsm):
+    """Give each node an ML-DSA key, and move the other key of n2 into hardware."""
+    uri = hsm.uri(hsm.token(), "n2")
+    old("node.cli.main", f"keys create {uri}")
+    for options in ("n0.toml", "n1.toml", f"n2.toml --uri {uri}"):
+        old("node.cli.main", f"keys rotate-replica --ml-dsa --config {options}")
+    with Path("n2.toml").open("a") as file:
+        file.write(f"cosigner_key_file = {json.dumps(uri)}\n")
+    old("stele.cli", "policy make bank --required 3 -o all.policy")
+    old("stele.cli", "policy make bank --required 3 --ml-dsa -o ml-dsa.policy")
+
+
 def start_witness(stack):
     """Returns the line of a policy that names it."""
     port, name = free_port(), "witness.example/w1"
@@ -121,11 +137,19 @@ def start_witness(stack):
 
 
 @pytest.fixture
-def members(tmp_path, monkeypatch):
+def aws(monkeypatch):
+    with serving() as server:
+        use_account(monkeypatch, server.account)
+        yield server
+
+
+@pytest.fixture
+def members(tmp_path, monkeypatch, aws):
     """The old cluster after a key rotation, with contents that are three days old."""
     library = shim.build(tmp_path)
-    if library is None or shutil.which("openssl") is None:
-        lacking("needs a C compiler and openssl")
+    if library is None or shutil.which("openssl") is None or MODULE is None:
+        lacking("needs a C compiler, openssl and softhsm2")
+    hsm = SoftHsm(tmp_path)
     clock = Clock(library, tmp_path / "clock")
     members = Secured(tmp_path, clock)
     (tmp_path / "other").mkdir()
@@ -138,6 +162,8 @@ def members(tmp_path, monkeypatch):
         "STELE_TOKEN_FILE": tmp_path / "admin.token",
         "STELE_CA_FILE": tmp_path / "tls/ca.pem",
         "AWS_CA_BUNDLE": tmp_path / "tls/ca.pem",
+        "SOFTHSM2_CONF": hsm.settings,
+        "STELE_WEBHOOK_SECRET": " ".join(SECRETS),
         "OTHER": other.url("n9"),
     }.items():
         monkeypatch.setenv(name, str(value))
@@ -163,6 +189,7 @@ def members(tmp_path, monkeypatch):
         clock.set(0)
         members.start()
         rotate_keys(lambda command: old("node.cli.main", command))
+        add_other_keys(hsm)
         old("stele.cli", "policy update policy -o policy")
 
         witness = start_witness(stack)
@@ -177,6 +204,7 @@ def members(tmp_path, monkeypatch):
         Path("nurse.jwt").write_text(provider.token(groups=["nurses"]))
         members.configure(
             **{name: value for name, value in provider.settings.items() if name.startswith("oidc")},
+            **SETTINGS,
             witnesses_file=str(tmp_path / "witnesses"),
             timestamp_url=authority.url,
             timestamp_ca_file=str(authority.ca_file),
@@ -265,7 +293,13 @@ def restore(folder):
     assert fsck.check(folder / "n3").findings == []
 
 
-def test_every_feature_survives_an_upgrade_under_writes(members, tmp_path):
+@pytest.fixture
+def destinations():
+    with receiving() as receiver, mock_brokers() as brokers:
+        yield receiver, brokers
+
+
+def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinations, tmp_path):
     before = json.loads(features(RELEASE, "use", "answers"))
     shutil.copytree("backups", "restored/backups")
     shutil.copy("log-key.pem", "restored")
@@ -273,6 +307,13 @@ def test_every_feature_survives_an_upgrade_under_writes(members, tmp_path):
     session.run("CREATE TABLE Person")
     session.run("INSERT INTO Person ?", "{name: ada, born: 1815-12-10T, height: 1.650}")
     people = session.run("SELECT * FROM _ql_committed_Person")
+    begun = [
+        outside.approve_by_passkey(members.url("n0")),
+        outside.send_events(tree_of(RELEASE), *destinations),
+        outside.export_and_stream(members.url("n0"), aws, aws_credentials()),
+    ]
+    for each in begun:
+        next(each)
 
     for _ in upgrade_under_writes(members):
         assert json.loads(features(RELEASE, "answers")) == before
@@ -283,7 +324,10 @@ def test_every_feature_survives_an_upgrade_under_writes(members, tmp_path):
     assert session.run("SELECT * FROM _ql_committed_Person") == people
     session.run("UPDATE Person SET height = 1.66")
 
-    features(RELEASE, "finish", "verify")
+    features(RELEASE, "finish")
+    for each in begun:
+        next(each, None)
+    features(RELEASE, "verify")
     features(None, "verify")
     use_new_features()
     for node_id in members.http:

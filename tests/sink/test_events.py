@@ -4,6 +4,7 @@ import json
 import socket
 import sys
 import threading
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 from urllib.request import urlopen
@@ -44,17 +45,25 @@ class Receiver(ThreadingHTTPServer):
     request_queue_size = 64
 
 
+@contextmanager
+def receiving():
+    with Receiver(("127.0.0.1", 0), Handler) as server:
+        server.events, server.attempts, server.status_of = [], [], lambda _: 204
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
 @pytest.fixture
 def receiver(monkeypatch, books, tmp_path):
     monkeypatch.setenv("STELE_WEBHOOK_SECRET", " ".join(SECRETS))
-    with Receiver(("127.0.0.1", 0), Handler) as server:
-        server.events, server.attempts, server.status_of = [], [], lambda _: 204
+    with receiving() as server:
         url = f"http://127.0.0.1:{server.server_port}/hook?token=hidden"
         server.arguments = ("webhook", books.name, url, "--position-file", tmp_path / "position")
         server.sink = lambda *options, **env: stele("sink", *server.arguments, "--once", *options, **env)
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
-        server.shutdown()
 
 
 def write_history(books):
@@ -137,14 +146,20 @@ def test_lag_grows_while_the_destination_is_down_and_nothing_is_lost(books, rece
     check_history(receiver.events)
 
 
-@pytest.fixture
-def brokers():
+@contextmanager
+def mock_brokers():
     """librdkafka's mock cluster, which lives as long as its producer."""
     owner = Producer({"test.mock.num.brokers": 3})
     yield ",".join(
         f"{each.host}:{each.port}" for each in owner.list_topics("events", HANG_S).brokers.values()
     )
     del owner
+
+
+@pytest.fixture
+def brokers():
+    with mock_brokers() as addresses:
+        yield addresses
 
 
 def consumed(brokers):

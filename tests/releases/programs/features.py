@@ -344,7 +344,7 @@ def verify():
     ):
         stele(f"{command} {TRUST}")
     stele("verify first.receipt --policy first.policy")
-    for policy in ("first", "witnessed"):
+    for policy in ("first", "witnessed", "all", "ml-dsa"):
         stele(f"document get bank accounts new --policy {policy}.policy")
     stele(f"report verify report.json --key {EVE.verifier_key()}")
     stele("backup create backups --token-file backup.token")
