@@ -30,8 +30,10 @@ class Batches:
         begun_seq = seq_of(progress.begun)
         try:
             async with aclosing(ledger.changes_as(RawChange, from_seq=0, after=progress.position)) as changes:
-                async for change in changes:
-                    self._changes.append(selected(await self._classified(ledger, change), progress.tables))
+                async for unclassified in changes:
+                    # `take` may replace the list during this wait.
+                    change = await self._classified(ledger, unclassified)
+                    self._changes.append(selected(change, progress.tables))
                     self._room_bytes -= change.size_bytes()  # Any part keeps the whole event in memory.
                     if change.seq < begun_seq:
                         continue
