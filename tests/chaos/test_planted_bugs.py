@@ -19,7 +19,10 @@ BUGS = {
         "power loss of all",
         ["an acknowledged write is never lost", "a healed cluster"],
     ),
-    "stale_read_from_old_leader": ("isolate;split", ["a strong read is never stale", "registers are linear"]),
+    "stale_read_from_old_leader": (
+        "long_isolations.toml",
+        ["a strong read is never stale", "registers are linear"],
+    ),
     "skipped_condition_check": ("leadership transfer", ["money is neither", "registers are linear"]),
     "lost_idempotency_record": ("kill;isolate;power loss of all", ["a write happens once"]),
     "replica_skips_a_block": (
