@@ -13,11 +13,13 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+from pyrage import x25519
 
 from chaos.lab import shim
 from chaos.lab.access import FIRST_TOKEN, TOKEN
 from chaos.lab.clock import Clock
 from stele.client import BlockingClient, ConstraintViolation
+from stele.files import write_private
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import Members
@@ -278,6 +280,32 @@ def use_new_features():
     stele("verify bank --policy newest.policy")
 
 
+def revert_and_encrypt():
+    """The tools for a recovery also work on expired contents and moved ledgers."""
+    with connect() as client:
+
+        def revert(ledger, table, key, code):
+            newest = next(iter(client.ledger(ledger).history(table, key)))
+            stele(f"document revert {ledger} {table} {newest.seq}", code)
+
+        client.ledger("bank").put("visits", "expired", {"guest": "another"})
+        revert("bank", "visits", "expired", CONFLICT)
+        assert client.ledger("bank").get("visits", "expired").data == {"guest": "another"}
+        revert("arrived", "t", "k", 0)
+        assert client.ledger("arrived").get("t", "k").data == {"in": "arrived"}
+        revert("left", "t", "k", CONFLICT)
+        assert client.ledger("left").get("t", "k").data == {"in": "left"}
+
+    identity = x25519.Identity.generate()
+    write_private(Path("identity"), str(identity).encode())
+    recipient, reader = f"--recipient {identity.to_public()}", "--identity identity --policy newest.policy"
+    for ledger in ("bank", "arrived", "left"):
+        stele(f"export {ledger} -o {ledger}.age {recipient} --policy newest.policy")
+        stele(f"verify --file {ledger}.age {reader}")
+    stele(f"backup create vault --token-file backup.token {recipient}")
+    commands.steled("check-backup", "vault", *reader.split())
+
+
 def restore(folder):
     """Make a cluster of the backup from before the upgrade, and repeat the later erasures there."""
     restored = Members(folder, ids=["n3"])
@@ -330,6 +358,7 @@ def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinatio
     features(RELEASE, "verify")
     features(None, "verify")
     use_new_features()
+    revert_and_encrypt()
     for node_id in members.http:
         members.stop(node_id)
         assert fsck.check(tmp_path / node_id).findings == []
