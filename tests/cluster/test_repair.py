@@ -174,9 +174,12 @@ def test_repairing_everybody_founds_no_empty_cluster(members: Members) -> None:
         members.stop(node_id)
         assert repair(members, node_id, "--force").returncode == 0
     members.start()
-    eventually(
-        lambda: all(members.ask(each, "GET", "/readyz")[1] is not None for each in NODES), "they answer"
-    )
+
+    def has_started(node_id: str) -> bool:
+        answer = members.ask(node_id, "GET", "/readyz")[1]
+        return answer is not None and answer.get("type") != "urn:stele:problem:starting"
+
+    eventually(lambda: all(map(has_started, NODES)), "they have started")
     for node_id in NODES:
         status, problem = members.ask(node_id, "GET", "/readyz")
         assert (status, problem["type"]) == (503, "urn:stele:problem:not-a-member")
