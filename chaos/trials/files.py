@@ -25,6 +25,7 @@ _WORKERS = 2
 _PAUSE_S = 1.5
 _KEPT_MAX = 10
 """Later files are all erased, so that a long run does not fill the disks."""
+_ERASED_WITHIN_S = 120.0
 _FOUND_MAX = 20
 
 
@@ -94,7 +95,7 @@ class Files:
                     await self._read(client.ledger(_LEDGER), key)
                 except Unavailable as error:
                     self._found.append(Anomaly("an attached file comes back", f"document {key}: {error}"))
-        async with nodes_at(self._endpoints, self._rng) as nodes:
+        async with nodes_at(self._endpoints, self._rng) as nodes, asyncio.timeout(_ERASED_WITHIN_S):
             await self._check_erased(nodes)
         return self._found[:_FOUND_MAX]
 

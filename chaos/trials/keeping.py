@@ -28,6 +28,7 @@ _HELD, _FREE = "held-", "free-"
 _RETENTION = {"keep_days": 1, "erase_after_days": 1}
 _WORKERS = 2
 _PAUSE_S = 0.3
+_ERASED_WITHIN_S = 120.0
 _FOUND_MAX = 20
 
 
@@ -108,7 +109,7 @@ class Keeping:
     async def judge(self) -> list[Anomaly]:
         if not self.judged:
             return []
-        async with nodes_at(self._endpoints, self._rng) as nodes:
+        async with nodes_at(self._endpoints, self._rng) as nodes, asyncio.timeout(_ERASED_WITHIN_S):
             await self._erase_the_rest(nodes)
         self.gone = self._secret
         for endpoint in self._endpoints:
