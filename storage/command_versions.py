@@ -100,7 +100,7 @@ COMMAND_VERSIONS: dict[type[Command], int] = {
 }
 """The first version that knows each command (consensus/wire/handshake.py has the versions of this code)."""
 
-LATEST_VERSION = 13
+LATEST_VERSION = 14
 """The version whose commands and fields this code knows."""
 
 _FORMER_NAME = re.compile("[A-Za-z][A-Za-z0-9_-]{0,62}")

@@ -17,14 +17,14 @@ from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.format_packing import UNPACKED_FORMATS, pack
 
-STORE_FORMAT = b"stele-store-14"
+STORE_FORMAT = b"stele-store-15"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
 version is reported as such, and not as damaged."""
 
 UNCOUNTED_FORMAT = b"stele-store-7"
 """Does not count what ledgers and tables hold."""
 
-PREVIOUS_FORMATS = (
+UNTALLIED_FORMATS = (
     *UNPACKED_FORMATS,
     UNCOUNTED_FORMAT,
     b"stele-store-8",
@@ -34,7 +34,10 @@ PREVIOUS_FORMATS = (
     b"stele-store-12",
     b"stele-store-13",
 )
-"""The newer ones lack only the counts of erased contents, and optional fields and kinds of rows."""
+"""Do not count erased contents."""
+
+PREVIOUS_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
+"""The newest lacks only optional fields and kinds of rows."""
 
 Progress = Callable[[int, int], None]
 """Called with the number of rows that were read, and an estimate of how many there are at most."""
@@ -89,8 +92,9 @@ def upgrade(engine: Engine, progress: Progress = silent) -> None:
             pack(engine, UNCOUNTED_FORMAT, reader.count_row)
         if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
             _count(reader, batch)
-        for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
-            _count_erased(reader, rows.decode_ledger(row))
+        if found in UNTALLIED_FORMATS:
+            for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
+                _count_erased(reader, rows.decode_ledger(row))
     except (msgspec.MsgspecError, struct.error, FormatError, ValueError) as error:
         raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
     batch.put(keys.FORMAT, STORE_FORMAT)

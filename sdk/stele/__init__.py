@@ -3,4 +3,4 @@
 Importing this package loads nothing else: import what you need from its subpackages.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
