@@ -96,6 +96,49 @@ def test_files_of_a_deleted_document_stay_as_superseded(stele, books):
     assert stele("attachment", "get", books.name, "t", "a", file.id, "-o", "-").out == "signed"
 
 
+def test_a_block_that_another_write_has_followed_is_named_on_every_run(stele, books):
+    write(books, a={"bal": 100}, b={"bal": 100})
+    first = write(books, a={"bal": 1000}, b={"bal": 1000})
+    write(books, a={"bal": 1000, "mail": "x"})
+    last = write(books, a={"bal": 10000, "mail": "x"}, b={"bal": 10000})
+    for options, reverted in ((["--dry-run"], 2), ([], 2), ([], 0)):
+        done = stele("document", "revert", books.name, "t", first, last, *options, "-o", "json")
+        assert (done.code, done.json["reverted"], done.json["partly"]) == (4, reverted, 1)
+        assert ("'a'" in done.err, f"block {first}," in done.err, "'b'" in done.err) == (True, True, False)
+    assert {each.key: each.data["bal"] for each in books.scan("t")} == {"a": 1000, "b": 100}
+
+
+@pytest.mark.parametrize(("who", "is_deleted_again"), [("B", False), ("A", False), ("B", True)])
+def test_files_are_compared_after_a_delete_and_a_new_document(stele, books, who, is_deleted_again):
+    draft = books.attach("t", "g", b"draft", name="a.pdf", data={"who": "A"})
+    own = books.attach("t", "g", b"signed", name="a.pdf")
+    first = write(books, g=None)
+    other = books.attach("t", "g", b"other", name="b.pdf", data={"who": who})
+    last = write(books, g=None) if is_deleted_again else other.seq
+    stays = not is_deleted_again
+    for _ in range(2):
+        done = stele("document", "revert", books.name, "t", f"{first}-{last}", "-o", "json")
+        assert (done.code, done.json["without_files"], done.json["partly"]) == (4, 1, stays)
+        assert [each.id in done.err for each in (draft, own, other)] == [False, True, stays]
+    assert contents(books) == {"g": '{"who": "A"}'}
+
+
+def test_a_file_that_the_blocks_have_attached_is_named(stele, books):
+    kept = books.attach("t", "a", b"kept", name="plan.pdf", data={})
+    right, wrong = (books.attach("t", "a", each, name="lease.pdf") for each in (b"right", b"wrong"))
+    done = stele("document", "revert", books.name, "t", wrong.seq, "-o", "json")
+    assert (done.code, done.json["unchanged"], done.json["without_files"], done.json["partly"]) == (
+        4,
+        1,
+        1,
+        1,
+    )
+    assert [each.id in done.err for each in (kept, right, wrong)] == [False, True, True]
+    books.attach("t", "a", b"right", name="lease.pdf")
+    assert revert(stele, books, wrong.seq) == (0, 0, 1, 0)
+    assert revert(stele, books, books.attach("t", "new", b"", name="a", data={}).seq) == (0, 1, 0, 0)
+
+
 def test_an_erasure_of_an_older_version_does_not_stop_a_revert(stele, books):
     books.attach("t", "a", b"erased", name="old.pdf", data={"n": 0})
     write(books, a={"n": 1})

@@ -22,6 +22,7 @@ from node.api.edge.parameters import (
     Cosigners,
     LedgerQuery,
     ReadQuery,
+    ViewQuery,
     Witnesses,
     table_of,
 )
@@ -94,7 +95,8 @@ class OwnerQuery(ReadQuery, kw_only=True, frozen=True):
     table_id: AnyTableId | UnsetType = UNSET
 
 
-class AttachmentsQuery(OwnerQuery, kw_only=True, frozen=True):
+class AttachmentsQuery(ViewQuery, kw_only=True, frozen=True):
+    table_id: AnyTableId | UnsetType = UNSET
     superseded: Annotated[bool, Meta(description="Also list files whose name a current one has.")] = False
     history: Annotated[bool, Meta(description="List all files that are not erased.")] = False
 
@@ -120,9 +122,8 @@ async def _owner(call: Call, query: LedgerQuery, views: Views) -> Owner:
     view = await views.view(call.reading(query))
     if call.method != "GET":
         call.read_seq = None
-    return Owner.of(
-        views.store, view, table_of(name, query.table_id) if isinstance(query, OwnerQuery) else name, key
-    )
+    table_id = query.table_id if isinstance(query, OwnerQuery | AttachmentsQuery) else UNSET
+    return Owner.of(views.store, view, table_of(name, table_id), key)
 
 
 @ROUTES(

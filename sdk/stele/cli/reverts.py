@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -18,15 +18,20 @@ from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import (
+    Attachment,
     BlockingLedger,
     ConditionFailed,
     ConstraintViolation,
     Delete,
     Forbidden,
+    Invalid,
     Put,
+    Revision,
     Unchanged,
     UniqueViolation,
 )
+from stele.format.names import table_name
+from stele.rules.system import ATTACHMENTS_TABLE
 
 _READS_AT_ONCE = 16
 _WRITES_MAX = 1_000
@@ -36,23 +41,40 @@ _WRITES_SIZE_BYTES_MAX = 2 << 20
 _blocks_match = re.compile("([0-9]{1,18})(?:-([0-9]{1,18}))?").fullmatch
 
 
-class _Undo(NamedTuple):
-    """The write that reverts a document, if the document has not changed since block `read_seq`.
+class _Write(NamedTuple):
+    """A revision that block `seq` has written. `may_attach` is False if the block has committed no file."""
 
-    `files` are the names of a deleted document's files, which the write does not bring back.
-    """
+    version: int
+    seq: int
+    may_attach: bool
+
+
+class _Shortfall(NamedTuple):
+    """What the revert of a document does not undo, and the number in the output that counts it."""
+
+    counted_as: Literal["without_files", "partly"]
+    text: str
+
+
+class _Undo(NamedTuple):
+    """The write that reverts a document, if the document has not changed since block `read_seq`."""
 
     operation: Put | Delete
     read_seq: int
     size_bytes: int
-    files: list[str]
+    shortfalls: Sequence[_Shortfall]
+
+    @property
+    def key(self) -> str:
+        return self.operation.key
 
 
 class _Left(NamedTuple):
-    """A document that is not written. `why` is None if it already is as before the blocks."""
+    """A document that is not written. `why` is None if it already has the content that a revert gives it."""
 
     key: str
     why: str | None
+    shortfalls: Sequence[_Shortfall] = ()
 
 
 def revert(
@@ -69,8 +91,9 @@ def revert(
 
     Each document gets its earlier content as a new revision, under the same key; a document that the blocks
     created is deleted. Documents that were written since, or whose contents are erased, stay as they are: the
-    command names them, and exits with 4. It does the same for a deleted document that comes back without its
-    files. It writes up to 1,000 documents in a transaction. Repeat it after an interruption.
+    command names them, and exits with 4. It does the same for a block that another write has followed, and
+    for files that stay or do not come back. It writes up to 1,000 documents in a transaction. Repeat it after
+    an interruption.
 
     Parameters
     ----------
@@ -80,30 +103,36 @@ def revert(
         Count the documents, and write nothing.
     """
     spans = _spans(blocks)
-    counts: Counter[str] = Counter(reverted=0, unchanged=0, skipped=0, without_files=0)
+    counts: Counter[str] = Counter(reverted=0, unchanged=0, skipped=0)
+    short: Counter[str] = Counter()
     with session.open() as client:
         target = client.ledger(ledger, signer=author.key()).with_context(context_of(context))
         written = _versions_written(target, table, spans)
         with progress_bar("Reverting", "documents", total=len(written)) as bar:
             for batch in _batches(_plan(target, table, written)):
                 undos = [each for each in batch if isinstance(each, _Undo)]
-                refused = [] if dry_run or not undos else list(_commit(target, undos))
-                counts["reverted"] += len(undos) - len(refused)
-                for left in (*(each for each in batch if isinstance(each, _Left)), *refused):
-                    counts["unchanged" if left.why is None else "skipped"] += 1
-                    if left.why is not None:
-                        complain(f"skipped {left.key!r}: {left.why}")
-                left_keys = {each.key for each in refused}
-                for undo in (each for each in undos if each.files and each.operation.key not in left_keys):
-                    counts["without_files"] += 1
-                    complain(
-                        f"{undo.operation.key!r} comes back without its files {undo.files}: attach them "
-                        "again; stele attachment list --superseded has their ids"
-                    )
-                done = counts.total() - counts["without_files"]
-                bar.update(done, completed=done)
-    session.printer().item({**counts, "dry_run": dry_run})
-    return Exit.REFUSED if counts["skipped"] or counts["without_files"] else Exit.OK
+                refused = {} if dry_run or not undos else {each.key: each for each in _commit(target, undos)}
+                for planned in batch:
+                    _report(refused.get(planned.key, planned), counts, short)
+                bar.update(counts.total(), completed=counts.total())
+    session.printer().item(
+        {**counts, "without_files": short["without_files"], "dry_run": dry_run, "partly": short["partly"]}
+    )
+    return Exit.REFUSED if counts["skipped"] or short else Exit.OK
+
+
+def _report(outcome: _Undo | _Left, counts: Counter[str], short: Counter[str]) -> None:
+    """Count a document, and say what is not undone."""
+    if isinstance(outcome, _Undo):
+        counts["reverted"] += 1
+    elif outcome.why is None:
+        counts["unchanged"] += 1
+    else:
+        counts["skipped"] += 1
+        complain(f"skipped {outcome.key!r}: {outcome.why}")
+    short.update({each.counted_as for each in outcome.shortfalls})
+    for each in outcome.shortfalls:
+        complain(f"{outcome.key!r} {each.text}")
 
 
 def _spans(blocks: Sequence[str]) -> list[range]:
@@ -126,24 +155,23 @@ def _spans(blocks: Sequence[str]) -> list[range]:
     return spans
 
 
-def _versions_written(ledger: BlockingLedger, table: str, spans: Sequence[range]) -> dict[str, range]:
-    """By key, the last consecutive versions in the blocks. A write between two of the blocks thus stays."""
+def _versions_written(ledger: BlockingLedger, table: str, spans: Sequence[range]) -> dict[str, list[_Write]]:
+    """By key, the revisions in the blocks, oldest first."""
     info, size = ledger.table(table), ledger.info().size
     if info.state == "dropped":
         raise UsageError(f"table {table!r} is dropped: restore it with UNDROP TABLE")
     if spans[-1].stop > size:
         raise UsageError(f"there is no block {spans[-1].stop - 1}: the journal has blocks 0 to {size - 1}")
-    written: dict[str, range] = {}
-    for key, version in _revisions(ledger, info.id, spans):
-        is_next = key in written and written[key].stop == version
-        written[key] = range(written[key].start if is_next else version, version + 1)
+    written: dict[str, list[_Write]] = {}
+    for key, write in _revisions(ledger, info.id, spans):
+        written.setdefault(key, []).append(write)
     if not written:
         raise UsageError(f"these blocks have written no document of {info.id}: see stele block show")
     return written
 
 
-def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) -> Iterator[tuple[str, int]]:
-    """The keys and versions that the blocks have written to the table, each key's oldest first."""
+def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) -> Iterator[tuple[str, _Write]]:
+    """The keys and revisions that the blocks have written to the table, each key's oldest first."""
     try:
         ledger.block(spans[0].start)
     except (
@@ -156,47 +184,83 @@ def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) ->
         )
         for key, version, seq in ledger.rows(statement, spans[0].start, spans[-1][-1]):
             if any(seq in span for span in spans):
-                yield key, version
+                yield key, _Write(version, seq, may_attach=True)
         return
     for span in spans:
         for block in ledger.blocks(span.start, limit=len(span)):
-            leaves = (each["leaf"] for each in block["revisions"])
-            yield from ((each["key"], each["version"]) for each in leaves if each["table"] == table_id)
+            leaves = [each["leaf"] for each in block["revisions"]]
+            may_attach = any(table_name(each["table"]) == ATTACHMENTS_TABLE for each in leaves)
+            for each in leaves:
+                if each["table"] == table_id:
+                    yield each["key"], _Write(each["version"], block["header"]["seq"], may_attach)
 
 
-def _plan(ledger: BlockingLedger, table: str, written: dict[str, range]) -> Iterator[_Undo | _Left]:
+def _plan(ledger: BlockingLedger, table: str, written: dict[str, list[_Write]]) -> Iterator[_Undo | _Left]:
     documents = iter(written.items())
     with ThreadPoolExecutor(_READS_AT_ONCE) as pool:
         while some := list(islice(documents, 4 * _READS_AT_ONCE)):
             yield from pool.map(partial(_undo_of, ledger, table), *zip(*some, strict=True))
 
 
-def _undo_of(ledger: BlockingLedger, table: str, key: str, versions: range) -> _Undo | _Left:
+def _undo_of(ledger: BlockingLedger, table: str, key: str, writes: Sequence[_Write]) -> _Undo | _Left:
+    """Plan to undo the last consecutive versions of `writes`, so that a write between two blocks stays."""
+    first = len(writes) - 1
+    while first and writes[first - 1].version == writes[first].version - 1:
+        first -= 1
+    versions = range(writes[first].version, writes[-1].version + 1)
     # One more for the version before, and one for that of an earlier run of this command.
     history = ledger.history(table, key, limit=len(versions) + 2)
-    current = before = next(history)
-    is_erased = current.erased is not None
-    for revision in history:
-        if revision.version >= versions.start - 1:
-            before, is_erased = revision, is_erased or revision.erased is not None
+    revisions = [each for each in history if each.version >= versions.start - 1]
+    current, before = revisions[0], revisions[-1]
     written_since = _Left(key, f"it was written again in block {current.seq}")
     if before.version > max(versions.start - 1, 0):
         return written_since
-    if is_erased:  # An older content must not take the place of an erased one, either.
+    if any(each.erased is not None for each in revisions):
+        # An older content must not take the place of an erased one, either.
         return _Left(key, "it has erased contents")
     data = before.data if versions.start else None
     text = msgspec.json.encode(data)
-    if text == msgspec.json.encode(current.data):  # As texts, because True == 1.
-        return _Left(key, None)
-    if current.version != versions[-1]:
+    is_unchanged = text == msgspec.json.encode(current.data)  # As texts, because True == 1.
+    if current.version != versions[-1] and not is_unchanged:
         return written_since
+    shortfalls = []
+    if first:
+        blocks = ", ".join(str(each.seq) for each in writes[:first])
+        fact = f"is not reverted for block{'s' * (first > 1)} {blocks}, because another write has followed"
+        shortfalls.append(_Shortfall("partly", f"{fact}: correct it with stele document history"))
+    has_delete = any(each.op == "delete" for each in revisions)
+    if data is not None and (has_delete or any(each.may_attach for each in writes[first:])):
+        shortfalls += _file_shortfalls(ledger, table, key, before, current)
+    if is_unchanged:
+        return _Left(key, None, shortfalls)
     operation = Delete(table, key) if data is None else Put(table, key, data)
-    files = _file_names(ledger, table, key) if current.data is None else []
-    return _Undo(operation, current.read_seq, len(text) + 2 * len(msgspec.json.encode(key)), files)
+    return _Undo(operation, current.read_seq, len(text) + 2 * len(msgspec.json.encode(key)), shortfalls)
 
 
-def _file_names(ledger: BlockingLedger, table: str, key: str) -> list[str]:
-    return [each.name for each in ledger.attachments(table, key, verify=False)]
+def _file_shortfalls(
+    ledger: BlockingLedger, table: str, key: str, before: Revision, current: Revision
+) -> Iterator[_Shortfall]:
+    """How the files after a revert differ from those of the revision `before`."""
+    stored = ledger.attachments(table, key, superseded=True, verify=False)
+    # A deleted document that is written again inherits no files.
+    after = [] if current.op == "delete" else [each for each in stored if not each.superseded]
+    former = [each for each in stored if each.version <= before.version]
+    if former:
+        try:
+            former = ledger.attachments(table, key, as_of_seq=before.seq, verify=False)
+        except Invalid as error:  # Older nodes cannot tell which were current, so all are named.
+            if error.slug != "unknown-parameter":
+                raise
+    if missing := _lacking(former, after):
+        yield _Shortfall("without_files", f"is without its files {missing}: download and attach them again")
+    if staying := _lacking(after, former):
+        yield _Shortfall("partly", f"keeps the later files {staying}: supersede or erase them")
+
+
+def _lacking(files: Sequence[Attachment], others: Sequence[Attachment]) -> str:
+    """The names and ids of the files that are not among `others` with the same name and content."""
+    known = {(each.name, each.sha256) for each in others}
+    return ", ".join(f"{each.name!r} ({each.id})" for each in files if (each.name, each.sha256) not in known)
 
 
 def _batches(planned: Iterable[_Undo | _Left]) -> Iterator[list[_Undo | _Left]]:

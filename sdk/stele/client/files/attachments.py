@@ -71,15 +71,21 @@ class Attachments:
         self._session, self._receipts = session, receipts
 
     async def attachments(
-        self, table: str, key: str, *, superseded: bool = False, verify: bool | None = None
+        self,
+        table: str,
+        key: str,
+        *,
+        superseded: bool = False,
+        as_of_seq: int | None = None,
+        verify: bool | None = None,
     ) -> list[Attachment]:
         """The files of a document by name, also after its deletion.
 
-        `superseded`: also those that are no longer current. `verify` is on by default if the client has a
-        trust policy. It proves each file, but not that none is missing. Raises NotFound, Gone (erased),
-        VerificationFailed.
+        `superseded`: also those that are no longer current. `as_of_seq`: the files after that block. `verify`
+        is on by default if the client has a trust policy. It proves each file, but not that none is missing.
+        Raises NotFound, Gone (erased), VerificationFailed.
         """
-        found = (await self._files(table, key, superseded=superseded)).attachments
+        found = (await self._files(table, key, superseded=superseded, as_of_seq=as_of_seq)).attachments
         if self._session.should_verify(verify):
             for each in found:
                 await self._proved(table, key, each)
@@ -124,8 +130,12 @@ class Attachments:
         path = self._session.document_path(name, key) + "/attachments"
         return f"{path}/{file_id}" if file_id else path, query
 
-    async def _files(self, table: str, key: str, *, superseded: bool) -> wire.Attachments:
+    async def _files(
+        self, table: str, key: str, *, superseded: bool, as_of_seq: int | None = None
+    ) -> wire.Attachments:
         path, query = self._files_path(table, key)
+        if as_of_seq is not None:
+            query |= {"as_of_seq": str(as_of_seq)}
         history = {"history": "true"} if superseded else {}
         try:
             return await self._session.fetch(Request("GET", path, query | history), wire.Attachments)
