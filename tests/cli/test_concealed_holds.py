@@ -8,7 +8,7 @@ from stele.client import BlockingClient, Conflict, TrustPolicy
 from stele.verify import VerificationError
 from stele.verify.erasure_list import verify_erasure_list
 from tests.client.conftest import url_of
-from tests.releases import PREVIOUS, ROLLING, python, tree_of
+from tests.releases import ROLLING, V0_2, python, tree_of
 
 TERMS = ("held-key", "held-prefix", "fraud inquiry", '"anonymous"')
 
@@ -68,7 +68,7 @@ def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
     counsel = "--key-file", tmp_path / "counsel.pem"
     key = stele("approval", "key", "--sign-as", "counsel", *counsel, "-o", "json").json["key"]
     terms = "--key", "held-key", "--reason", "fraud inquiry", "--release-key", key
-    plain = json.loads(older(PREVIOUS, "hold", "create", ledger, "t", *terms, "-o", "json"))
+    plain = json.loads(older(V0_2, "hold", "create", ledger, "t", *terms, "-o", "json"))
     disclosing = receipts(books)
     assert all(map(shown, disclosing))
     assert len(caplog.records) == len(disclosing)
@@ -101,7 +101,7 @@ def test_a_released_client_places_a_plain_hold_and_verifies_it_when_concealed(
 def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy, tmp_path):
     for key, reason in (("other", "own case"), ("held-key", "fraud inquiry")):
         placing = "hold", "create", books.name, "t", "--key", key, "--reason", reason
-        python(tree_of(PREVIOUS), "-m", "stele.cli", *placing)
+        python(tree_of(V0_2), "-m", "stele.cli", *placing)
     books.conceal_holds("t")
     listed = books.erase_subject(books.plan_erasure(prefix="other", reason="asked")).proof
     assert not {"held-key", "fraud inquiry"} & {*shown(listed)}
@@ -111,4 +111,4 @@ def test_a_list_shows_only_the_hold_that_kept_its_document(books, policy, tmp_pa
         verify_erasure_list(listed.replace(b"own case", b"new case"), trust)
     (tmp_path / "list").write_bytes(listed)
     with pytest.raises(AssertionError, match="upgrade the client"):
-        python(tree_of(PREVIOUS), "-m", "stele.cli", "verify", tmp_path / "list", "--policy", policy)
+        python(tree_of(V0_2), "-m", "stele.cli", "verify", tmp_path / "list", "--policy", policy)

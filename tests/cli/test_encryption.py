@@ -22,7 +22,7 @@ from stele.client.admin.database_copy import DatabaseCopy
 from stele.journal import exporting
 from tests.cli.conftest import start
 from tests.cli.test_imports import other
-from tests.releases import PREVIOUS, environment_of, tree_of
+from tests.releases import V0_2, environment_of, tree_of
 from tests.required import lacking
 
 __all__ = ["other"]
@@ -210,10 +210,12 @@ def test_a_damaged_node_is_noticed_by_the_hash_of_the_plaintext(stele, place, ke
     assert stored(place) == before
 
 
-def test_the_previous_release_reads_plain_backups_and_spares_encrypted_ones(stele, place, keys, tmp_path):
+def test_a_release_without_encryption_reads_plain_backups_and_spares_encrypted_ones(
+    stele, place, keys, tmp_path
+):
     def previous(*arguments):
         command = [sys.executable, "-P", "-m", "stele.cli", "backup", *map(str, arguments)]
-        environment = environment_of(tree_of(PREVIOUS))
+        environment = environment_of(tree_of(V0_2))
         return subprocess.run(command, env=environment, capture_output=True, check=False).returncode
 
     plain = back_up(stele, place)

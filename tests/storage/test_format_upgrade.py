@@ -14,7 +14,7 @@ from storage.command_versions import LATEST_VERSION
 from storage.commands import Erase
 from storage.engine import Batch, Engine
 from storage.errors import FormatUnknown
-from storage.format_upgrade import PREVIOUS_FORMATS, STORE_FORMAT, UNCOUNTED_FORMAT, upgrade
+from storage.format_upgrade import STORE_FORMAT, UNCOUNTED_FORMAT, UNTALLIED_FORMATS, upgrade
 from storage.snapshot.received_check import check_received
 from storage.store import Store
 from tests.releases import DATA
@@ -70,7 +70,7 @@ def test_a_store_that_counts_already_is_converted_without_reading_it(
     written: Driver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batch = Batch()
-    batch.put(keys.FORMAT, PREVIOUS_FORMATS[-1])
+    batch.put(keys.FORMAT, UNTALLIED_FORMATS[-1])
     written.store.engine.write(batch)
     monkeypatch.delattr(format_upgrade, "_count")
     written.reopen()
