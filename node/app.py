@@ -165,6 +165,7 @@ class Node:
             "tokens": services.signing.watch_tokens,
             "key publishing": services.signing.publishing.run,
             "erasing": services.erasing.run,
+            "pausing expiry": services.expiry_pause.run,
             "expiring": services.expiring.run,
             "expiring requests": services.expiring.run_requests,
             "sweeping files": services.sweeping.run,

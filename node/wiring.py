@@ -82,6 +82,7 @@ from node.telemetry import (
     Measurement,
     Metrics,
     Readings,
+    expiry_reading,
     health_readings,
     node_readings,
     standby_reading,
@@ -97,6 +98,7 @@ from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.erasing import Erasing
+from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.leadership import Leadership
 from node.upkeep.membership import MembershipWatch
 from node.upkeep.quotas import Quotas
@@ -229,8 +231,9 @@ class Services:
         replica.on_notice(self.standby_lag.take)
         self.scrubbing = Scrubbing(store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s)
         self.erasing = Erasing(store, replica, self.committer, self.stamps)
-        self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps)
-        self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps)
+        self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
+        self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
+        self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.forgetting = RequestExpiry(store, replica, self.committer, self.stamps)
         self.resources = ResourceWatch(self.disk_space)
         reasons = self.signing.publishing.why_unsigned, self.clocks.alarm, self.disk_space.shortage
@@ -303,6 +306,7 @@ class Services:
             self.upgrading,
             self.read_log,
             self.provider,
+            self.expiry_pause,
         )
         self.streams = ChangeStreams(
             config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate
@@ -372,6 +376,7 @@ class Services:
         )
         yield standby_reading(self.standby_lag.lags_s())
         yield from store_readings(self.store, self.signing.cosigning)
+        yield expiry_reading(self.expiry_pause.waiting())
         yield from health_readings(self.health.alarms(), self.expiry)
 
 

@@ -39,7 +39,8 @@ def recover_cluster(
 
     The data is that of a surviving node or standby, or of a backup (stele backup restore), which is verified
     first. Data that only lost nodes had is lost; the journal and its proofs continue. The lost members must
-    never run again: destroy their data. Afterwards, start the node and add other nodes.
+    never run again: destroy their data. Afterwards, start the node and add other nodes. Nothing expires until
+    you have placed the lost holds again, and run stele retention resume.
 
     Parameters
     ----------
@@ -82,6 +83,16 @@ def recover_cluster(
         return fail(str(error), EXIT_FAILED)
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
     sys.stdout.write(f"{settings.node_id} is now a cluster of its own, {lost}; start it and add nodes\n")
+    for ledger, seq in done.shared.items():
+        sys.stdout.write(f"{ledger}: the last block shared with the former cluster is {seq}\n")
+    if done.shared and done.has_unapplied:
+        sys.stdout.write(
+            "the log has unapplied entries, so the next blocks can be shared too: compare their hashes\n"
+        )
+    sys.stderr.write(
+        "warning: holds that only the lost nodes had are missing, so expiry waits. Place them again before "
+        "you erase anything, then run: stele retention resume\n"
+    )
     if done.silent:
         sys.stderr.write(
             f"warning: something accepts connections for {', '.join(done.silent)}, but no node answers. If "

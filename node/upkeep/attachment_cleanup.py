@@ -20,6 +20,7 @@ from node import limits
 from node.ledger.committer import CommitError, Committer, Overloaded
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
+from node.upkeep.expiry_pause import ExpiryPause
 from stele.format.attachment import FileKeys, manifest_reason
 from stele.rules.system import ATTACHMENTS_TABLE
 from storage.attachments import StoredFiles
@@ -74,11 +75,14 @@ class _Swept:
 class AttachmentCleanup:
     """Background tasks. Only the leader erases."""
 
-    def __init__(self, store: Store, replica: Replica, committer: Committer, stamps: Stamps) -> None:
+    def __init__(
+        self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
+    ) -> None:
         self._store = store
         self._replica = replica
         self._committer = committer
         self._stamps = stamps
+        self._pause = pause
         self._swept: dict[bytes, _Swept] = {}
         """By ledger id. Followers keep up, too, so that a new leader has little to read."""
 
@@ -111,14 +115,21 @@ class AttachmentCleanup:
 
     async def end_abandoned(self, now_us: int) -> None:
         """Erase the records of uploads that have expired. `run` then erases their chunks."""
+        left: set[bytes] = set()
         for files in self._store.ledgers_with_files():
             try:
                 end_seq = self._store.seq_at(files.ledger, now_us - limits.UPLOAD_LIFE_S * 1_000_000) or 0
                 async for each in paced(files.all_files()):
-                    if each.has_record and each.committed_seq is None and each.begun_seq <= end_seq:
-                        await self._erase(files, [each.keys.record], ABANDONED)
+                    if not (each.has_record and each.committed_seq is None and each.begun_seq <= end_seq):
+                        continue
+                    # The upload may have been committed, and held, after the backup.
+                    if not self._pause.may_expire(files.ledger_id):
+                        left.add(files.ledger_id)
+                        break
+                    await self._erase(files, [each.keys.record], ABANDONED)
             except (NotLeader, CommitError, LedgerUnknown) as error:
                 _log.info("uploads not ended yet; retrying later", ledger=files.ledger, reason=str(error))
+        self._pause.with_abandoned_uploads = left
 
     async def _sweep(self, files: StoredFiles) -> bool:
         """Process pending erasures. Returns whether more may be waiting."""

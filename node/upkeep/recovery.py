@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hmac
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import NamedTuple
@@ -22,9 +22,12 @@ from node.stamps import Stamps
 from node.trust.hardware import log_secret
 from node.trust.keys.log_key_reset import check_log_key
 from node.trust.keys.signing_keys import CosignerKeys
+from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import with_addresses
 from node.upkeep.retention_expiry import check_time
+from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
+from stele.format.names import OWN_LEDGERS
 from stele.format.times import format_time, parse_time
 from stele.verify.key_history import KEYS_TABLE
 from storage import directory
@@ -39,10 +42,10 @@ from storage.commands import (
 )
 from storage.errors import ClockBehind, NotAStore
 from storage.format_upgrade import Progress
-from storage.store import Store
+from storage.store import LedgerInfo, Store
 
 RECOVERIES_TABLE = "recoveries"
-"""A table of the ledger $system that records recoveries: who, when, and the lost members."""
+"""A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
 
 
 class NotRecovered(Exception):
@@ -54,13 +57,16 @@ class Recovery(NamedTuple):
 
     `is_copy`: the data came from another node or from a backup. `lost`: members that were removed.
     `log_key_reset`: the log continues with a new key. `silent`: lost members at whose address something
-    accepts connections without answering as that member.
+    accepts connections without answering as that member. `shared`: by ledger, the last block that the former
+    cluster certainly has too. `has_unapplied`: the log has entries that can add more blocks of that cluster.
     """
 
     is_copy: bool
     lost: tuple[str, ...]
     log_key_reset: bool = False
     silent: tuple[str, ...] = ()
+    shared: Mapping[str, int] = {}
+    has_unapplied: bool = False
 
 
 class _FutureEntry(NamedTuple):
@@ -147,11 +153,14 @@ def recover(
             unapplied_us = min((decode_group(payload).at for _, payload in unapplied), default=None)
         elif discard_from is not None:
             reason += f" (unapplied log entries were discarded, from index {discard_from} on)"
-        note = _note(own, lost, reason, log_key, unapplied_us)
+        ledgers = [each for each in store.ledgers() if each.name not in OWN_LEDGERS]
+        note = _note(own, lost, reason, log_key, unapplied_us, ledgers)
         make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
+        (config.data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
     finally:
         store.close()
-    return Recovery(is_copy, tuple(lost), log_key is not None, silent)
+    shared = {each.name: each.size - 1 for each in ledgers}
+    return Recovery(is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None)
 
 
 def recovery_times(store: Store) -> list[int]:
@@ -315,23 +324,41 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
     return tuple(each for each in found if found[each] is Presence.SILENT)
 
 
-def _note(own: Peer, lost: list[str], reason: str, log_key: str | None, unapplied_us: int | None) -> bytes:
-    """A log entry that records the recovery in the journal, and the statement that resets the log key.
+def _note(
+    own: Peer,
+    lost: list[str],
+    reason: str,
+    log_key: str | None,
+    unapplied_us: int | None,
+    ledgers: list[LedgerInfo],
+) -> bytes:
+    """A log entry that records the recovery, the pause of expiry, and the statement that resets the log key.
 
     `unapplied_us` is the earliest time of the log entries that this node has not applied.
     """
     stamps = Stamps()
     at = stamps.now_us()
-    members = {"node": own.id, "lost": lost, "reason": reason, "at": format_time(at)}
+    shared = {each.id.hex(): each.size - 1 for each in ledgers}  # Not every reader may know their names.
+    members = {
+        "node": own.id,
+        "lost": lost,
+        "reason": reason,
+        "at": format_time(at),
+        "last_shared_seq": shared,
+    }
     if unapplied_us is not None and 0 < unapplied_us <= at:
         members["committed_until"] = format_time(unapplied_us - 1)
     document = canonicalize(members)
-    operations = [Operation("put", RECOVERIES_TABLE, f"{own.id}-{int(time.time())}", document, stamps.salt())]
+    operations = [
+        Operation("put", RECOVERIES_TABLE, f"{own.id}-{int(time.time())}", document, stamps.salt()),
+        pausing(WHOLE_CLUSTER, "recovery", stamps),
+    ]
     if log_key is not None:
         statement = canonicalize({"statement": log_key})
         operations.append(Operation("put", KEYS_TABLE, "log", statement, stamps.salt()))
     commands: list[Command] = [
         CreateTable(SYSTEM_LEDGER, RECOVERIES_TABLE, stamps.transaction_id(at), at, "root", stamps.salt()),
+        CreateTable(SYSTEM_LEDGER, PAUSES_TABLE, stamps.transaction_id(at), at, "root", stamps.salt()),
         Transact(SYSTEM_LEDGER, stamps.transaction_id(at), at, "root", tuple(operations)),
         SeparateCopies(stamps.salt()),
     ]

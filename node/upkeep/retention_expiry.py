@@ -14,6 +14,7 @@ from node import limits
 from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
+from node.upkeep.expiry_pause import ExpiryPause
 from stele.format.times import format_time
 from stele.rules.erasure import DAY_US
 from storage.commands import EndApproval, Erase, Expiry
@@ -60,11 +61,14 @@ def check_time(at_us: int, accepted_until_us: int = 0) -> None:
 class RetentionExpiry:
     """Erases expired contents and ends expired requests, as background tasks of the leader."""
 
-    def __init__(self, store: Store, replica: Replica, committer: Committer, stamps: Stamps) -> None:
+    def __init__(
+        self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
+    ) -> None:
         self._store = store
         self._replica = replica
         self._committer = committer
         self._stamps = stamps
+        self._pause = pause
 
     async def run(self) -> None:
         while True:
@@ -100,7 +104,7 @@ class RetentionExpiry:
     async def _expire(self, table: ExpiringTable) -> None:
         end_seq = self._store.seq_at(table.ledger, self._stamps.now_us() - table.erase_after_days * DAY_US)
         start: ExpirySearch | None = ExpirySearch()
-        while end_seq is not None and start is not None and self._replica.is_leader:
+        while end_seq is not None and start is not None and self._pause.may_expire(table.ledger_id):
             began_s = time.perf_counter()
             found, start = self._store.expired(table, start, end_seq)
             # Apply would refuse these, after each search and for years.
@@ -118,7 +122,7 @@ class RetentionExpiry:
         `apply` checks again that neither the document nor the table's retention has changed.
         """
         first, count = 0, ERASURE_REVISIONS_MAX
-        while first <= newest:
+        while first <= newest and self._pause.may_expire(table.ledger_id):
             end = min(first + count, newest + 1)
             at = self._stamps.now_us()
             outcome = await self._committer.submit(

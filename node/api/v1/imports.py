@@ -13,9 +13,10 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import Query
-from node.api.edge.route import NDJSON, Call, Content, Routes
+from node.api.edge.route import NDJSON, Call, Content, Header, Routes
 from node.problems import Problem
 from node.service.writer import Writer, committed, refusal
+from node.upkeep.expiry_pause import ExpiryPause
 from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError
 from stele.wire.ledgers import Imported
@@ -23,6 +24,14 @@ from storage.commands import Import, ImportedBlock, ImportedRevision
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
+
+# Not a parameter, which older nodes would refuse.
+_MOVE = Header(
+    "Stele-Move",
+    "With `finish`: the ledger has moved here with all its holds, so expiry is not paused.",
+    "^true$",
+    "true",
+)
 
 
 class ImportQuery(Query, kw_only=True, frozen=True):
@@ -71,22 +80,25 @@ _decode_header = msgspec.json.Decoder(_Header).decode
     "/{ledger}/import",
     "The blocks are imported.",
     permission="define",
+    headers=(_MOVE,),
     body=Content(NDJSON),
     body_size_bytes_max=limits.IMPORT_SIZE_BYTES_MAX,
     problems=("import-refused", "ledger-limit"),
 )
 async def import_blocks(
-    call: Call, query: ImportQuery, bodies: Bodies, writer: Writer, gate: Gate
+    call: Call, query: ImportQuery, bodies: Bodies, writer: Writer, gate: Gate, pause: ExpiryPause
 ) -> WholeAnswer[Imported]:
     """Import blocks of an exported journal, one a line.
 
     Blocks keep their ids, times and hashes. The first block creates the ledger, which accepts other writes
     after a request with `finish`, whose last block must be the ledger's last one. Blocks that exist already
     are skipped, so requests can be repeated. All hashes are verified, as is the state that each seal commits
-    to.
+    to. The export may lack later holds, so the ledger's expiry waits for POST /v1/cluster/expiry/resume.
     """
     (ledger,) = call.names
     call.tx = None
+    if call.header(_MOVE.name) not in (None, "true"):
+        raise Problem("invalid-header", f"{_MOVE.name} must be true, or left out", field=_MOVE.name)
     lines = _parsed(await bodies.read(call))
     await asyncio.to_thread(_verify, ledger, lines)
     pending: list[ImportedBlock] = []
@@ -120,6 +132,9 @@ async def import_blocks(
     if query.finish:
         if last_seq is not None:
             _check_end(writer, ledger, last_seq)
+        if call.header(_MOVE.name) is None:
+            await writer.reads.strong()
+            await pause.pause_import(ledger, call.principal.name)
         seq = await commit(finish=True)
     return answer_struct(Imported(size=seq + 1))
 

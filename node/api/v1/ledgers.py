@@ -22,6 +22,7 @@ from node.service.writer import Writer
 from node.trust.signing import Signing
 from node.upkeep.attachment_cleanup import AttachmentCleanup
 from node.upkeep.clocks import Clocks
+from node.upkeep.expiry_pause import ExpiryPause
 from stele.format.block import parse_header
 from stele.format.errors import InvalidTime
 from stele.format.names import OWN_LEDGERS
@@ -96,13 +97,21 @@ async def list_ledgers(
 
 @ROUTES("GET", "/{ledger}", "The ledger.", permission="verify")
 async def get_ledger(
-    call: Call, query: ReadQuery, views: Views, signing: Signing, sweeping: AttachmentCleanup
+    call: Call,
+    query: ReadQuery,
+    views: Views,
+    signing: Signing,
+    sweeping: AttachmentCleanup,
+    pause: ExpiryPause,
 ) -> WholeAnswer[wire.LedgerInfo]:
     """Get a ledger and its settings."""
     await views.fresh(call.reading(query))
     info = _shown(call, views.store, signing)
     has_moved = info.move is not None and info.move.state == "moved"
-    return answer_struct(replace(info, erasing=has_moved and sweeping.is_erasing(info.name)))
+    erasing = has_moved and sweeping.is_erasing(info.name)
+    return answer_struct(
+        replace(info, erasing=erasing, expiry_paused=pause.is_paused(bytes.fromhex(info.id)))
+    )
 
 
 @ROUTES("GET", "/{ledger}/usage", "The usage.", permission="verify")

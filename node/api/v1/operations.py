@@ -32,6 +32,7 @@ from node.trust.timestamping import Timestamping
 from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
+from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.resources import few_open_files
 from node.upkeep.snapshots import Sink
 from node.upkeep.upgrading import Upgrading
@@ -92,6 +93,7 @@ class Health:
     upgrading: Upgrading
     read_log: ReadLog
     provider: Provider
+    expiry_pause: ExpiryPause
     draining = False
     """Whether the node is shutting down."""
 
@@ -147,6 +149,7 @@ class Health:
             "upgrade-overdue": self.upgrading.alarms(),
             "former-database": _unused_databases(self.config),
             "import-unfinished": _unfinished_imports(self.store),
+            "expiry-paused": self.expiry_pause.alarms(),
             "clock-off": [self.clocks.alarm()],
         }
         return [Alarm(code, text) for code, texts in by_code.items() for text in texts if text]

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from stele.backup.directory import new_file, open_folder
+from stele.backup.mark import RESTORE_MARK
 from stele.backup.repository import Backup, BackupFile, BackupInvalid, Repository
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
 from stele.encryption.streams import decrypted
@@ -160,3 +161,5 @@ def _write(content: _Content, backup: Backup, folder: int, progress: Callable[[i
                 progress(len(piece))
             target.flush()
             os.fsync(target.fileno())
+    with new_file(folder, RESTORE_MARK) as mark:
+        os.fsync(mark.fileno())

@@ -312,7 +312,8 @@ def restore_backup(
 ) -> None:
     """Write a backup to a new data directory, verified.
 
-    Then run `steled recover`, and `stele erasure repeat` for the erasures made since the backup.
+    Then run `steled recover`, place the holds that the backup lacks, run `stele erasure repeat` for the
+    erasures made since the backup, and `stele retention resume`. Nothing expires until then.
     """
     identities = Identities.read(identity)
     with _opened(place) as repository:

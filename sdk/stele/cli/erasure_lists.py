@@ -85,8 +85,12 @@ def _row(entry: Erased | Kept, outcome: str, seq: int | None, why: str | None) -
 
 
 def advise_repeating(source: str, ledger: str = "LEDGER") -> None:
-    """Say that a restore from `source` brings erased contents back, and how to erase them again."""
+    """Say that a restore from `source` brings erased contents back and loses holds, and what to do."""
     complain(
         f"contents that were erased after {source} was made are back. Before users connect, erase them again "
         f"from your erasure lists: stele erasure repeat {ledger} LIST... --list-policy OLD_POLICY"
+    )
+    complain(
+        f"warning: holds that were placed after {source} was made are missing, so expiry waits. Place them "
+        "again before you erase anything, then run: stele retention resume"
     )

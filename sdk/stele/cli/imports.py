@@ -38,6 +38,7 @@ def import_journal(
     --verifier-key if given, and the cluster verifies each block again. Repeat an interrupted import to resume
     it. --until-seq and --until-time restore the ledger as of a block or time, and append the later erasures
     of its contents. If the ledger has other blocks than seals after the imported ones, the exit code is 4.
+    The export may lack later holds, so nothing in the ledger expires until stele retention resume.
 
     Parameters
     ----------

@@ -15,7 +15,7 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
-from stele.client import BlockingLedger, NotFound, SteleError
+from stele.client import BlockingLedger, LedgerInfo, NotFound, SteleError
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.rules.system import CONTEXTS_TABLE
@@ -69,6 +69,8 @@ def set_retention(
                 complain("the retention is unchanged")
                 return Exit.ERROR
         rules = reached.set_retention(table, keep_days=keep_days, erase_after_days=after)
+        if rules.erase_after_days is not None:
+            _warn_if_paused(reached.info())
     session.printer().item(
         {"table": table, "keep_days": rules.keep_days, "erase_after_days": rules.erase_after_days}
     )
@@ -107,6 +109,28 @@ def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
     return plural(count, "document")
 
 
+@retention_app.command(name="resume")
+def resume_expiry(*, session: Session = SESSION) -> None:
+    """Resume expiry in the whole cluster, after a restore, recovery or import has paused it.
+
+    First place the holds that were lost: expired contents are then erased within minutes. Needs the role
+    admin on the cluster. Prints the ledgers in which expiry was waiting.
+    """
+    with session.open() as client:
+        resumed = client.resume_expiry()
+    session.printer().items([{"ledger": each, "expiry": "resumed"} for each in resumed], ("ledger", "expiry"))
+    if not resumed:
+        complain("expiry runs, and was not waiting in any ledger")
+
+
+def _warn_if_paused(info: LedgerInfo) -> None:
+    if info.expiry_paused:
+        complain(
+            f"warning: nothing expires in ledger {info.name!r} until an administrator runs stele retention "
+            "resume"
+        )
+
+
 @retention_app.command(name="show")
 def show_retention(
     ledger: str, table: str, /, *, unverified: Unverified = False, session: Session = SESSION
@@ -121,7 +145,10 @@ def show_retention(
     with session.open_unproved("the retention of a table", unverified=unverified) as client:
         reached = client.ledger(ledger)
         rules = reached.retention(table, verify=False)
-        warn_if_importing(reached.info())
+        info = reached.info()
+    warn_if_importing(info)
+    if rules.erase_after_days is not None:
+        _warn_if_paused(info)
     session.printer().item(
         {
             "table": table,
@@ -195,6 +222,7 @@ def explain_retention(
         else f"with the approval of {approval.required} of {len(approval.approvers)} approvers"
     )
     wait = ", but not before the import is finished" if info.importing else ""
+    expiry_wait = ", but not before stele retention resume" if info.expiry_paused else wait
     if held:
         may = f"no: on hold {held[0].id} ({held[0].reason})"
     elif erasable is not None and erasable > datetime.now(UTC):
@@ -212,7 +240,7 @@ def explain_retention(
             "can_be_erased": may,
             "will_be_erased": "never automatically"
             if expires is None
-            else f"{expires:%Y-%m-%d %H:%M} UTC{wait}, if it is not changed or held",
+            else f"{expires:%Y-%m-%d %H:%M} UTC{expiry_wait}, if it is not changed or held",
         }
     )
 

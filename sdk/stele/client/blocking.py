@@ -342,6 +342,7 @@ class BlockingClient(Bridged):
     ledgers = blocking(Client.ledgers)
     cluster = blocking(Client.cluster)
     alarms = blocking(Client.alarms)
+    resume_expiry = blocking(Client.resume_expiry)
     add_member = blocking(Client.add_member)
     promote_member = blocking(Client.promote_member)
     remove_member = blocking(Client.remove_member)

@@ -25,6 +25,7 @@ from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
 from stele.wire.cluster import ClusterKeys, ClusterStatus, DatabaseFile, MemberInfo, Readiness, Transferred
 from stele.wire.ledgers import LedgerInfo, LedgerList, TimeCorrection
+from stele.wire.retention import ExpiryResumed
 
 _MEMBER_ID = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
@@ -175,6 +176,15 @@ class Client(AccessControl):
         Raises Unavailable when it cannot serve.
         """
         return (await self._transport.call(Request("GET", "/readyz", repeat=False))).decode(Readiness).alarms
+
+    async def resume_expiry(self) -> list[str]:
+        """Resume expiry in all ledgers, after a restore, recovery or import has paused it. Idempotent.
+
+        Place the lost holds again first. Returns the ledgers in which expiry was waiting. Raises Forbidden
+        without the role admin on the cluster.
+        """
+        answer = await self._transport.call(Request("POST", "/v1/cluster/expiry/resume"))
+        return answer.decode(ExpiryResumed).ledgers
 
     def copy_database(
         self, database: str = "", known: Iterable[DatabaseFile] = ()

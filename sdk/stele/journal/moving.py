@@ -233,7 +233,13 @@ class _Mover:
                 f"the target has lost blocks of ledger {self._name!r} since the move was committed: restore "
                 "it, or use stele export and stele import"
             )
-        self.copy.import_blocks(self._line(size - 1), finish=True)
+        # A source whose expiry is paused may still lack holds, so the copy is paused too.
+        self.copy.import_blocks(self._line(size - 1), finish=True, moved=not info.expiry_paused)
+        if info.expiry_paused:
+            self._observer.warn(
+                "warning: expiry is paused in the source, and so in the target: place the lost holds there, "
+                "then run stele retention resume"
+            )
         self._compare(size - 1, verify_copy=self.copy.verifies)
         wait_for_indexes(self.copy, self._observer)
         return size

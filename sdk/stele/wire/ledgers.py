@@ -35,7 +35,8 @@ class LedgerInfo(Response, frozen=True):
 
     `copy_id` distinguishes one that was imported or recovered from others with its `id`. While it is
     `importing`, retention, holds and approval rules do not prevent its deletion. A moved ledger is
-    `erasing` while the answering node has unfinished erasures of it.
+    `erasing` while the answering node has unfinished erasures of it. `expiry_paused`: nothing expires
+    until an administrator resumes expiry. Only the response about a single ledger has these two.
     """
 
     name: str
@@ -51,6 +52,7 @@ class LedgerInfo(Response, frozen=True):
     move: Omitted[Move | None] = None
     departure: Omitted[Departure | None] = None
     erasing: Omitted[bool] = False
+    expiry_paused: Omitted[bool] = False
 
 
 class LedgerList(Response, frozen=True):

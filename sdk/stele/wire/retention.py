@@ -40,6 +40,12 @@ class TableRules(Response, frozen=True):
     table_id: Always[str] = ""
 
 
+class ExpiryResumed(Response, frozen=True):
+    """The `ledgers` in which expiry was waiting, and runs again."""
+
+    ledgers: list[str]
+
+
 class ErasureReplica(Response, frozen=True):
     """The progress of an erasure on one node.
 

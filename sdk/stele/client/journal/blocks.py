@@ -283,14 +283,18 @@ class Journal:
         """The proof that block `seq` is in the journal of `size` blocks."""
         return await self._session.get("/proofs/inclusion", Inclusion, {"seq": str(seq), "size": str(size)})
 
-    async def import_blocks(self, blocks: bytes, *, finish: bool = False, index: bool = False) -> int:
+    async def import_blocks(
+        self, blocks: bytes, *, finish: bool = False, index: bool = False, moved: bool = False
+    ) -> int:
         """Append blocks of an export, one per line.
 
         Returns the new number of blocks in the ledger. The first block creates the ledger. It takes other
         writes only after `finish`. Blocks that it already has are skipped. Raises Conflict for blocks that
         are invalid or do not continue the ledger. `index`: build the indexes from now on, not at the end.
+
+        The finished ledger's expiry waits for `Client.resume_expiry`, unless it has `moved` with all holds.
         """
-        headers = {"Content-Type": "application/x-ndjson"}
+        headers = {"Content-Type": "application/x-ndjson"} | ({"Stele-Move": "true"} if moved else {})
         query = {"finish": str(finish).lower()} | ({"index": "true"} if index else {})
         request = Request("POST", self._session.path + "/import", query, body=blocks, headers=headers)
         imported = (await self._session.transport.call(request)).decode(Imported)

@@ -1,0 +1,161 @@
+"""Pauses expiry after older state has come back, until an administrator resumes it.
+
+The older state lacks the holds that were placed later, so expiry would erase what they kept. Each pause is a
+document in the table "expiry_pauses" of $system, and resuming deletes it. Every client may read $system, so
+the documents name a ledger only by its id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Literal
+
+import structlog
+
+from consensus.errors import NotLeader
+from consensus.replica import Replica
+from node.ledger.committer import CommitError, Committer, Overloaded
+from node.ledger.own_ledgers import SYSTEM_LEDGER, WRITTEN_BY, make_table
+from node.stamps import Stamps
+from stele.backup.mark import RESTORE_MARK
+from stele.format.canonical import canonicalize
+from storage import directory
+from storage.commands import Operation, Transact
+from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
+from storage.outcomes import Refused
+from storage.store import Store
+from storage.view import View
+
+PAUSES_TABLE = "expiry_pauses"
+
+WHOLE_CLUSTER = "cluster"
+"""The key of the pause of all ledgers. The pause of one ledger has its id in hex as key."""
+
+RESTORED_POLL_S = 0.25
+
+FOLLOWING_S = 30.0
+"""A restored node that has followed a leader for this long leaves the decision to that leader, which either
+has the later holds, or was restored too and has recorded the pause."""
+
+Cause = Literal["recovery", "restore", "import"]
+
+_log = structlog.get_logger("node.expiring")
+
+
+def pausing(key: str, cause: Cause, stamps: Stamps) -> Operation:
+    """The write that records a pause."""
+    return Operation("put", PAUSES_TABLE, key, canonicalize({"cause": cause}), stamps.salt())
+
+
+class ExpiryPause:
+    """Records pauses and their end, and tells the tasks that erase whether they must wait."""
+
+    def __init__(
+        self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, data_dir: Path
+    ) -> None:
+        self._store = store
+        self._replica = replica
+        self._committer = committer
+        self._stamps = stamps
+        self._mark = data_dir / directory.STORE / RESTORE_MARK
+        self._is_restored = self._mark.exists()
+        """Whether the node was started on a backup without a recovery, and no pause is recorded yet."""
+        self.with_abandoned_uploads: set[bytes] = set()
+        """The ids of the ledgers in which this node has left abandoned uploads because of a pause."""
+
+    def is_paused(self, ledger_id: bytes) -> bool:
+        """Whether expiry waits in a ledger, as far as this node has applied the log."""
+        view = self._pauses()
+        found = (
+            [] if view is None else [view.get(PAUSES_TABLE, key) for key in (WHOLE_CLUSTER, ledger_id.hex())]
+        )
+        return self._is_restored or any(each is not None and each.op == "put" for each in found)
+
+    def may_expire(self, ledger_id: bytes) -> bool:
+        """Whether this node may propose an automatic erasure now. Ask again before each one."""
+        # A new leader may not have applied the record of its recovery yet.
+        return self._replica.is_leader and not self._replica.is_new_leader and not self.is_paused(ledger_id)
+
+    def waiting(self) -> list[str]:
+        """The names of the paused ledgers in which something can expire."""
+        ids = {each.ledger_id for each in self._store.tables_that_expire()} | self.with_abandoned_uploads
+        return sorted(
+            name
+            for name, state in self._store.machine.ledgers.items()
+            if state.row.id in ids and not state.row.importing and self.is_paused(state.row.id)
+        )
+
+    def alarms(self) -> list[str]:
+        """An alarm for each ledger in which expiry waits."""
+        return [
+            f"expiry waits in ledger {name!r}, because a restore, recovery or import may have lost holds: "
+            "place them again, then run `stele retention resume`"
+            for name in self.waiting()
+        ]
+
+    async def pause_import(self, ledger: str, by: str) -> None:
+        """Pause a ledger whose import is about to finish, unless it is from QLDB, which has no holds.
+
+        Call after a read barrier. Raises NotLeader and CommitError.
+        """
+        info = self._store.ledger(ledger)
+        if info is not None and info.importing and info.replayed is None:
+            await self._write([pausing(info.id.hex(), "import", self._stamps)], by)
+
+    async def resume(self, by: str) -> list[str]:
+        """End all pauses but those of unfinished imports. Returns the ledgers that were `waiting`.
+
+        Call after a read barrier. Raises NotLeader and CommitError.
+        """
+        await self._record_restore()
+        waiting, view = self.waiting(), self._pauses()
+        importing = {each.id.hex() for each in self._store.ledgers() if each.importing}
+        after: str | None = ""
+        while view is not None and after is not None:
+            page = view.scan(PAUSES_TABLE, after=after, limit=OPERATIONS_PER_TRANSACTION_MAX)
+            ended = [each.key for each in page.revisions if each.key not in importing]
+            if ended:
+                deletes = [Operation("delete", PAUSES_TABLE, key, b"", self._stamps.salt()) for key in ended]
+                await self._write(deletes, by)
+            after = page.after
+        return waiting
+
+    async def run(self) -> None:
+        """Record the pause of a node that was started on a backup, as a background task."""
+        followed_s = 0.0
+        while self._is_restored:
+            await asyncio.sleep(RESTORED_POLL_S)
+            follows = self._replica.leader_id is not None and not self._replica.is_leader
+            followed_s = followed_s + RESTORED_POLL_S if follows else 0.0
+            if followed_s >= FOLLOWING_S:
+                self._forget_restore()
+            elif self._replica.is_leader:
+                try:
+                    await self._record_restore()
+                except (NotLeader, CommitError) as error:
+                    _log.info("the pause of expiry is not recorded yet; retrying", reason=str(error))
+
+    async def _record_restore(self) -> None:
+        if self._is_restored:
+            await self._write([pausing(WHOLE_CLUSTER, "restore", self._stamps)], WRITTEN_BY)
+            self._forget_restore()
+
+    def _forget_restore(self) -> None:
+        self._mark.unlink(missing_ok=True)
+        self._is_restored = False
+
+    def _pauses(self) -> View | None:
+        """The present state of $system; None if no pause was ever recorded."""
+        view = None if self._store.ledger(SYSTEM_LEDGER) is None else self._store.view(SYSTEM_LEDGER)
+        return None if view is None or view.table(PAUSES_TABLE) is None else view
+
+    async def _write(self, operations: list[Operation], by: str) -> None:
+        refused = await make_table(self._store, self._committer, self._stamps, SYSTEM_LEDGER, PAUSES_TABLE)
+        at = self._stamps.now_us()
+        command = Transact(SYSTEM_LEDGER, self._stamps.transaction_id(at), at, by, tuple(operations))
+        outcome = refused or await self._committer.submit(command)
+        if isinstance(outcome, Refused):  # For example, another request has just resumed.
+            raise Overloaded(
+                f"{SYSTEM_LEDGER} has refused a change of the pauses of expiry: {outcome.detail}"
+            )
