@@ -91,3 +91,37 @@ def test_three_decimals_get_a_warning_only_in_amounts(tmp_path):
     assert loaded(column(tmp_path, "1.234", name="width")) == ([{"id": "a", "width": 1.234}], "")
     assert "--decimal" in loaded(column(tmp_path, "1.234"))[1]
     assert loaded(column(tmp_path, "1.234"), decimal=".") == ([{"id": "a", "amount": 1.234}], "")
+
+
+@pytest.mark.parametrize("cell", [" $-   ", "$ -", " -   € ", "CHF –", "£—", "-\xa0zł", " -   ", "R$ - "])
+def test_the_dash_of_the_accounting_format_is_zero(tmp_path, cell):
+    assert amounts(column(tmp_path, cell, "12")) == ["0.00", "12.00"]
+    assert amounts(column(tmp_path, cell, "12"), null="".join(cell.split())) == [None, "12.00"]
+
+
+@pytest.mark.parametrize(
+    ("mark", "cells", "values"),
+    [
+        (",", ["12,50", "1.234,5", "7"], [12.5, 1234.5, 7]),
+        (",", ["4,50- €", "2.750,00 €"], [-4.5, 2750]),
+        (",", ["2.750", "250"], [2750, 250]),
+        (".", ["1,234.50", "7.25"], [1234.5, 7.25]),
+        (",", ["12,50", "n/a"], None),
+        (",", ["12,50", "3.10"], None),
+        (",", ["12,50", "007"], None),
+        (",", ["1,50 €", "$2,50"], None),
+    ],
+)
+def test_the_decimal_mark_applies_to_an_undeclared_table(tmp_path, mark, cells, values):
+    path = column(tmp_path, *cells, delimiter=";")
+    found, notices = loaded(path, decimal=mark)
+    assert ([each["amount"] for each in found], bool(notices)) == (values or cells, not values)
+    repeated = "amount=number" if values else "amount=text"
+    assert loaded(path, decimal=mark, inferred=repeated)[0] == found
+
+
+@pytest.mark.parametrize(
+    ("name", "cell"), [("section", "1,10"), ("host", "10.200.100.101"), ("tel", "+41 791")]
+)
+def test_the_decimal_mark_leaves_codes_alone(tmp_path, name, cell):
+    assert loaded(column(tmp_path, cell, delimiter=";", name=name), decimal=",")[0][0][name] == cell

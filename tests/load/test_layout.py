@@ -100,22 +100,33 @@ def test_a_footer_is_left_out(given, footer):
     assert ([each["amount"] for each in found], "--keep-total" in notices) == (BOTH, True)
 
 
+@pytest.mark.parametrize("delimiter", ",;\t")
 @pytest.mark.parametrize(
-    ("rows", "place"),
+    "ends", [(1, 1, 0, 0), (1, 0, 0, 0), (0, 1, 0, 1), (0, 0, 2, 1), (2, 0, 1, 3), (1, 2, 2, 1), (0, 1, 1, 0)]
+)
+def test_empty_cells_without_a_name_may_be_surplus_or_lacking(given, delimiter, ends):
+    lines = ["id,text,amount", "1,Tea,300.00", "2,Ink,5", "3,Pen,6.25"]
+    text = "".join(f"{line}{',' * end}\n" for line, end in zip(lines, ends, strict=True))
+    assert amounts(given(text.replace(",", delimiter)), format="csv") == ["300.00", "5.00", "6.25"]
+
+
+@pytest.mark.parametrize(
+    "text",
     [
-        ("a,1 b,2 Subtotal,3 c,4", "line 4"),
-        ("Total,3 a,1 b,2", "first record"),
-        ("a,1 b,2 Balance,9", "line 4"),
-        ("a,1 b,2 Monthly-total,3", "line 4"),
-        ("a,1 b,2 ,3", "line 4"),
-        ("a,1 b,2 c,3", None),
-        ("a,1 b,2 TOTAL,40 c,4", None),
+        "id,text,amount,\na,Tea,1.00,\nb,2.00,\n",
+        "id,text,amount,\na,Tea,1.00,\nb,Ink\nc,Pen,1.00\n",
+        "id,amount,fee\na,4.50,0.10\nb,1,200.00,\n",
+        "name,city,note\nAnn,Bern,x\nSmith, John,Bern,\n",
     ],
 )
-def test_other_totals_are_loaded_with_a_warning(tmp_path, rows, place):
-    found, notices = loaded(saved(tmp_path, "n,text,amount\n" + "".join(f"7,{r}\n" for r in rows.split())))
-    assert len(found) == len(rows.split())
-    assert place in notices if place else not notices
+def test_a_delimiter_at_the_end_does_not_hide_a_shift(tmp_path, text):
+    with pytest.raises(InputError, match="line 3: the record has"):
+        first_line(saved(tmp_path, text), AMOUNTS)
+
+
+def test_a_refusal_shows_an_empty_text(tmp_path):
+    with pytest.raises(InputError, match="'1', '', '3'"):
+        first_line(saved(tmp_path, 'a,amount\n1,"",3\n'), AMOUNTS)
 
 
 def test_an_opening_balance_is_loaded_with_a_warning(tmp_path):
@@ -123,7 +134,7 @@ def test_an_opening_balance_is_loaded_with_a_warning(tmp_path):
         saved(tmp_path, "day,text,amount\n2026-03-01,Opening balance,9\n2026-03-02,a,1\n")
     )
     assert len(found) == 2
-    assert "opening balance" in notices
+    assert "line 2" in notices
 
 
 def test_a_short_last_record_is_no_total_for_the_name_of_its_payee(tmp_path):

@@ -198,3 +198,20 @@ def test_extension_types_are_converted_or_reported(tmp_path):
     month = pa.field("month", pa.int64(), metadata={"ARROW:extension:name": "example.month"})
     pq.write_table(pa.table([[674]], schema=pa.schema([month])), tmp_path / "file")
     assert "'example.month'" in loaded(tmp_path / "file")[1]
+
+
+@pytest.mark.parametrize(
+    "other", [(9, "[$¥-411]#,##0"), (9, '0.00 "CHF"'), (9, "0.00 USD"), (9, r"_-\£* 0.00_-"), (9, 44), "$9"]
+)
+def test_the_formats_of_a_column_have_one_currency(tmp_path, other):
+    euros = [["amount"], [(5, "[$€-407] #,##0.00")], [(6, "0.00 [$EUR]")], [(7, "[Red]0.00_$")]]
+    assert amounts(workbook(tmp_path, euros)) == ["5.00", "6.00", "7.00"]
+    with pytest.raises(InputError, match=r"row 6: .*EUR"):
+        first_line(workbook(tmp_path, [*euros, [other]]), AMOUNTS)
+
+
+def test_a_column_may_name_the_currencies_of_formats(tmp_path):
+    rows = [["amount", "currency"], [(5, "€0.00"), "EUR"], [(9, "¥0"), "JPY"]]
+    assert amounts(workbook(tmp_path, rows)) == ["5.00", "9.00"]
+    with pytest.raises(InputError, match="row 4"):
+        first_line(workbook(tmp_path, [row[:1] for row in rows]))

@@ -31,11 +31,14 @@ _CURRENCIES = {name: name for name in f"{_CODES} {_LOCAL_NAMES}".split()} | {
 }
 _SIGNS = {"+": "+", "(": "-"} | dict.fromkeys("-−–—‐‑‒﹣－", "-")
 _SIDES = {"CR": "CR", "DR": "-", "DB": "-"}
+_ZERO_LENGTH_MAX = 40
 
 # The point in Rs.500 is no decimal mark. The dash in 20.- is no sign, so digits end with a digit.
 _parts = re.compile(
     r"([^0-9]{0,16}?)((?<![^\W\d])[.,][0-9]{1,2}|[0-9](?:[0-9.,'’\s]{0,100}[0-9])?)([^0-9]{0,16})"
 ).fullmatch
+# The accounting format writes zero as a dash, beside a currency or padded like the digits of other rows.
+_zero_parts = re.compile(r"\s*([^0-9]{0,8}?)\s*[-−–—‐‑‒﹣－](\s*)([^0-9\s]{0,8})\s*").fullmatch
 _tokens = re.compile(r"[^\W\d]+(?:[$¥]|\.)?|[^\s\u200e\u200f\u202a-\u202e]").findall
 
 
@@ -50,10 +53,24 @@ class Amount(NamedTuple):
 
 
 def amount_of(cell: str) -> Amount | None:
-    """None unless the cell has digits with at most one sign and one currency."""
+    """None unless the cell has digits with at most one sign and one currency, or is an accounting zero."""
     found = _parts(cell.strip())
-    meaning = found and _sign_and_currency(found[1], found[3])
-    return Amount(found[2], *meaning) if found and meaning else None
+    if found is None:
+        return _zero_of(cell)
+    meaning = _sign_and_currency(found[1], found[3])
+    return meaning and Amount(found[2], *meaning)
+
+
+def _zero_of(cell: str) -> Amount | None:
+    found = _zero_parts(cell) if len(cell) <= _ZERO_LENGTH_MAX else None
+    meaning = found and any(found.groups()) and _sign_and_currency(found[1], found[3])
+    return Amount("0", *meaning) if meaning and not meaning[0] else None
+
+
+def currency_of(text: str) -> str:
+    """The currency that a text such as € or usd names, or the empty text."""
+    meaning = _sign_and_currency(text, "")
+    return meaning[1] if meaning else ""
 
 
 @lru_cache(maxsize=1_024)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Collection
 from datetime import UTC, datetime, tzinfo
 from decimal import Decimal, InvalidOperation
 from math import isfinite
@@ -53,6 +54,21 @@ _TRUTH = {"true": True, "false": False}
 _DECLARED_TRUTH = _TRUTH | {"t": True, "f": False, "1": True, "0": False}
 
 
+class Nulls:
+    """The cells that count as empty. White space in those of --null does not matter."""
+
+    def __init__(self, given: Collection[str]) -> None:
+        self._exact = {"", *given, *([EMPTY_TEXT] if "" in given else [])}
+        self._unspaced = {"".join(each.split()) for each in given} - {""}
+
+    def among(self, cells: set[str], *, is_text: bool = False) -> set[str]:
+        """The empty ones of a column's cells. The empty text is a value only in a column of texts."""
+        found = cells & (self._exact if is_text else self._exact | {EMPTY_TEXT})
+        if self._unspaced:
+            found |= {cell for cell in cells if "".join(cell.split()) in self._unspaced}
+        return found
+
+
 def is_integer(cell: str) -> bool:
     """Whether a cell is exactly what JSON writes for an integer."""
     return _integer_matches(cell) is not None and -INTEGER_MAX <= int(cell) <= INTEGER_MAX
@@ -85,7 +101,7 @@ def digits_of(
     text = cell.strip()
     if decimal_mark in (None, ".") and is_numeral(text) and not (notation and notation.has_credits):
         return Decimal(text)
-    if (amount := amount_of(text)) is not None:
+    if (amount := amount_of(cell)) is not None:
         if notation is not None:
             notation.check(amount)
         text = "-" + amount.digits if amount.sign == "-" else amount.digits

@@ -161,13 +161,18 @@ class Chooser:
             kind = self._named.get(name, "text")
             if profile.has_values and held - {"number" if kind == "integer" else kind}:
                 self._noticed["mixed"].append(profile)
-            return Column(name, kind) if name in self._earlier else Column(name, kind, "named", mark)
+            if name in self._earlier:
+                return Column(name, kind, decimal_mark=mark if self._options.decimal else None)
+            return Column(name, kind, "named", mark)
         if len(held) > 1:
             self._noticed["mixed"].append(profile)
         elif held and not (given == "time" and held == {"text"}):
             return self._held_column(profile, next(iter(held)), mark)
         if given is None and self._is_unread and profile.has_values:
             self._noticed["unread"].append(profile)
+        is_text_of_file = given == "text" and profile.odd is None
+        if profile.follows_mark and mark is not None and not is_text_of_file and name not in self._keys:
+            return Column(name, "number", decimal_mark=mark)
         return self._inferred(profile) if given is None else self._given(profile, given)
 
     def _is_typed_in(self, name: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import tzinfo
 from functools import partial
 from itertools import islice, repeat
@@ -12,6 +12,7 @@ from stele.load.amounts import Notation
 from stele.load.cells import (
     EMPTY_TEXT,
     DecimalMark,
+    Nulls,
     date_text,
     digits_of,
     exact_json,
@@ -159,7 +160,7 @@ def documents(
     columns: Sequence[Column],
     refuse: Callable[[int, str, Column], object],
     *,
-    nulls: frozenset[str],
+    nulls: Collection[str],
     empty: Empty,
 ) -> Iterator[dict[str, Any]]:
     """Convert rows to documents. `refuse` gets the number of a record, the reason and the column.
@@ -169,14 +170,14 @@ def documents(
     """
     filler = None if empty == "null" else _ABSENT
     names = [column.name for column in columns]
-    reader = iter(rows)
+    reader, empty_cells = iter(rows), Nulls(nulls)
     first = 1
     while portion := list(islice(reader, ROWS_AT_ONCE)):
         converted: list[Iterator[Any]] = []
         gaps = False
         for column, cells in zip(columns, zip(*portion, strict=True), strict=True):
             distinct = set(cells)
-            empties = distinct & (nulls if column.is_text else nulls | {EMPTY_TEXT})
+            empties = empty_cells.among(distinct, is_text=column.is_text)
             gaps = gaps or bool(empties)
             values, wrong = _converted(column, distinct - empties)
             values |= dict.fromkeys(empties, filler)

@@ -15,8 +15,8 @@ from stele.load.cells import EMPTY_TEXT
 from stele.load.columns import Refuse
 from stele.load.options import LoadOptions, format_of
 from stele.load.sources import Source
-from stele.load.tables import Row, Table, table_of
-from stele.load.titles import header_place, skipped_lines
+from stele.load.tables import Row, Sift, Table, table_of, without_last
+from stele.load.titles import extent, header_place, skipped_lines
 
 CELL_SIZE_CHARACTERS_MAX = 16 * 1024 * 1024
 LINE_SIZE_CHARACTERS_MAX = 64 * 1024 * 1024
@@ -38,15 +38,18 @@ def delimiter_of(given: str) -> str:
 
 
 def read_table(
-    source: Source, options: LoadOptions, known: Collection[str], refuse: Refuse, end: int | None
+    source: Source, options: LoadOptions, known: Collection[str], sift: Sift, refuse: Refuse
 ) -> Table:
-    """Read a table up to the line `end`. `known` are the names that its header is likely to have.
+    """Read a table. `known` are the names that its header is likely to have.
 
     Raises InputError for malformed CSV; refuses rows of another width.
     """
     csv.field_size_limit(CELL_SIZE_CHARACTERS_MAX)
     name = source.name
     lines = _lines(io.TextIOWrapper(source.begin(), encoding="utf-8", newline=""), name)
+    if options.skip_last_lines:
+        blank = "".join(_DELIMITERS) + '" \r\n'
+        lines = without_last(lines, options.skip_last_lines, lambda line: line.strip(blank))
     first = list(islice(lines, 1))
     declared = _declared_delimiter("".join(first))  # A line for Excel.
     skipped = max(options.skip_lines or 0, 1 if declared else 0)
@@ -60,7 +63,7 @@ def read_table(
     del sample[: max(above - skipped, 0)]
     spaced = _is_spaced(sample, delimiter)
     rows = _rows(chain(sample, lines), delimiter, spaced, name, max(above, skipped), options)
-    table = table_of(name, rows, options, refuse, end, delimiter)
+    table = table_of(name, rows, options, refuse, sift, delimiter)
     return replace(table, notices=[*notices, *table.notices])
 
 
@@ -87,7 +90,7 @@ def _found_delimiter(sample: Sequence[str], name: str, options: LoadOptions, kno
         rows = _sampled_rows(sample, each, 0, options)
         cells = [row for _, row in rows[header_place(rows, options, known) :]]
         # The end of the sample may have truncated the last record.
-        widths[each] = [len(row) for row in (cells if len(cells) < 3 else cells[:-1])]
+        widths[each] = _widths(cells if len(cells) < 3 else cells[:-1])
         if cells and any(cell.strip().casefold() in known for cell in cells[0]):
             naming.append(each)
     if len(naming) == 1:
@@ -113,6 +116,12 @@ def _found_delimiter(sample: Sequence[str], name: str, options: LoadOptions, kno
         f"{name}: its cells may be separated by {found}; say which with --delimiter, or skip title lines "
         "with --skip-lines"
     )
+
+
+def _widths(rows: Sequence[list[str]]) -> list[int]:
+    """The number of cells in each row, without the empty ones after the header's last name."""
+    named = extent(rows[0]) if rows else 0
+    return [named if extent(row) <= named <= len(row) and named > 1 else len(row) for row in rows]
 
 
 def _is_spaced(sample: Sequence[str], delimiter: str) -> bool:

@@ -7,14 +7,16 @@ Decimals are numbers, unless a zero at their end may matter, as in the versions 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
 from itertools import islice
 from typing import Literal
 
 from stele.load.amounts import Notation, amount_of
 from stele.load.cells import (
-    EMPTY_TEXT,
+    DecimalMark,
+    Nulls,
+    digits_of,
     has_leading_zero,
     is_grouped,
     is_integer,
@@ -25,7 +27,6 @@ from stele.load.cells import (
     with_point,
 )
 from stele.load.dates import DateCells, DateFormat
-from stele.load.totals import TOTAL_LABELS
 
 Verdict = Literal["integer", "number", "text", "doubtful", "long"]
 """doubtful: all cells are numerals, but they may be codes. long: numbers, not all of which a float holds."""
@@ -66,7 +67,7 @@ def may_get_zeros(name: str) -> bool:
 class Profile:
     """What the cells of one column have in common."""
 
-    def __init__(self, name: str, dates: DateFormat | None = None) -> None:
+    def __init__(self, name: str, dates: DateFormat | None = None, mark: DecimalMark | None = None) -> None:
         self.name = name
         self.dates = None if dates is None else DateCells(dates)
         self.notation = Notation()
@@ -79,8 +80,8 @@ class Profile:
         """A number that a float cannot hold."""
         self.zoneless: str | None = None
         """A time without a zone, from the column's first cells."""
-        self.has_total = False
-        """Whether a cell is one of TOTAL_LABELS."""
+        self._mark = mark
+        """That of --decimal, as long as all cells are numbers with it."""
         self.are_truths = True
         self._is_text = False
         self._are_integers = True
@@ -106,6 +107,14 @@ class Profile:
         if not self._has_grouped or self._has_ungrouped:
             return 0
         return (meaning_of(self.name) == "amount") + (self._has_grouped_zero and self._has_integers)
+
+    @property
+    def follows_mark(self) -> bool:
+        """Whether --decimal makes numbers of all cells. Without a comma they may be codes, as 10.200.100."""
+        if self._mark is None or meaning_of(self.name) == "code" or self.verdict == "integer":
+            return False
+        has_marks = self._has_commas or self.notation.currency or meaning_of(self.name) == "amount"
+        return bool(self.has_values and has_marks)
 
     @property
     def has_points(self) -> bool:
@@ -137,7 +146,6 @@ class Profile:
             return
         is_first, self.has_values = not self.has_values, True
         self.are_truths = self.are_truths and all(map(is_truth, cells))
-        self.has_total = self.has_total or not TOTAL_LABELS.isdisjoint(cells)
         if self.dates is not None:
             self.dates.add(column, cells)
         if self._is_text and not self.has_amounts:
@@ -150,16 +158,25 @@ class Profile:
         for cell in others:
             if cell not in odd:
                 self._add_numeral(cell.strip())
-        if not odd:
-            return
-        amounts = self._add_amounts([cell for cell in dict.fromkeys(column) if cell in odd])
-        if self._is_text:
+        amounts = self._add_amounts([cell for cell in dict.fromkeys(column) if cell in odd]) if odd else set()
+        if self._mark is not None and not all(
+            map(self._is_number, cells if self.notation.has_credits else others)
+        ):
+            self._mark = None
+        if self._is_text or not odd:
             return
         self._is_text = True
         self.zoneless = next(filter(is_zoneless, column), None)
         unlike = sum(_resembles_number(cell) is None for cell in odd - amounts)
         if not is_first or unlike * 2 <= len(cells):
             self.odd = next(cell for cell in column if cell in odd)
+
+    def _is_number(self, cell: str) -> bool:
+        try:
+            json_number(digits_of(cell, self._mark, self.notation))
+        except ValueError:
+            return False
+        return has_leading_zero(cell) is None
 
     def _add_amounts(self, cells: Sequence[str]) -> set[str]:
         """Look at cells that are not numerals. Returns those that have a sign or a currency."""
@@ -209,13 +226,15 @@ class Profile:
 def profiles_of(
     rows: Iterable[Sequence[str]],
     names: Sequence[str],
-    nulls: frozenset[str],
+    nulls: Collection[str],
     dates: DateFormat | None = None,
+    marks: Mapping[str, DecimalMark | None] | None = None,
 ) -> list[Profile]:
-    """The profile of each column over all `rows`."""
-    profiles = [Profile(name, dates) for name in names]
-    reader, empty = iter(rows), nulls | {EMPTY_TEXT}
+    """The profile of each column over all `rows`. `marks` has the mark of --decimal to try in a column."""
+    profiles = [Profile(name, dates, (marks or {}).get(name)) for name in names]
+    reader, empty = iter(rows), Nulls(nulls)
     while portion := list(islice(reader, ROWS_AT_ONCE)):
         for profile, column in zip(profiles, zip(*portion, strict=True), strict=True):
-            profile.add(column, set(column) - empty)
+            cells = set(column)
+            profile.add(column, cells - empty.among(cells))
     return profiles

@@ -52,6 +52,10 @@ class LoadOptions:
     skip_lines: int | None = None
     """Number of lines of a CSV file, or rows of a sheet, above the header. By default detected."""
 
+    skip_last_lines: int = 0
+    """Number of lines of a CSV file, or rows of a sheet, to leave out at the end. Empty lines after them do
+    not count."""
+
     columns: str | None = None
     """Names of all columns, separated by commas, replacing those in the header line."""
 
@@ -62,7 +66,7 @@ class LoadOptions:
     """The first row is the header, even if it looks like a record."""
 
     keep_total: bool = False
-    """Load the last rows even if they are totals or closing remarks."""
+    """Load totals and closing remarks as records, without a warning."""
 
     timezone: str | None = None
     """Zone of times that have none, such as UTC or Europe/Berlin: in fields declared as TIMESTAMP, and in the
@@ -82,8 +86,7 @@ class LoadOptions:
     """Column to load as numbers, in any notation: 3.10 is 3.1."""
 
     decimal: Literal[".", ","] | None = None
-    """Decimal mark in the columns that are given, declared or held as numbers. With a comma, 1.234,5 is
-    1234.5; with a point, 1,234.5 is."""
+    """Decimal mark of the file's numbers. With a comma, 1.234,5 is 1234.5; with a point, 1,234.5 is."""
 
     boolean: tuple[str, ...] = ()
     """Column to load as true and false."""
@@ -96,7 +99,7 @@ class LoadOptions:
     """Load all columns as text."""
 
     null: tuple[str, ...] = ()
-    """Cell that counts as empty, such as NA. May be repeated."""
+    """Cell that counts as empty, such as NA, with any white space. May be repeated."""
 
     empty: Empty = "absent"
     """How to load an empty cell: absent leaves the member out, null writes null."""
@@ -113,8 +116,9 @@ class LoadOptions:
                     raise UsageError(f"{name} must be {' or '.join(choices)}, not {value!r}")
         if self.header and self.no_header:
             raise UsageError("--header and --no-header cannot be combined")
-        if self.skip_lines is not None and not 0 <= self.skip_lines <= sys.maxsize:
-            raise UsageError(f"--skip-lines takes a number of lines, not {self.skip_lines}")
+        for flag, count in (("--skip-lines", self.skip_lines), ("--skip-last-lines", self.skip_last_lines)):
+            if count is not None and not 0 <= count <= sys.maxsize:
+                raise UsageError(f"{flag} takes a number of lines, not {count}")
         dates_of(self)
 
     def zone(self) -> tzinfo | None:

@@ -98,6 +98,12 @@ class Records:
             source = stack.enter_context(opened(self._path, self._options.encoding, cure=ENCODING_CURE))
             if self._options.sheet is not None and source.container != "xlsx":
                 raise UsageError(f"--sheet is for workbooks, and {source.name} is not one")
+            if self._options.skip_last_lines and (
+                source.container == "parquet" or not self._is_table(source)
+            ):
+                raise UsageError(
+                    f"--skip-last-lines is for CSV files and workbooks, and {source.name} is neither"
+                )
             yield source if source.container is None else stack.enter_context(seekable(source))
 
     def lines(self, source: Source) -> Iterator[Line]:

@@ -11,9 +11,7 @@ from typing import Any
 from stele.client.bulk.target import BulkTarget
 from stele.errors import InputError, UsageError
 from stele.extras import install_advice
-from stele.format.wording import plural
 from stele.load.amounts import Notation
-from stele.load.cells import EMPTY_TEXT, DecimalMark
 from stele.load.column_types import Chooser
 from stele.load.columns import Column, Refuse, documents
 from stele.load.csv_file import read_table
@@ -24,36 +22,42 @@ from stele.load.options import LoadOptions, dates_of
 from stele.load.sources import Source
 from stele.load.tables import EMPTY_ROW, Table, listed
 from stele.load.titles import expected_names
-from stele.load.totals import Closing, closing_rows, footer_of, is_opening_balance, sums_among
+from stele.load.totals import Totals
 from stele.observer import Warn
+from stele.rules.declaration import folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 
 SAMPLE_ROWS_MAX = 10_000
 """Size of the sample that determines column types if the input cannot be read twice."""
 
-Reader = Callable[[Refuse, int | None], Table]
-"""Reads a table from its beginning, and stops before a line if one is given."""
+Reader = Callable[[Refuse], Table]
+"""Reads a table from its beginning."""
 
 Record = dict[str, Any] | str
 """A document, or the reason why its row is refused."""
 
 
-def _reader_of(source: Source, options: LoadOptions, known: Collection[str]) -> Reader:
+def _reader_of(source: Source, options: LoadOptions, known: Collection[str], totals: Totals) -> Reader:
     """Raises InputError if the library for the file's format is missing."""
     try:
         if source.container == "xlsx":
             from stele.load.xlsx_file import Sheet
 
-            return Sheet(source.unpacked, source.name, options, known).table
+            return partial(Sheet(source.unpacked, source.name, options, known).table, totals)
         if source.container == "parquet":
             from stele.load.parquet_file import read_parquet
 
-            return lambda *_: read_parquet(source.unpacked, source.name, options)
+            return lambda _: _watched(read_parquet(source.unpacked, source.name, options), totals)
     except ImportError as error:
         advice = install_advice(str(source.container))
         raise InputError(f"{source.name} needs a library that is missing ({error}): {advice}") from error
-    return partial(read_table, source, options, known)
+    return partial(read_table, source, options, known, totals.sifted)
+
+
+def _watched(table: Table, totals: Totals) -> Table:
+    rows = totals.sifted(enumerate(table.rows, start=1), table.names, None)
+    return replace(table, rows=(row for _, row in rows))
 
 
 def violation(error: ConstraintViolated) -> str:
@@ -75,14 +79,18 @@ class TableRecords:
     ) -> None:
         declaration = target.declaration
         known = expected_names(options, declaration, () if rule is None else rule.fields)
-        self._read, self._options, self._warn = _reader_of(source, options, known), options, warn
+        self._totals = Totals(options, may_leave_out=source.container != "parquet")
+        self._read, self._options, self._warn = (
+            _reader_of(source, options, known, self._totals),
+            options,
+            warn,
+        )
+        self._declared = {folded(each.name) for each in declaration.fields} if declaration else set()
         self._rules = None if declaration is None else rules_of(declaration)
-        self._nulls = frozenset({"", *options.null, *([EMPTY_TEXT] if "" in options.null else [])})
-        self._end: int | None = None
         self._skipped: dict[int, str] = {}
         self._sample: list[list[str]] | None = None
         """The first rows of a pipe that has more."""
-        self.table = self._read(_ignore if source.rewindable else self._skipped.setdefault, None)
+        self.table = self._read(_ignore if source.rewindable else self._skipped.setdefault)
         for notice in self.table.notices:
             warn(notice)
         profiles = self._survey() if source.rewindable else self._survey_pipe()
@@ -103,7 +111,7 @@ class TableRecords:
         if self._rules is None and not self._checked:
             return
         skipped = dict(self._skipped)
-        table = self._read(skipped.setdefault, self._end) if self._sample is None else self.table
+        table = self._read(skipped.setdefault) if self._sample is None else self.table
         rows = table.rows if self._sample is None else iter(self._sample)
 
         def fail(number: int, reason: str) -> None:
@@ -131,15 +139,15 @@ class TableRecords:
     def __iter__(self) -> Iterator[Record]:
         skipped = self._skipped
         if self._sample is None:
-            rows = self._read(skipped.setdefault, self._end).rows
+            rows = self._read(skipped.setdefault).rows
         else:
-            rows = self._watched(chain(self._sample, self.table.rows))
+            rows = self._rest_of_pipe(self._sample)
         return self._records(rows, skipped, lambda number, reason, _: skipped.setdefault(number, reason))
 
     def _records(
         self, rows: Iterator[list[str]], skipped: dict[int, str], refuse: Callable[[int, str, Column], object]
     ) -> Iterator[Record]:
-        made = documents(rows, self.columns, refuse, nulls=self._nulls, empty=self._options.empty)
+        made = documents(rows, self.columns, refuse, nulls=self._options.null, empty=self._options.empty)
         for number, document in enumerate(made, start=1):
             reason = skipped.pop(number, None)
             if reason is None and self._rules is not None:
@@ -150,7 +158,9 @@ class TableRecords:
             yield document if reason is None else reason
 
     def _profiles(self, rows: Iterator[list[str]]) -> list[Profile]:
-        return profiles_of(rows, self.table.names, self._nulls, dates_of(self._options))
+        names, options = self.table.names, self._options
+        marks = {name: options.decimal for name in names if folded(name) not in self._declared}
+        return profiles_of(rows, names, options.null, dates_of(options), marks)
 
     def _survey_pipe(self) -> list[Profile]:
         """Look at the first rows. If there are no more, treat them like a file."""
@@ -158,74 +168,24 @@ class TableRecords:
         if len(sample) == SAMPLE_ROWS_MAX:
             self._sample = sample
             return self._profiles(iter(sample))
-
-        def read(_: Refuse, end: int | None) -> Table:
-            numbers = [number for number, line, row in table.tail if row and (end is None or line < end)]
-            return replace(table, rows=islice(sample, max(numbers, default=0)))
-
-        self._read = read
-        self.table = read(_ignore, None)
+        self._read = lambda _: replace(table, rows=iter(sample))
+        self.table = self._read(_ignore)
         return self._survey()
 
     def _survey(self) -> list[Profile]:
-        """Read the whole file, which also detects errors before anything is loaded. Leaves out a footer."""
-        table = self.table
-        first = list(islice(table.rows, 1))
-        profiles = self._profiles(chain(first, table.rows))
-        if self._options.keep_total:
-            return profiles
-        if any(map(is_opening_balance, first)):
-            self._warn(
-                f"{table.name}: the first record looks like an opening balance, and is loaded; remove it if "
-                "the table has the earlier movements"
-            )
-        closing = closing_rows(table.tail, len(table.names))
-        sums = self._sums(closing, profiles)
-        doubted = sums | {each.number: table.place(each.number) for each in closing if each.looks_like_total}
-        if footer := footer_of(closing, sums):
-            self._warn(
-                f"{table.name}: from {table.place(footer[0].number)} on, the rows are totals or remarks, and "
-                f"are left out: {listed([each.text for each in footer])}; --keep-total loads them"
-            )
-            doubted = {number: place for number, place in doubted.items() if number < footer[0].number}
-            self._end = footer[0].line
-            self.table = self._read(_ignore, self._end)
-            profiles = self._profiles(self.table.rows)
-        self._warn_of_totals([doubted[each] for each in sorted(doubted)])
+        """Read the whole file, which also detects errors and totals before anything is loaded."""
+        profiles = self._profiles(self.table.rows)
+        self._warn_of_totals()
+        self.table = self._read(_ignore)  # Totals do not count for the types of a sheet.
         return profiles
 
-    def _sums(self, closing: Sequence[Closing], profiles: Sequence[Profile]) -> dict[int, str]:
-        """The places of the rows that hold the sum of others, by their numbers."""
-        suspects = {each.number for each in closing if each.kind not in ("remark", "text")}
-        if not suspects and not any(each.has_total for each in profiles):
-            return {}
-        table = self._read(_ignore, None)
-        has_comma = (self._options.decimal or ("," if table.delimiter == ";" else ".")) == ","
-        marks: tuple[DecimalMark, ...] = (",", ".") if has_comma else (".", ",")
-        places = [place for place, each in enumerate(profiles) if each.has_amounts]
-        return {
-            number: table.place(number) if number > 1 else "the first record"
-            for number in sums_among(table.rows, suspects, places, marks)
-        }
+    def _rest_of_pipe(self, sample: list[list[str]]) -> Iterator[list[str]]:
+        yield from chain(sample, self.table.rows)
+        self._warn_of_totals()
 
-    def _watched(self, rows: Iterator[list[str]]) -> Iterator[list[str]]:
-        yield from rows
-        closing = [] if self._options.keep_total else closing_rows(self.table.tail, len(self.table.names))
-        self._warn_of_totals(
-            [
-                self.table.place(each.number)
-                for each in closing
-                if each.looks_like_total or each.kind == "remark"
-            ]
-        )
-
-    def _warn_of_totals(self, places: Sequence[str]) -> None:
-        if places:
-            more = f", like {plural(len(places) - 1, 'more row')}," if len(places) > 1 else ""
-            self._warn(
-                f"{self.table.name}: {places[0]}{more} looks like a total or balance, and is loaded as a "
-                "record; see --keep-total"
-            )
+    def _warn_of_totals(self) -> None:
+        for notice in self._totals.notices(self.table.name):
+            self._warn(notice)
 
     def _check_key(self, keys: Sequence[str]) -> None:
         """Raises UsageError if no record can have a valid key."""

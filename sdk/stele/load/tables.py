@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import csv
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, islice, repeat, takewhile
+from functools import cached_property
+from itertools import chain, islice, repeat
+from typing import TypeVar
 
 from stele.errors import InputError, UsageError
 from stele.format.wording import plural
 from stele.load.cells import EMPTY_TEXT, is_value
 from stele.load.columns import ColumnType, Refuse
+from stele.load.labels import label_of
 from stele.load.options import LoadOptions
-from stele.load.totals import is_labelled
 from stele.rules.declaration import Field
 
 EMPTY_ROW = "is empty"
@@ -21,10 +23,14 @@ PLACES_KEPT = 16_384
 """More than the rows that are read ahead of the one that an error names."""
 
 _HEADER_SAMPLE_ROWS = 1_000
-_TAIL_ROWS = 50
 
 Row = tuple[int, list[str]]
 """The line in which a row begins, and its cells. An empty row has none."""
+
+Sift = Callable[[Iterator[Row], Sequence[str], str | None], Iterator[Row]]
+"""Empties the rows that are not records. It also gets the names of the columns, and the delimiter."""
+
+_Line = TypeVar("_Line")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,8 +53,6 @@ class Table:
     """The declarations that the file's schema implies."""
     notices: Sequence[str] = ()
     lines: Sequence[int] = ()
-    tail: Sequence[tuple[int, int, list[str]]] = ()
-    """The number, the line and the original cells of the rows that were read last."""
 
     def place(self, number: int) -> str:
         """Where a record that was read recently begins."""
@@ -61,15 +65,13 @@ def table_of(
     rows: Iterator[Row],
     options: LoadOptions,
     refuse: Refuse,
-    end: int | None,
+    sift: Sift,
     delimiter: str | None = None,
 ) -> Table:
-    """A table from rows that begin with a header, and end before the line `end`.
+    """A table from rows that begin with a header.
 
     Raises InputError; refuses rows of another width.
     """
-    if end is not None:
-        rows = takewhile(lambda row: row[0] < end, rows)
     first = next((row for row in rows if row[1]), None)
     if first is None:
         raise InputError(f"{name} is empty: it has no header line")
@@ -86,38 +88,81 @@ def table_of(
         _check_unnamed(header, sample, name)
         notices.append(f"without a name in the header: {listed(unnamed)}; --columns names all columns")
     lines = [0] * PLACES_KEPT
-    tail: deque[tuple[int, int, list[str]]] = deque(maxlen=_TAIL_ROWS)
     width = len(names)
-    # Empty cells after the last column are harmless only if every record has as many.
-    full = [row for row in sample if len(row) >= width]
-    padded = min(map(len, [row for row in full if not is_labelled(row)] or full), default=width)
-    padded = min(padded, len(header)) if options.no_header else padded
+    needed = width
+    while (
+        needed > 1
+        and names[needed - 1] in unnamed
+        and not any(_has_cells(row[needed - 1 :]) for row in sample)
+    ):
+        needed -= 1
+    fits = _Padding(sample, needed, width, len(header) if options.no_header else None).fits
 
     def even(rows: Iterator[Row], header: list[str]) -> Iterator[list[str]]:
         rest = header[1:]
         for number, (line, row) in enumerate(rows, start=1):
             lines[number % PLACES_KEPT] = line
-            tail.append((number, line, row))
             if rest and row[1:] == rest and row[0].removeprefix("\ufeff") == header[0]:
                 refuse(number, "repeats the header, as in files that were joined")
                 yield [""] * width
             elif len(row) == width:
                 yield row
-            elif width < len(row) <= padded and not _has_cells(row[width:]):
-                yield row[:width]
+            elif fits(row):
+                yield (row + [""] * width)[:width]
             else:
                 refuse(number, _misfit(row, width))
                 yield [""] * width
 
+    rows = _trimmed(sift(_trimmed(_single_spaced(rows)), names[:needed], delimiter))
     return Table(
         name=name,
         names=names,
-        rows=even(_numbered(rows), [] if options.no_header else header),
+        rows=even(rows, [] if options.no_header else header),
         delimiter=delimiter,
         notices=notices,
         lines=lines,
-        tail=tail,
     )
+
+
+class _Padding:
+    """Tells a row with more or fewer empty cells at its end from one whose cells have shifted."""
+
+    def __init__(self, sample: Sequence[list[str]], needed: int, width: int, length_max: int | None) -> None:
+        """The columns from `needed` to `width` have neither names nor cells."""
+        self._needed, self._width = needed, width
+        full = [row for row in sample if len(row) >= width]
+        full = [row for row in full if not any(map(label_of, row))] or full
+        self._length = min(map(len, full), default=needed)
+        if length_max is not None:
+            self._length = min(self._length, length_max)
+        self._usual = [row for row in full if len(row) == self._length]
+
+    def fits(self, row: list[str]) -> bool:
+        needed = self._needed
+        if len(row) < needed or _has_cells(row[needed:]):
+            return False
+        if self._width < len(row) <= self._length or (
+            len(row) < self._width and (row[-1] or not self._usual)
+        ):
+            return True
+        return all(map(self._is_usual, range(needed), row, [*row[1:], ""]))
+
+    def _is_usual(self, place: int, cell: str, following: str) -> bool:
+        """Whether a cell is like others of its column. The 1 of an unquoted 1,200.00 is unlike 4.50."""
+        if not _has_cells([cell]) or _kind(cell) in self._kinds[place]:
+            return True
+        may_be_cut = _kind(cell) == "digits" and following[:1].isdigit()
+        return is_value(cell) and not may_be_cut and bool(self._kinds[place] & {"digits", "value"})
+
+    @cached_property
+    def _kinds(self) -> list[set[str]]:
+        return [{_kind(row[place]) for row in self._usual if row[place]} for place in range(self._needed)]
+
+
+def _kind(cell: str) -> str:
+    if is_value(cell):
+        return "digits" if cell.strip(" -+($€£").isdigit() else "value"
+    return "continuation" if cell.startswith(" ") else "text"
 
 
 def _misfit(row: list[str], width: int) -> str:
@@ -205,16 +250,28 @@ def _repeated(names: Iterable[str]) -> str | None:
     return None
 
 
-def _numbered(rows: Iterator[Row]) -> Iterator[Row]:
-    """Drop empty rows after the last record, but keep those in between.
+def without_last(lines: Iterator[_Line], count: int, is_filled: Callable[[_Line], object]) -> Iterator[_Line]:
+    """Leave out the last `count` lines, and the empty ones after them."""
+    held: deque[_Line] = deque()
+    for line in lines:
+        held.append(line)
+        while len(held) > count and is_filled(line):
+            yield held.popleft()
 
-    If every record is followed by an empty line, as in some files from Windows, these are dropped too.
-    """
+
+def _single_spaced(rows: Iterator[Row]) -> Iterator[Row]:
+    """Drop the empty lines if every record is followed by one, as in some files from Windows."""
     first = list(islice(rows, 3))
     rows = chain(first, rows)
-    if [bool(cells) for _, cells in first] == [False, True, False]:
-        yield from (row for row in rows if row[1])
-        return
+    return (
+        (row for row in rows if row[1])
+        if [bool(cells) for _, cells in first] == [False, True, False]
+        else rows
+    )
+
+
+def _trimmed(rows: Iterator[Row]) -> Iterator[Row]:
+    """Drop empty rows after the last record, but keep those in between."""
     empty = 0
     for row in rows:
         if not row[1]:
@@ -227,5 +284,5 @@ def _numbered(rows: Iterator[Row]) -> Iterator[Row]:
 
 
 def listed(names: Sequence[str]) -> str:
-    shown = ", ".join(repr(name[:80]) for name in names[:20])
+    shown = ", ".join(repr(name[:80].replace(EMPTY_TEXT, "")) for name in names[:20])
     return shown if len(names) <= 20 else f"{shown} and {len(names) - 20} more"

@@ -83,15 +83,15 @@ def _are_words(row: Sequence[str]) -> bool:
     return not any(map(is_value, row))
 
 
-def _extent(row: Sequence[str]) -> int:
+def extent(row: Sequence[str]) -> int:
     """The number of cells without the empty ones at the end."""
     return max((number for number, cell in enumerate(row, start=1) if cell), default=0)
 
 
 def _fits_records(cells: Sequence[Sequence[str]], place: int) -> bool:
     """Whether a row has as many names as most rows below it have cells."""
-    width, below = _extent(cells[place]), cells[place + 1 : place + 1 + _RECORDS_COMPARED]
-    fits = [_extent(row) <= width <= len(row) for row in below]
+    width, below = extent(cells[place]), cells[place + 1 : place + 1 + _RECORDS_COMPARED]
+    fits = [extent(row) <= width <= len(row) for row in below]
     return all(fits[:1]) and sum(fits) * 2 >= len(fits)
 
 
@@ -110,11 +110,11 @@ def _follows_titles(rows: Sequence[Row], cells: Sequence[Sequence[str]], place: 
     is_apart = rows[place][0] > rows[place - 1][0] + 1 and rows[place + 1][0] == rows[place][0] + 1
     signs = [
         is_apart,
-        _extent(above[0]) < _extent(header) or not _are_words(above[0]),
+        extent(above[0]) < extent(header) or not _are_words(above[0]),
         any(meaning_of(name) == "amount" for name in names),
     ]
     # A header may lack one name, but a line that is much shorter than the records is a title.
-    is_short = _extent(above[0]) < max(2, _extent(header) - 1) and all(
+    is_short = extent(above[0]) < max(2, extent(header) - 1) and all(
         sum(map(bool, row)) < sum(map(bool, header)) for row in above
     )
     return is_short or sum(signs) > 1

@@ -1,160 +1,180 @@
-"""Recognise totals and closing remarks among the rows of a report or statement. Pure."""
+"""Leave the totals out of a table's rows, and name the rows that are in doubt. Pure.
+
+A row gets points for its label (up to 3), for lacking cells that all records have (up to 2), and for adding
+up (up to 2). It is a total if it adds up and has 4 points, and is in doubt if it has 2.
+"""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from decimal import Decimal
-from itertools import pairwise
-from typing import Literal, NamedTuple
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 
-from stele.load.cells import EMPTY_TEXT, DecimalMark, digits_of, is_value
+from stele.load.cells import EMPTY_TEXT, is_value
+from stele.load.labels import Label, label_of, maybe_labelled, remarks_among
+from stele.load.options import LoadOptions
+from stele.load.sums import agreement, summed_columns
+from stele.load.tables import Row
 
-_TOTALS = (
-    *("total", "totals", "totale", "totales", "totaal", "totalt", "grand total", "subtotal", "sub-total"),
-    *("sub total", "sous-total", "sum", "summe", "summa", "suma", "somme", "zwischensumme", "gesamt"),
-    *("gesamtsumme", "gesamtbetrag", "razem", "итого", "合計", "合计"),
-)
-_BALANCES = (
-    *("balance", "closing balance", "ending balance", "final balance", "new balance", "saldo", "endsaldo"),
-    *("schlusssaldo", "neuer saldo", "kontostand", "neuer kontostand", "solde", "nouveau solde", "eindsaldo"),
-)
-_OPENINGS = (
-    *("opening balance", "beginning balance", "starting balance", "previous balance", "brought forward"),
-    *(
-        "balance brought forward",
-        "balance b/f",
-        "anfangssaldo",
-        "alter saldo",
-        "alter kontostand",
-        "saldovortrag",
-    ),
-    *("ancien solde", "solde initial", "beginsaldo", "saldo inicial", "saldo anterior", "saldo iniziale"),
-)
-TOTAL_LABELS = frozenset(
-    spelled + end
-    for word in _TOTALS
-    for spelled in (word, word.upper(), word.title(), word.capitalize())
-    for end in ("", ":")
-)
-"""Cells that mark a total in any row. Finding them in a column costs much less than a pattern would."""
-
-_label = re.compile(
-    rf"(?i)\W*(?:{'|'.join(sorted(_TOTALS + _BALANCES, key=len, reverse=True))})"
-    r"(?: (?:amount|debits?|credits?|(?:as of|at|on|am|vom|au|per) [0-9].*|[0-9][0-9./-]+))?\W*(\b\w.{0,40})?"
-).fullmatch
-_mentions_total = re.compile(rf"(?i)(?:{'|'.join(_TOTALS + _BALANCES)})\b").search
-_SUMMED_ROWS_MIN = 2
-
-_Kind = Literal["remark", "total", "doubtful", "text", "unlabelled"]
-"""A remark is not a record. The label of a total says nothing else, unlike the doubtful "Total Energies"."""
+_TOTAL_POINTS_MIN = 4
+_DOUBT_POINTS_MIN = 2
+_PORTION_ROWS = 500
+_FOOTER_ROWS_MAX = 50
+_ROWS_NAMED_MAX = 20
+_NAMES_KEPT_MAX = 1_000
+_BLANK = frozenset({"", EMPTY_TEXT})
 
 
-class Closing(NamedTuple):
-    """One of the last rows, which may not be a record."""
+class _Judge:
+    """Applies the rule to consecutive portions of rows."""
 
-    number: int
-    line: int
-    text: str
-    kind: _Kind
+    def __init__(self, names: Sequence[str], sample: Sequence[list[str]], has_comma: bool) -> None:
+        self._width = len(names)
+        rows = self._even([row for row in sample if row] or [[]])
+        columns = list(zip(*rows, strict=True))
+        self._sums = summed_columns(names, columns, has_comma)
+        amounts = [each for each in self._sums if each.is_amount] or self._sums
+        self._amounts = [each.place for each in amounts]
+        labelled = maybe_labelled(rows)
+        records = [row for index, row in enumerate(rows) if index not in labelled] or rows
+        self._usual: dict[int, bool] = {}
+        """The other columns that all records fill so far, and whether they hold numbers or dates."""
+        for place, column in enumerate(zip(*records, strict=True)):
+            values = [is_value(cell) for cell in column if cell not in _BLANK]
+            if len(values) * 2 >= len(column) and place not in self._amounts:
+                self._usual[place] = sum(values) * 2 > len(values)
+        self._names: set[str] = set()
+        """Labels that have not added up, and so may be the names of records."""
+        self._above: list[str] = []
 
-    @property
-    def looks_like_total(self) -> bool:
-        return self.kind in ("total", "doubtful")
+    def verdicts(self, portion: Sequence[list[str]], edges: set[int]) -> dict[int, bool]:
+        """True for the index of each total, False for a row in doubt. `edges` begin or end the table."""
+        rows = self._even(portion)
+        columns = list(zip(*rows, strict=True))
+        marked = maybe_labelled(rows) | edges
+        for place in self._usual:
+            if not _BLANK.isdisjoint(columns[place]):
+                marked |= {index for index, cell in enumerate(columns[place]) if cell in _BLANK}
+        for each in self._sums:
+            each.begin(columns[each.place])
+        found: dict[int, bool] = {}
+        for index in self._sums[0].stops(marked) if self._sums else sorted(edges):
+            if index and portion[index - 1] and index - 1 not in found:
+                self._above = rows[index - 1]
+            if portion[index] and (verdict := self._verdict(rows[index], index, index in edges)) is not None:
+                found[index] = verdict
+                for each in self._sums:
+                    each.end_group(index, is_loaded=not verdict)
+        if portion[-1] and len(rows) - 1 not in found:
+            self._above = rows[-1]
+        return found
 
+    def _verdict(self, row: list[str], index: int, is_edge: bool) -> bool | None:
+        if not is_edge and not any(is_value(row[each.place]) for each in self._sums):
+            return None
+        label, text = max((label_of(cell, self._above), cell) for cell in row)
+        sums = agreement(self._sums, index)
+        usual = [place for place in self._usual if place not in sums.places]
+        lacking = [p for p in usual if row[p] in _BLANK or (self._usual[p] and not is_value(row[p]))]
+        looks = label + (bool(lacking) + (lacking == usual) if lacking else 0)
+        adds_up = sums.points and (looks >= _DOUBT_POINTS_MIN or not sums.is_repetition)
+        points = looks + (sums.points if adds_up else 0)
+        if adds_up and points >= _TOTAL_POINTS_MIN and (lacking or text not in self._names):
+            return True
+        if not adds_up and label and len(self._names) < _NAMES_KEPT_MAX:
+            self._names.add(text)
+        if not adds_up and not label and self._above:
+            self._usual = {place: kind for place, kind in self._usual.items() if place not in lacking}
+        return False if points + (is_edge and label > Label.NONE) >= _DOUBT_POINTS_MIN else None
 
-def is_opening_balance(row: Iterable[str]) -> bool:
-    """Whether a row has the label of the balance before a statement's first movement."""
-    return any(cell.strip(" :").casefold() in _OPENINGS for cell in row)
-
-
-def is_labelled(row: Iterable[str]) -> bool:
-    """Whether a cell of a row begins like the label of a total or balance."""
-    return any(map(_label, row))
-
-
-def closing_rows(tail: Sequence[tuple[int, int, list[str]]], width: int) -> list[Closing]:
-    """The rows that may be a footer, in order. `tail` is that of a Table."""
-    found: list[Closing] = []
-    for (_, _, above), (number, line, row) in reversed(list(pairwise(tail))):
-        cells = [cell.strip() for cell in row if cell.strip() and cell != EMPTY_TEXT]
-        if not cells:
-            continue
-        kind = _kind_of(row, cells, width, above)
-        if kind is None or (kind == "unlabelled" and any(each.kind == kind for each in found)):
-            break
-        found.append(Closing(number, line, next(filter(_label, cells), cells[0]), kind))
-    return found[::-1]
-
-
-def _kind_of(row: Sequence[str], cells: Sequence[str], width: int, above: Sequence[str]) -> _Kind | None:
-    """`cells` are those of the row that are not empty."""
-    is_apart = not above
-    is_sentence = " " in cells[0] and all(cell.startswith(" ") for cell in row[1:])
-    if len(row) > width and is_sentence:
-        return "remark"
-    first, labels = _label(cells[0]), [label for cell in cells if (label := _label(cell))]
-    is_text = width > 1 and len(cells) == 1 and " " in cells[0] and not is_value(cells[0])
-    if len(row) < width:  # It may also be a damaged record.
-        is_total = any(label[1] is None for label in labels) or (labels and not is_value(cells[0]))
-        return "remark" if is_total or is_text or (is_apart and not is_value(cells[0])) else "text"
-    if is_apart and (is_text or (first and first[1] is None)):
-        return "remark"
-    if any(label[1] is None for label in labels):
-        return "total"
-    if first or is_text:
-        return "doubtful" if first else "text"
-    lacks_text = all(map(is_value, cells)) and any(cell and not is_value(cell) for cell in above)
-    may_be_sum = lacks_text or row[0] in ("", EMPTY_TEXT) or any(map(_mentions_total, cells))
-    return "unlabelled" if may_be_sum else None
-
-
-def footer_of(closing: Sequence[Closing], sums: Collection[int]) -> list[Closing]:
-    """The rows to leave out: those from the first remark or correct total on, unless a record may follow."""
-    footer: list[Closing] = []
-    for each in closing:
-        if each.kind == "unlabelled" and each.number not in sums:
-            footer = []
-        elif footer or each.kind == "remark" or (each.kind == "total" and each.number in sums):
-            footer.append(each)
-    return footer
+    def _even(self, rows: Sequence[list[str]]) -> list[list[str]]:
+        width = self._width
+        return [row if len(row) == width else (row + [""] * width)[:width] for row in rows]
 
 
-def sums_among(
-    rows: Iterable[Sequence[str]],
-    suspects: Collection[int],
-    places: Sequence[int],
-    marks: Sequence[DecimalMark],
-) -> Iterator[int]:
-    """The numbers of the rows that hold a sum of other rows in a column at one of `places`.
+class _Found:
+    """Counts rows, and keeps the first ones and the last for a message."""
 
-    It tests `suspects` and rows with one of TOTAL_LABELS. The sum is that of all rows above, of those since
-    the last sum, or for the first row that of all below.
-    """
-    first: list[Decimal] = []
-    whole = part = zeros = [Decimal(0)] * len(places)
-    for number, row in enumerate(rows, start=1):
-        values = [_number(row[place], marks) for place in places]
-        is_suspect = number in suspects or not TOTAL_LABELS.isdisjoint(row)
-        if is_suspect and number == 1:
-            first = values
-        if is_suspect and number > _SUMMED_ROWS_MIN and (_agree(values, whole) or _agree(values, part)):
-            part = zeros
-            yield number
-        else:
-            whole, part = list(map(Decimal.__add__, whole, values)), list(map(Decimal.__add__, part, values))
-    if _agree([2 * each for each in first], whole):
-        yield 1
+    def __init__(self) -> None:
+        self.count = 0
+        self.rows: list[Row] = []
+
+    def add(self, row: Row) -> None:
+        self.count += 1
+        self.rows[_ROWS_NAMED_MAX - 1 :] = [row]
+
+    def text(self, unit: str) -> str:
+        named = []
+        for line, row in self.rows:
+            label = max((cell for cell in row if cell not in _BLANK), key=label_of, default="")
+            named.append(f"{unit} {line} ({label.strip()[:40]!r})")
+        if self.count > len(named):
+            named.insert(-1, f"{self.count - len(named)} more")
+        return ", ".join(named)
 
 
-def _agree(values: Sequence[Decimal], sums: Sequence[Decimal]) -> bool:
-    return any(value and value == total for value, total in zip(values, sums, strict=False))
+class Totals:
+    """Finds the totals of one table in its first reading, and remembers their lines for later readings."""
 
+    def __init__(self, options: LoadOptions, *, may_leave_out: bool) -> None:
+        self._options, self._may_leave_out = options, may_leave_out
+        self._is_known = options.keep_total
+        self._lines = array("Q")
+        self._left_out, self._doubted = _Found(), _Found()
+        self._unit = "row"
 
-def _number(cell: str, marks: Sequence[DecimalMark]) -> Decimal:
-    for mark in marks if cell else ():
-        try:
-            return digits_of(cell, mark)
-        except ValueError:
-            continue
-    return Decimal(0)
+    def is_left_out(self, line: int) -> bool:
+        place = bisect_left(self._lines, line)
+        return place < len(self._lines) and self._lines[place] == line
+
+    def sifted(self, rows: Iterator[Row], names: Sequence[str], delimiter: str | None) -> Iterator[Row]:
+        """The rows, with empty ones in place of totals, so that records keep their numbers."""
+        if not self._is_known:
+            self._unit = "row" if delimiter is None else "line"
+            return chain.from_iterable(self._portions(rows, names, delimiter))
+        if not self._lines:
+            return rows
+        first = self._lines[0]
+        return ((row[0], []) if row[0] >= first and self.is_left_out(row[0]) else row for row in rows)
+
+    def notices(self, name: str) -> Iterator[str]:
+        """What the first reading has found."""
+        if self._left_out.count:
+            yield (
+                f"{name}: left out as totals or closing remarks: {self._left_out.text(self._unit)}; "
+                "--keep-total loads them"
+            )
+        if self._doubted.count:
+            yield (
+                f"{name}: loaded as records, but may be totals or balances: "
+                f"{self._doubted.text(self._unit)}; if they are, remove them, or give --skip-last-lines for "
+                "those at the end; if not, give --keep-total"
+            )
+
+    def _portions(
+        self, rows: Iterator[Row], names: Sequence[str], delimiter: str | None
+    ) -> Iterator[list[Row]]:
+        ahead = list(islice(rows, _PORTION_ROWS + _FOOTER_ROWS_MAX))
+        mark = self._options.decimal or ("," if delimiter == ";" else ".")
+        has_comma = mark == "," and delimiter is not None
+        judge, edges = _Judge(names, [row for _, row in ahead], has_comma), {0}
+        while ahead:
+            is_last = len(ahead) < _PORTION_ROWS + _FOOTER_ROWS_MAX
+            portion, ahead = (ahead, []) if is_last else (ahead[:_PORTION_ROWS], ahead[_PORTION_ROWS:])
+            cells = [row for _, row in portion]
+            found = judge.verdicts(cells, edges | {len(cells) - 1} if is_last else edges)
+            if is_last:
+                totals = {index for index, is_total in found.items() if is_total}
+                found |= dict.fromkeys(remarks_among(cells, len(names), totals), True)
+            for index, is_total in sorted(found.items()):
+                if is_total and self._may_leave_out:
+                    self._left_out.add(portion[index])
+                    self._lines.append(portion[index][0])
+                    portion[index] = (portion[index][0], [])
+                else:
+                    self._doubted.add(portion[index])
+            yield portion
+            ahead += islice(rows, _PORTION_ROWS)
+            edges = set()
+        self._is_known = True

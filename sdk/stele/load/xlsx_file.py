@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -17,11 +17,13 @@ import msgspec
 from python_calamine import CalamineError, CalamineWorkbook
 
 from stele.errors import InputError, UsageError
-from stele.load.amounts import amount_of
+from stele.load.amounts import amount_of, currency_of
+from stele.load.cells import Nulls
 from stele.load.columns import ColumnType, Refuse
 from stele.load.options import LoadOptions
-from stele.load.tables import Row, Table, listed, table_of
+from stele.load.tables import Row, Table, listed, table_of, without_last
 from stele.load.titles import SAMPLE_ROWS, skipped_lines
+from stele.load.totals import Totals
 from stele.load.xlsx_numbers import DIGITS_SHOWN, amount_near, is_computed
 from stele.load.xlsx_survey import Package, Place, Survey, cell_name
 
@@ -49,6 +51,8 @@ class Sheet:
             raise InputError(f"{name} is a workbook that cannot be read: {error}") from error
         for (row, column), number in survey.misread.items():
             values[row][column] = number
+        if options.skip_last_lines:
+            values = list(without_last(iter(values), options.skip_last_lines, _is_filled))
         # Title lines may be of any type and begin in any column, so the header is found first.
         filled = ((line, row) for line, row in enumerate(values, start=1) if _is_filled(row))
         sample = [(line, list(map(str, row))) for line, row in islice(filled, SAMPLE_ROWS)]
@@ -62,22 +66,29 @@ class Sheet:
             (next((n for n, each in enumerate(row) if each != ""), len(row)) for row in values[above:]),
             default=0,
         )
-        self._kinds: defaultdict[int, dict[type, int]] = defaultdict(dict)
-        """The types in each column, with the line of their first cell."""
+        self._kinds: defaultdict[int, defaultdict[type, list[int]]] = defaultdict(lambda: defaultdict(list))
+        """The types in each column, with the lines of their cells."""
         self._typed_in: set[int] = set()
         """The columns that have an amount as text."""
         self._largest_in_column: defaultdict[int, float] = defaultdict(float)
         self._largest_in_row: dict[int, float] = {}
         self._note_columns()
+        self._currencies = self._mixed_currencies()
         self._rows = list(self._texts())
 
-    def table(self, refuse: Refuse, end: int | None) -> Table:
-        """The table up to the line `end`."""
-        table = table_of(self._name, iter(self._rows), self._options, refuse, end)
+    def table(self, totals: Totals, refuse: Refuse) -> Table:
+        """The table. Its types are those of the rows that are not yet known as totals."""
+        table = table_of(self._name, iter(self._rows), self._options, refuse, totals.sifted)
         types: dict[str, ColumnType] = {}
         mixed = []
         for place, name in enumerate(table.names, self._left):
-            kind = _type_of({each for each, line in self._kinds[place].items() if end is None or line < end})
+            kind = _type_of(
+                {
+                    each
+                    for each, lines in self._kinds[place].items()
+                    if not all(map(totals.is_left_out, lines))
+                }
+            )
             if place in self._typed_in and kind != "text":
                 mixed.append(name)
             elif kind is not None:
@@ -118,18 +129,33 @@ class Sheet:
         rows = enumerate(self._values[self._above :], self._above)
         if not self._options.no_header:
             next((row for _, row in rows if _is_filled(row)), None)
-        nulls, padded, largest = self._options.null, self._survey.padded, self._largest_in_column
+        padded, largest = self._survey.padded, self._largest_in_column
+        nulls = self._options.null and Nulls(self._options.null)
         for number, row in rows:
+            line = number + 1
             for place, value in enumerate(row):
-                if value == "" or (nulls and self._text(value, (number, place)) in nulls):
+                if value == "" or (nulls and nulls.among({self._text(value, (number, place))})):
                     continue
                 kind = str if padded and (number, place) in padded else type(value)
-                if kind not in self._kinds[place]:
-                    self._kinds[place][kind] = number + 1
+                self._kinds[place][kind].append(line)
                 if type(value) is float and abs(value) > largest[place]:
                     largest[place] = abs(value)
                 elif type(value) is str and place not in self._typed_in and amount_of(value):
                     self._typed_in.add(place)
+
+    def _mixed_currencies(self) -> dict[Place, str]:
+        """The currencies of the formats in columns that have several, unless another column names them."""
+        rows, found = self._values[self._above :], defaultdict(set)
+        for (row, column), currency in self._survey.currencies.items():
+            if self._above <= row < len(self._values):
+                found[column].add(currency)
+        for column in self._typed_in.intersection(found):
+            amounts = (amount_of(row[column]) for row in rows if type(row[column]) is str)
+            found[column] |= {each.currency for each in amounts if each and each.currency}
+        mixed = {column for column, currencies in found.items() if len(currencies) > 1}
+        if not mixed or any(map(_names_currencies, zip(*rows, strict=True))):
+            return {}
+        return {place: each for place, each in self._survey.currencies.items() if place[1] in mixed}
 
     def _texts(self) -> Iterator[Row]:
         """The rows from the header on, and from the first column that has cells."""
@@ -140,6 +166,9 @@ class Sheet:
             for place in self._typed_in if has_comma else ():
                 if type(row[place]) is float:
                     cells[place - left] = cells[place - left].replace(".", ",")
+            for place in range(left, len(row)) if self._currencies else ():
+                if (number, place) in self._currencies:
+                    cells[place - left] += f" {self._currencies[number, place]}"
             row.clear()
             yield number + 1, cells if any(map(str.strip, cells)) else []
 
@@ -189,6 +218,13 @@ _LONG = (
 
 def _is_filled(row: list[Any]) -> bool:
     return any(str(each).strip() for each in row)
+
+
+def _names_currencies(column: Sequence[Any]) -> bool:
+    """Whether a column below its header has several currencies, and no other texts."""
+    texts = [each for each in column if type(each) is str and each][1:]
+    currencies = set(map(currency_of, set(texts)))
+    return len(currencies) > 1 and "" not in currencies
 
 
 def _type_of(kinds: set[type]) -> ColumnType | None:

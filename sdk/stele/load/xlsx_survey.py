@@ -13,12 +13,19 @@ from dataclasses import dataclass, field
 from xml.parsers import expat
 from zipfile import ZipFile
 
+from stele.load.amounts import currency_of
+
 UNPACKED_SIZE_BYTES_MAX = 1024 * 1024 * 1024
 
 Place = tuple[int, int]
 """Row and column, from 0."""
 
 _literals = re.compile(r'"[^"]*"|\[[^]]*\]|[\\_*].|(?<=[sS])[.,]0+')
+_format_parts = re.compile(
+    r'\[\$([^]-]*)[^]]*\]|"([^"]*)"|\\(.)|\[[^]]*\]|[_*].|([^\d#?.,()+ -])|(.)'
+).findall
+_CURRENCY_FORMATS = dict.fromkeys(("5", "6", "7", "8", "42", "44"), "$0")
+"""Built in, and so missing from most workbooks."""
 _reference = re.compile(r"([A-Z]{1,3})([0-9]{1,7})").fullmatch
 
 
@@ -38,6 +45,8 @@ class Survey:
     """Numbers in a format such as 0.00 USD, whose letters calamine takes for parts of a date."""
     negative: set[Place] = field(default_factory=set)
     """Negative numbers that have a format. As times of day, calamine makes them positive."""
+    currencies: dict[Place, str] = field(default_factory=dict)
+    """Of the numbers whose format shows one."""
     merged: str | None = None
 
 
@@ -78,7 +87,9 @@ class Package:
     def _read_formats(self) -> dict[str, str]:
         """The formats that the workbook defines, by the number of their style."""
         elements = self._elements("xl/styles.xml")
-        codes = {each["numFmtId"]: each["formatCode"] for tag, each in elements if tag == "numFmt"}
+        codes = _CURRENCY_FORMATS | {
+            each["numFmtId"]: each["formatCode"] for tag, each in elements if tag == "numFmt"
+        }
         begin = next((place for place, (tag, _) in enumerate(elements) if tag == "cellXfs"), len(elements))
         styles = [codes.get(each.get("numFmtId", ""), "") for tag, each in elements[begin:] if tag == "xf"]
         return {str(number): code for number, code in enumerate(styles) if code}
@@ -116,12 +127,19 @@ def _has_digits_and_date(code: str) -> bool:
     return bool(re.search("[0#?]", bare) and re.search("[dmyhs]", bare))
 
 
+def _currency_in(code: str) -> str:
+    """The currency that a format such as [$€-407] 0.00 or 0.00 "kr" shows."""
+    shown = "".join("".join(parts[:4]) or " " for parts in _format_parts(code.partition(";")[0]))
+    return next(filter(None, map(currency_of, shown.split())), "")
+
+
 class _SheetReader:
     def __init__(self, formats: dict[str, str]) -> None:
         self.found = Survey()
         self.has_result = False
         self._paddings = {style: len(code) for style, code in formats.items() if re.fullmatch("00+", code)}
         self._misread = {style for style, code in formats.items() if _has_digits_and_date(code)}
+        self._currencies = {style: found for style, code in formats.items() if (found := _currency_in(code))}
         self._row = self._column = -1
         self._cell: dict[str, str] = {}
         self._tag = self._value = ""
@@ -159,6 +177,8 @@ class _SheetReader:
         elif style in self._paddings:
             found.padded[place] = self._paddings[style]
         elif style is not None and kind in (None, "n") and self._value:
+            if style in self._currencies:
+                found.currencies[place] = self._currencies[style]
             if style in self._misread:
                 found.misread[place] = float(self._value)
             elif self._value.startswith("-"):

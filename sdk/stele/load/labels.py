@@ -1,0 +1,99 @@
+"""Recognise the labels of totals and the closing remarks of a report. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from enum import IntEnum
+from functools import lru_cache
+
+from stele.load.cells import EMPTY_TEXT, is_value
+
+_TOTALS = (
+    "total|totals|totale|totales|totali|totais|totaux|totaal|totalt|sum|summe|summa|suma|soma|somme|somma|"
+    "gesamt|insgesamt|ergebnis|razem|ogółem|celkem|součet|spolu|ukupno|skupaj|összesen|yhteensä|i alt|toplam|"
+    "jumlah|tổng|итого|итог|всего|разом|всього|общо|σύνολο|المجموع|الإجمالي|कुल"
+)
+_BALANCES = "balance|saldo|solde|kontostand|saldovortrag|brought forward|carried forward|übertrag"
+_UNSPACED = "合計|合计|小計|小计|総計|總計|总计|汇总|集計|합계|소계|총계|รวม"
+_QUALIFIERS = (
+    "grand|sub|sous|zwischen|general|général|geral|genel|closing|ending|final|end|eind|schluss|neuer|nouveau|"
+    "amount|betrag|debits?|credits?|as|of|at|on|for|am|vom|au|per"
+)
+_STEMS = [
+    word
+    for words in [f"{_TOTALS}|{_BALANCES}|{_UNSPACED}".split("|")]
+    for word in words
+    if not any(other in word for other in words if other != word)
+]
+# The second part matches in compounds, such as Subtotal and Monatssumme.
+_split = re.compile(
+    rf"((?<![^\W\d])(?:{_TOTALS}|{_BALANCES})(?!\w)|(?:totaa?l|summ[ea]|saldo|ergebnis)\b|\bgesamt|{_UNSPACED})"
+).split
+_words = re.compile(r"[^\W\d]+").findall
+_name = re.compile(rf"(?<![^\W\d])(?!(?:{_QUALIFIERS})\b)[^\W\d]+").findall
+_LABEL_LENGTH_MAX = 80
+
+
+class Label(IntEnum):
+    """How much a cell suggests a total."""
+
+    NONE = 0
+    NAME = 1
+    """Total Energies, Balance transfer"""
+    LIKELY = 2
+    """Account Total, Balance"""
+    PLAIN = 3
+    """Total, Closing balance, and Rent Total or Total Rent below records of Rent"""
+
+
+def label_of(cell: str, above: Collection[str] = ()) -> Label:
+    """`above` are the cells of the record above."""
+    label, name = _parsed(cell) if len(cell) <= _LABEL_LENGTH_MAX else (Label.NONE, [])
+    is_group = name and any(name == _name(each.lower()) for each in above)
+    return Label.PLAIN if is_group else label
+
+
+@lru_cache(maxsize=4_096)
+def _parsed(cell: str) -> tuple[Label, list[str]]:
+    """The label that a cell is by itself, and the name in it if it may be the total of a group."""
+    parts = _split(cell.lower())
+    if len(parts) == 1:
+        return Label.NONE, []
+    rest, is_balance = " ".join(parts[::2]), parts[1] in _BALANCES.split("|")
+    if name := _name(rest):
+        return Label.NAME if _name(parts[-1]) else Label.LIKELY, [] if is_balance else name
+    return Label.LIKELY if is_balance and not _words(rest) else Label.PLAIN, []
+
+
+def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
+    """The indexes of the rows that may have a label. It costs much less than `label_of` for each cell."""
+    texts = list(map(str.lower, map("\n".join, rows)))
+    stems = filter("\n".join(texts).__contains__, _STEMS)
+    return {index for stem in stems for index, text in enumerate(texts) if stem in text}
+
+
+def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[int]) -> list[int]:
+    """The indexes of the last rows that cannot be records, and of the notes after them or after `totals`."""
+    notes: list[int] = []
+    count = 0
+    for index in reversed(range(1, len(rows))):
+        row, is_apart = rows[index], not rows[index - 1]
+        cells = [cell.strip() for cell in row if cell.strip() and cell != EMPTY_TEXT]
+        if not cells:
+            continue
+        first, best = label_of(cells[0]), max(map(label_of, cells))
+        is_phrase = " " in cells[0] and not is_value(cells[0])
+        is_note = (is_phrase and width > 1 and len(cells) == 1) or first + ("" in row[:width]) > Label.NAME
+        if len(row) > width and is_phrase and all(cell.startswith(" ") for cell in row[1:]):
+            is_remark = True
+        elif len(row) < width:  # It may also be a damaged record.
+            is_remark = is_note or best > Label.NAME or bool((best or is_apart) and not is_value(cells[0]))
+        elif is_note or best == Label.PLAIN or index in totals:
+            is_remark = is_apart and is_note and (first > Label.NAME or len(cells) == 1)
+        else:
+            break
+        notes.append(index)
+        if is_remark or index in totals:
+            count = len(notes)
+    return notes[:count]

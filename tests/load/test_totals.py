@@ -1,0 +1,158 @@
+"""A total is left out or named, and a record is loaded."""
+
+import io
+import random
+import re
+import sys
+from decimal import Decimal
+
+import pytest
+
+from stele.load import InputError, UsageError
+from stele.load.table_records import SAMPLE_ROWS_MAX
+from stele.rules.declaration import Declaration, Field
+from tests.load.files import AMOUNTS, amounts, first_line, loaded, saved
+from tests.load.test_typed_files import NOON, parquet, workbook
+
+DATED = Declaration((Field("DATE", "day"), *AMOUNTS.fields))
+DAYS = "day,text,amount/2026-01-01,Tea,5.10/2026-01-02,Ink,6.25/"
+RENT = "account,amount/Rent,5.10/Rent,6.25/"
+
+
+def outcome(path, declaration=None, **flags):
+    """The documents, the lines that are left out, and the lines that are in doubt."""
+    found, notices = loaded(path, declaration, **flags)
+    left_out, doubted = (
+        [int(line) for each in notices.splitlines() if word in each for line in re.findall(r"(\d+) \(", each)]
+        for word in ("left out as", "may be totals")
+    )
+    return found, left_out, doubted
+
+
+def piped(monkeypatch, text):
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
+    return "-"
+
+
+@pytest.fixture(params=["file", "pipe", "sheet"])
+def load(request, tmp_path, monkeypatch):
+    """Loads lines that are separated by slashes."""
+
+    def load(lines, declaration=None, **flags):
+        text = lines.replace("/", "\n") + "\n"
+        if request.param == "pipe":
+            return outcome(piped(monkeypatch, text), declaration, format="csv", **flags)
+        if request.param == "file":
+            return outcome(saved(tmp_path, text), declaration, **flags)
+        rows = [
+            [float(cell) if re.fullmatch("-?[0-9.]+", cell) else cell for cell in line.split(",")]
+            for line in lines.split("/")
+        ]
+        found, *named = outcome(workbook(tmp_path, rows), declaration, **flags)
+        return found, *([row - 1 for row in each] for each in named)  # The table begins in row 2.
+
+    return load
+
+
+@pytest.mark.parametrize(
+    ("lines", "totals"),
+    [
+        (RENT + "Rent Total,11.35/Food,1.00", [4]),
+        (RENT + "Total Rent,11.35/Food,1.00/Total Food,1.00/Grand Total,12.35", [4, 6, 7]),
+        (RENT + "Rent Ergebnis,11.35/Food,1/Food,2/Zwischensumme,3/Gesamtergebnis,14.35", [4, 7, 8]),
+        (RENT + "Account Total,11.35", [4]),
+        (RENT + "Rent 小計,11.35/総計,11.35", [4, 5]),
+        (RENT + ",11.35/Food,1.00", [4]),
+        (RENT + "Sub-total,11.35/VAT,2.00/TOTAL:,13.35", [4, 6]),
+        (DAYS + "Account Total,,11.35", [4]),
+        (DAYS + ",Total January,11.35", [4]),
+        (DAYS + ",,11.35", [4]),
+        (DAYS + "Kokku,,11.35", [4]),
+        (DAYS + "2026-01-31,Saldo,11.35", [4]),
+        ("amount,text/10,a/20,b/30,Total", [4]),
+        ("id,kind,amount/1,a,300/2,b,20/3,Total,320", [4]),
+        ("year,text,n/2026,a,10/2026,b,20/2026,Total,30", [4]),
+        ("text,qty,price/a,1,5.10/b,2,6.25/Total,3,", [4]),
+        ("text,amount,rate/a,5.10,0.5/b,6.25,0.7/Total,11.35,0.6", [4]),
+        ("text,amount,balance/a,10,110/b,20,130/Total,30,130", [4]),
+        ("text,debit,credit/a,10,/b,,7/c,20,/Total,30,7", [5]),
+        (
+            "a,b,n/N,x,1/N,x,2/N,x Total,3/N,y,4/N,y Total,4/N Total,,7/S,z,5/S Total,,5/Total,,12",
+            [4, 6, 7, 9, 10],
+        ),
+    ],
+)
+def test_totals_are_left_out(load, lines, totals):
+    records = "/".join(line for number, line in enumerate(lines.split("/"), 1) if number not in totals)
+    assert load(lines) == (load(records, keep_total=True)[0], totals, [])
+    assert len(load(lines, keep_total=True)[0]) == lines.count("/")
+
+
+@pytest.mark.parametrize(
+    ("lines", "doubted"),
+    [
+        ("id,kind,amount/1,Deposit,300.00/2,Fee,20.00/3,Balance,915.00", [4]),
+        ("nr,kind,betrag/1,Deposit,300/2,Fee,20/3,Balance,915", [4]),
+        ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
+        ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
+        ("id,kind,amount/1,a,1/2,b,1/3,Balance,2", [4]),
+        ("id,kind,amount/1,a,10/2,b,20/3,New Balance,30", [4]),
+        (DAYS + "2026-01-03,Total Energies,11.35", [4]),
+        (DAYS + "2026-01-03,Total Energies,40/2026-01-04,Balance transfer,7/2026-01-05,Pen,1", []),
+        (RENT + "Kokku,11.35/Food,1.00", [4]),
+        (RENT + "Rent Total,11.30/Food,1.00", [4]),
+        ("text,amount/TOTAL,40/a,10/b,20/TOTAL,30/c,5", [2, 5]),
+        ("text,amount/Brought forward,9/a,1", [2]),
+        ("text,amount/,11.35/a,5.10/b,6.25", [2]),
+        ("text,amount/a,1/b,1/c,2/d,4", []),
+        ("text,amount/a,50/b,-50/c,12.35/d,12.35", []),
+        ("id,text/1,a/2,b/3,Balance", [4]),
+    ],
+)
+def test_records_and_rows_in_doubt_are_loaded(load, lines, doubted):
+    found, left_out, named = load(lines)
+    assert (len(found), left_out, named) == (lines.count("/"), [], doubted)
+
+
+def test_a_subtotal_does_not_break_the_type_of_a_column(load):
+    found, left_out, _ = load(DAYS + "January Total,,11.35/2026-02-01,Pen,1.00", DATED)
+    assert ([each["amount"] for each in found], left_out) == (["5.10", "6.25", "1.00"], [4])
+
+
+def test_a_subtotal_does_not_change_the_types_of_a_sheet(tmp_path):
+    rows = [["at", "n"], [NOON, 1], [NOON, 2], ["Subtotal", 3], [NOON, 4]]
+    found, _ = loaded(workbook(tmp_path, rows), timezone="UTC")
+    assert found == [{"at": "2026-07-01T12:00:00.000000Z", "n": n} for n in (1, 2, 4)]
+
+
+def test_parquet_has_only_records(tmp_path):
+    found, left_out, doubted = outcome(parquet(tmp_path, text=["a", "b", "Total"], n=[1, 2, 3]))
+    assert (len(found), left_out, doubted) == (3, [], [3])
+    with pytest.raises(UsageError):
+        first_line(parquet(tmp_path, n=[1]), skip_last_lines=1)
+
+
+@pytest.mark.parametrize("is_pipe", [False, True])
+def test_the_totals_of_a_long_report_are_left_out(tmp_path, monkeypatch, is_pipe):
+    draw, lines, records = random.Random(1), ["account,amount"], []
+    while len(records) < SAMPLE_ROWS_MAX + 2_000:
+        group = [Decimal(draw.randrange(1, 10**9)) / 100 for _ in range(draw.choice([1, 2, 7, 600]))]
+        lines += [*(f"Rent,{each}" for each in group), f"Rent Total,{sum(group)}"]
+        records += group
+    text = "\n".join([*lines, f"Total,{sum(records)}", "End of report"])
+    path = piped(monkeypatch, text) if is_pipe else saved(tmp_path, text)
+    assert list(map(Decimal, amounts(path, format="csv"))) == records
+
+
+@pytest.mark.parametrize("end", ["", "//,,"])
+def test_last_lines_are_skipped(load, end):
+    found, left_out, doubted = load(DAYS + "Carried,over,99//x,y,z" + end, DATED, skip_last_lines=3)
+    assert ([each["amount"] for each in found], left_out, doubted) == (["5.10", "6.25"], [], [])
+
+
+def test_skipped_lines_need_not_be_csv(tmp_path):
+    assert amounts(saved(tmp_path, 'id;amount\na;1\n"Ada" Ltd, Bern\n'), skip_last_lines=1) == ["1.00"]
+    with pytest.raises(InputError, match="empty"):
+        first_line(saved(tmp_path, "id,amount\na,1\n"), skip_last_lines=2)
+    with pytest.raises(UsageError):
+        first_line(saved(tmp_path, "id,amount\na,1\n"), skip_last_lines=-1)
