@@ -253,3 +253,67 @@ def test_an_unfinished_erasure_can_be_finished_after_a_recovery(site, lost):
         Path("e.json").rename("old.json")
     assert outcomes(site.run(*command, "e.json")) == [("a", "0", "erased"), ("held", "0", "erased")]
     assert not Path("e.json.pending").exists()
+
+
+def held_subject(site, *, code):
+    command = "erasure", "subject", "l", "--prefix=e", "--reason=r", "--list-file=e.json", *NOW
+    return site.run(*command, code=code)
+
+
+@pytest.mark.parametrize("extent", [{"key": "e-held"}, {"prefix": "e-h"}])
+def test_a_hold_that_the_restore_has_lost_is_named_and_stops_the_resumed_erasure(site, extent):
+    site.books.write([Put("t", "e-held", {"fee": 1}), Put("t", "e-free", {"fee": 2})])
+    site.back_up()
+    hold = site.books.place_hold("t", reason="lawsuit", **extent)
+    held_subject(site, code=8)
+    site.restore()
+    site.books.place_hold("t", key="other", reason="another case")
+
+    assert f"hold {hold.id} (lawsuit)" in site.repeat("e", code=4).err
+    Path("e.json").rename("former.json")
+    assert f"hold {hold.id} " in held_subject(site, code=4).err
+    assert contents(site.books, "t") == [{"fee": 1}]
+
+    again = site.books.place_hold("t", reason="lawsuit", **extent)
+    assert "hold" not in site.repeat(["former"]).err
+    held_subject(site, code=8)
+    site.books.release_hold("t", again.id)
+    held_subject(site, code=0)
+    assert contents(site.books, "t") == []
+
+
+def test_a_hold_that_the_restored_ledger_has_released_is_not_lost(site):
+    site.books.put("t", "e", {"fee": 1})
+    hold = site.books.place_hold("t", key="e", reason="lawsuit")
+    site.back_up()
+    held_subject(site, code=8)
+    site.restore()
+    site.books.release_hold("t", hold.id)
+    site.repeat("e")
+    held_subject(site, code=0)
+    assert contents(site.books, "t") == []
+
+
+def test_a_lost_hold_is_named_although_another_one_kept_the_document(site):
+    site.books.put("t", "e", {"fee": 1})
+    site.books.place_hold("t", key="e", reason="first")
+    site.back_up()
+    later = site.books.place_hold("t", reason="second")
+    held_subject(site, code=8)
+    site.restore()
+    assert f"hold {later.id} " in site.repeat("e", code=4).err
+    site.books.place_hold("t", reason="second")
+    site.repeat("e")
+
+
+def test_a_hold_is_not_lost_if_a_later_list_has_erased_its_document(site):
+    site.books.put("t", "e", {"fee": 1})
+    site.back_up()
+    hold = site.books.place_hold("t", key="e", reason="lawsuit")
+    held_subject(site, code=8)
+    shutil.copy("e.json", "earlier.json")
+    site.books.release_hold("t", hold.id)
+    held_subject(site, code=0)
+    site.restore()
+    site.repeat(["earlier", "e"])
+    assert contents(site.books, "t") == []

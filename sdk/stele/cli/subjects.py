@@ -19,7 +19,9 @@ from stele.cli.progress import TERMINAL
 from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.verification import policy_of
-from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
+from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, Ledger, PlanApproval, PlannedDocument
+from stele.client.bridge import blocking
+from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
 from stele.files import is_special, write_private, write_whole
@@ -81,7 +83,7 @@ def erase_subject(
 
     Includes deleted documents, dropped tables, attachments and contexts. Shows a preview and asks once.
     Repeat an interrupted command to finish it. Exit code 8: some contents are kept; 3: nothing matches;
-    5: not every node finished in time.
+    5: not every node finished in time; 4: a restore has lost a hold that kept some, and nothing was erased.
 
     Parameters
     ----------
@@ -138,7 +140,10 @@ def erase_subject(
                     error.args = (f"{error}: finish the erasure in {pending}, or give another --list-file",)
                 raise
 
-        first = plan(_read(pending, ErasurePlan.decode) if pending is not None and pending.exists() else None)
+        resumed = _read(pending, ErasurePlan.decode) if pending is not None and pending.exists() else None
+        first = plan(resumed)
+        if resumed is not None:
+            blocking(Ledger._check_resumed)(reached, resumed.documents, first.documents)
         if not first.documents and (list_file is None or not list_file.exists()):
             show_warnings(first)
             complain("no document matches: nothing was erased")
@@ -159,7 +164,8 @@ def repeat_erasures(
     """After a restore, erase again what erasure lists prove to have been erased.
 
     Versions that the ledger lacks, or whose numbers it has reused for other contents, are left out. Exit code
-    6: a list is forged or needs another policy, and nothing was erased; 8: some contents are kept.
+    6: a list is forged or needs another policy, and nothing was erased; 8: some contents are kept; 4: the
+    erasures are repeated, but a list has holds that the ledger lacks.
 
     Parameters
     ----------
@@ -181,7 +187,14 @@ def repeat_erasures(
         def plan(_: ErasurePlan | None) -> ErasurePlan:
             return reached.plan_repeat(texts, trust=policy, names=[str(each) for each in lists])
 
-        return _carry_out(reached, plan(None), plan, _Files(list_file, None), steps, session)
+        first = plan(None)
+        code = _carry_out(reached, first, plan, _Files(list_file, None), steps, session)
+    if lost := sum(isinstance(each, LostHold) for each in first.warnings):
+        complain(
+            f"the ledger lacks {plural(lost, 'hold')} of the lists: see the warnings, before you resume an "
+            "erasure or expiry"
+        )
+    return Exit.REFUSED if lost and code == Exit.OK and not steps.preview else code
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ from stele.client.documents.single import Documents
 from stele.client.documents.transactions import Transactions
 from stele.client.erasure.inventory import Inventories
 from stele.client.erasure.lists import ErasureLists
+from stele.client.erasure.lost_holds import LostHolds
 from stele.client.erasure.search import ErasureSearch
 from stele.client.erasure.subjects import Subjects
 from stele.client.erasure.versions import Erasures
@@ -204,6 +205,7 @@ class Ledger:
     _next_run = delegate(Transactions.next_run)
     _bulk_target = delegate(Transactions.bulk_target)
     _inventory = delegate(Inventories.inventory)
+    _check_resumed = delegate(LostHolds.check_resumed)
 
     def __init__(
         self,
@@ -240,7 +242,8 @@ class Ledger:
             Changes(session),
             inventories := Inventories(session, queries),
             erasures := Erasures(session, receipts, retention),
-            lists := ErasureLists(session, receipts, inventories),
+            holds := LostHolds(session, inventories, retention),
+            lists := ErasureLists(session, receipts, inventories, holds),
             search := ErasureSearch(session, tables, retention, approvals, documents, files, inventories),
             Subjects(session, journal, tables, signing, inventories, erasures, lists, search),
         )

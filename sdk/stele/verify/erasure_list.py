@@ -110,7 +110,8 @@ class ListReport:
     """The result of verifying a list.
 
     `rules` describes the proved rule of each entry of `kept`, or is None where no rule applies. `hashes` are
-    the leaf hashes of all proved blocks.
+    the leaf hashes of all proved blocks. `holds` has the table's id and the hold's id of each hold that the
+    receipts of these rules show.
     """
 
     ledger: str
@@ -120,6 +121,7 @@ class ListReport:
     kept: list[Kept]
     rules: list[str | None]
     hashes: dict[int, bytes]
+    holds: tuple[tuple[str, int], ...] = ()
 
 
 _decoder = msgspec.json.Decoder(ErasureList)
@@ -162,7 +164,9 @@ def verify_erasure_list(text: bytes, policy: Trust) -> ListReport:
             terms.append(shape.decode(_terms_decoder, rule, "terms of a hold"))
     rules = _Rules(listed, checkpoint, reports, terms)
     described = [rules.describe(each) for each in listed.kept]
-    return ListReport(listed.ledger, listed.ledger_id, checkpoint, erased, listed.kept, described, hashes)
+    return ListReport(
+        listed.ledger, listed.ledger_id, checkpoint, erased, listed.kept, described, hashes, rules.holds
+    )
 
 
 def _erased(shown: ShownErasure, verifier: ProofVerifier, note: str) -> Erased:
@@ -210,6 +214,11 @@ class _Rules:
                     payload = msgspec.json.encode(each.data)
                     table = parse_table(each.leaf.key, payload, block.header.seq, each.leaf.prev_seq)
                     self._keep_days[table.id] = table.entry.keep_days
+
+    @property
+    def holds(self) -> tuple[tuple[str, int], ...]:
+        tables = self._present.values()
+        return tuple((hold.table_id or each.table or "", hold.id) for each in tables for hold in each.holds)
 
     def _opened(self, hold: Hold) -> Hold:
         if hold.id not in self._terms:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from stele.client.erasure.inventory import Inventories, concurrently
+from stele.client.erasure.lost_holds import LostHolds
 from stele.client.erasure.plans import (
     REASON_LENGTH_MAX,
     Only,
@@ -85,8 +86,11 @@ _ANY_KEY = "-"
 class ErasureLists:
     """Proving many erasures in one file, and reading such files after a restore."""
 
-    def __init__(self, session: LedgerSession, receipts: Receipts, inventories: Inventories) -> None:
+    def __init__(
+        self, session: LedgerSession, receipts: Receipts, inventories: Inventories, holds: LostHolds
+    ) -> None:
         self._session, self._receipts, self._inventories = session, receipts, inventories
+        self._holds = holds
 
     async def erasure_list(
         self,
@@ -330,8 +334,8 @@ class ErasureLists:
                     earlier[str(found)] = found
         return _Followed([*earlier.values()], [*later.values()])
 
-    async def to_repeat(self, reports: Iterable[ListReport]) -> tuple[Only, list[str]]:
-        """The listed versions that this ledger has, and warnings."""
+    async def to_repeat(self, reports: Sequence[ListReport]) -> tuple[Only, list[str]]:
+        """The listed versions that this ledger has, and warnings, also of the holds that it lacks."""
         inventory = await self._inventories.inventory()
         claims: dict[Place, list[_Claim]] = {}
         for report in reports:
@@ -360,7 +364,7 @@ class ErasureLists:
                 reason = "; ".join(reasons)[:REASON_LENGTH_MAX] or claims[place][-1].erased.reason
                 only[place] = frozenset(versions), reason
         warning = f"{reused} listed versions stay: their numbers were reused for other contents"
-        return only, [warning] if reused else []
+        return only, [*await self._holds.of_lists(reports), *([warning] if reused else [])]
 
     async def _listed_uploads(self, files: str, claims: dict[Place, list[_Claim]]) -> Only:
         """The records of the unfinished uploads that listed erasures ended, or whose files they erased."""
