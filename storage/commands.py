@@ -51,6 +51,8 @@ class Condition(msgspec.Struct, array_like=True, frozen=True, gc=False):
     With neither `key` nor `index`: no document changed since `read_seq` whose key has `prefix`, or lies in
     low <= key < high (in UTF-8; empty: no bound). With `index`: none whose values in that index are or were
     in this range.
+
+    An erased document is absent, except for a transaction that puts its key in a referenced table.
     """
 
     table: str

@@ -22,6 +22,7 @@ LONG_NONCE_VERSION = 10
 OWN_STATEMENT_VERSION = 11
 SHARED_RULES_VERSION = 12
 WHOLE_RECORD_VERSION = 13
+TAKEN_KEY_VERSION = 14
 
 _IMPORTED_BEFORE = {
     Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
@@ -75,6 +76,8 @@ class Legacy:
         self.freezes_moved_ledgers = version < WHOLE_RECORD_VERSION
         self.erases_kept_contexts = version < WHOLE_RECORD_VERSION
         self.reserves_no_names = version < WHOLE_RECORD_VERSION
+        self.reuses_erased_keys = version < TAKEN_KEY_VERSION
+        """A put under the condition "absent" may take an erased key of a referenced table."""
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:

@@ -316,6 +316,17 @@ class Transaction:
             is_first = key not in self._writes.get(table, {}) and self._view.get(table, key) is None
             check_revision(entry, "delete" if document is None else "put", key, b"", is_first=is_first)
 
+    def is_key_taken(self, table: str, key: str) -> bool:
+        """Whether the key is that of an erased document in a referenced table, and so not free for INSERT."""
+        is_replay = self.key is not None and self.key.committed_seq is not None
+        if is_replay or table not in self._view.references.referrers or key in self._writes.get(table, {}):
+            return False
+        found = None if table in self._created else self._view.get(table, key)
+        if found is None or found.op != "put" or found.erased_by is None:
+            return False
+        self._reads.add_key(table, key)  # An erasure after the snapshot is a conflict, as for any read.
+        return found.erased_by <= self.read_seq
+
     def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
         """A copy of an index's survey that has also seen the transaction's writes."""
         found, layout = survey.copy(), self._view.index_layout(table, index)

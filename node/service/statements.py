@@ -43,6 +43,7 @@ from stele.query.syntax.schema import (
 )
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
+from stele.rules.references import erased_key_taken
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, Refused
@@ -212,6 +213,8 @@ class Statements:
             found = await self.workers.whole(ask, reads.pages_for(ask))
         if (notes := reads.sender.read_notes) is not None:
             await notes.flush()  # Before the changes, which a refusal could not undo.
+        if reads.transaction is not None:
+            _check_keys_free(reads.transaction, found.writes)
         return found
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: Ask) -> Answer:
@@ -358,6 +361,13 @@ def _already_committed(first: Committed) -> Problem:
         "RETURNING are sent only once: read the documents"
     )
     return Problem("already-committed", detail, tx=first.tx.hex())
+
+
+def _check_keys_free(transaction: Transaction, writes: Iterable[Write]) -> None:
+    """Raise Problem for a key that stays taken. Only INSERT can write over an erased document."""
+    for each in writes:
+        if each.document is not None and transaction.is_key_taken(each.table, each.key):
+            raise Problem("query-invalid", erased_key_taken(each.table, each.key), rule="key")
 
 
 def _check_write_once(transaction: Transaction, writes: Iterable[Write]) -> None:

@@ -20,6 +20,7 @@ from stele.format.merkle import EMPTY_ROOT, leaf_hash, root_of_leaves
 from stele.format.names import table_name
 from stele.format.signed_write import encode_signed
 from stele.format.times import format_time
+from stele.rules.references import erased_key_taken
 from stele.rules.writes import restricts_revisions, restricts_writes
 from storage import keys, limits, rows
 from storage.apply.changes import TooManyChanges
@@ -256,7 +257,7 @@ def _conditions_refusal(state: LedgerState, transition: Transition, command: Tra
         return Refused("overloaded", "concurrent transactions have too many conditions; repeat this one")
     transition.conditions_left -= len(command.conditions)
     for index, condition in enumerate(command.conditions):
-        refused = _check_condition(state, transition, command.read_seq, index, condition)
+        refused = _check_condition(state, transition, command, index, condition)
         if refused is not None:
             return refused
     return None
@@ -320,13 +321,13 @@ def missing_documents(
 
 
 def _check_condition(
-    state: LedgerState, transition: Transition, read_seq: int | None, index: int, condition: Condition
+    state: LedgerState, transition: Transition, command: Transact, index: int, condition: Condition
 ) -> Refused | None:
     refused = _table_refusal(state, condition.table)
     if refused is not None:
         return Refused(refused.reason, refused.detail, condition=index)
     table = state.tables[condition.table]
-    read_at = -1 if read_seq is None else read_seq
+    read_at = -1 if command.read_seq is None else command.read_seq
     if condition.kind == "unchanged" and table.number > read_at:
         detail = f"table {table.name!r} was created in block {table.number}, after block {read_at}"
         return Refused("condition-failed", detail, condition=index)
@@ -337,6 +338,11 @@ def _check_condition(
     current = transition.current(table, table.current_prefix + condition.key.encode())
     is_erased = current is not None and current.op == rows.CURRENT_ERASED
     erased_by = transition.erased_by(state, table.number, condition.key) if is_erased else None
+    is_taken = (
+        is_erased and not transition.legacy.reuses_erased_keys and table.name in state.references.referrers
+    )
+    if is_taken and condition.kind == "absent" and _puts(command, table.name, condition.key):
+        return Refused("version-mismatch", erased_key_taken(table.name, condition.key), index)
     if condition.kind == "unchanged":
         if current is None:
             return None
@@ -344,20 +350,25 @@ def _check_condition(
             return None
         detail = f"document {condition.key!r} changed in block {current.seq}, after block {read_at}"
         if erased_by is not None:
-            detail = _erased(condition.key, erased_by)
+            detail = _erased(condition.key, erased_by, is_taken=is_taken)
         return Refused("condition-failed", detail, index, current.version)
     version = current.version if current is not None and current.op == _PUT else None
     if _holds(condition, version, table.tag):
         return None
     if erased_by is not None:
-        return Refused("version-mismatch", _erased(condition.key, erased_by), index)
+        return Refused("version-mismatch", _erased(condition.key, erased_by, is_taken=is_taken), index)
     return Refused("version-mismatch", _mismatch(condition, version, table), index, version)
 
 
-def _erased(key: str, erased_by: int) -> str:
+def _puts(command: Transact, table: str, key: str) -> bool:
+    return any(each.key == key and each.table == table and each.op == "put" for each in command.operations)
+
+
+def _erased(key: str, erased_by: int, *, is_taken: bool) -> str:
+    otherwise = "" if is_taken else ", or require that there is no document"
     return (
         f"the content of document {key!r} was erased in block {erased_by}: do not write back what was read "
-        "before; to write new content, send it without this condition, or require that there is no document"
+        f"before; to write new content, send it without this condition{otherwise}"
     )
 
 

@@ -41,6 +41,7 @@ from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
 from stele.rules.errors import ConstraintViolated
+from stele.rules.references import erased_key_taken
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
 from stele.wire.postgres import TextRows
@@ -164,6 +165,9 @@ class OpenTransactions:
         found = await self.writer.read_in_turn(transaction, call.principal, read)
         if may_wait:
             await self.gate.check(call)
+        if found is None and transaction.is_key_taken(table, key):
+            # A client that signs an INSERT evaluates it, and must not take the key for free.
+            raise Problem("not-found", erased_key_taken(table, key), rule="key")
         if found is None:
             raise _not_found(table, key)
         return found

@@ -50,6 +50,14 @@ class Referring(NamedTuple):
             raise error.within(self.entry.name, self.key) from None
 
 
+def erased_key_taken(table: str, key: str) -> str:
+    """Why a write that asks for a new key is refused. Replicas store this text, so its wording is fixed."""
+    return (
+        f"document {key!r} of table {table!r} was erased or has expired, and its key stays taken because "
+        "other documents may reference it: choose another key, or restore the same document with a plain put"
+    )
+
+
 def references_of(declaration: Declaration | None) -> tuple[Reference, ...]:
     return () if declaration is None else declaration.references
 

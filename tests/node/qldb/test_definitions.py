@@ -69,3 +69,13 @@ def test_drivers_obey_keys_and_references(node):
     with pytest.raises(ClientError, match="references"):
         ledger.run("INSERT INTO Lot VALUE {'id': 2, 'parent': 3}")
     assert len(ledger.run("SELECT * FROM Lot WHERE id = 1.5")) == 1
+
+
+def test_drivers_cannot_insert_an_erased_key_of_a_referenced_table(node):
+    ledger = Ledger(node)
+    ledger.run("CREATE TABLE Lot (id INT PRIMARY KEY, parent INT REFERENCES Lot)")
+    ledger.run("INSERT INTO Lot VALUE {'id': 1}")
+    with BlockingClient(node.url) as client:
+        client.ledger(ledger.name).erase("Lot", "1", "all", reason="asked for")
+    with pytest.raises(ClientError, match="erased"):
+        ledger.run("INSERT INTO Lot VALUE {'id': 1}")

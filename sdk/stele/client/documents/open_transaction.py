@@ -24,6 +24,7 @@ from stele.client.errors import (
     Invalid,
     NotFound,
     OutcomeUnknown,
+    Problem,
     SteleError,
     TransactionEnded,
     Unavailable,
@@ -421,6 +422,8 @@ class Transaction:
         # Importing the evaluator takes a tenth of a second.
         from stele.client.documents.signed_statements import Read, operations_of, tables_named
 
+        taken: dict[tuple[str, str], Problem] = {}
+
         async def get(table: str, key: str) -> Read | None:
             try:
                 check_document_key(key)
@@ -428,8 +431,10 @@ class Transaction:
                 return None
             try:
                 data = (await self._get(table, key, typed=False)).data
-            except NotFound:
+            except NotFound as error:
                 data = None
+                if error.problem is not None and error.problem.rule == "key":
+                    taken[table, key] = error.problem
             data = await self._proved(table, key, data)
             return None if data is None else (key, data)
 
@@ -458,6 +463,9 @@ class Transaction:
         changes, now, new_keys = await operations_of(
             statement, parameters, tables, get, page, declarations, typed=self._typed
         )
+        for each, _ in changes:
+            if problem := taken.get((each.table, each.key)):
+                raise Invalid(problem.detail)
         self._evaluated = {"now": now, "new_keys": new_keys}
         was_partial = self._is_partial
         for each, _ in changes:

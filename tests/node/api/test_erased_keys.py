@@ -1,0 +1,117 @@
+"""An erased document of a referenced table keeps its key from every write that asks for a new one."""
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from stele.client import BlockingClient, Invalid, SigningKey, SteleError, VersionMismatch
+
+BOB, EVE = {"id": 2, "name": "Bob"}, {"id": 2, "name": "Eve"}
+INSERT = "INSERT INTO patient (id, name) VALUES (3, 'Max'), (2, 'Eve')"
+CONFLICTS = (
+    "",
+    " ON CONFLICT DO NOTHING",
+    " ON CONFLICT DO REPLACE EXCLUDED",
+    " ON CONFLICT DO UPDATE EXCLUDED",
+)
+SIGNER = SigningKey("ada", Ed25519PrivateKey.generate())
+
+
+@pytest.fixture
+def client(node):
+    with BlockingClient(node.url) as client:
+        yield client
+
+
+@pytest.fixture
+def unreferenced(client, ledger):
+    clinic = client.ledger(ledger)
+    clinic.query("CREATE TABLE patient (id INT PRIMARY KEY, name STRING)")
+    clinic.add("patient", BOB)
+    clinic.erase("patient", "2", "all", reason="asked for")
+    return clinic
+
+
+@pytest.fixture
+def clinic(unreferenced):
+    unreferenced.query("CREATE TABLE rx (patient INT REFERENCES patient)")
+    unreferenced.query("INSERT INTO rx (patient) VALUES (2)")
+    return unreferenced
+
+
+def names(clinic):
+    return list(clinic.query("SELECT VALUE name FROM patient"))
+
+
+@pytest.mark.parametrize(("signer", "clauses"), [(None, CONFLICTS), (SIGNER, [""])])
+def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer, clauses):
+    writer = client.ledger(clinic.name, signer=signer)
+
+    def in_transaction():
+        with writer.begin() as transaction:
+            transaction.query(INSERT)
+
+    for write in (
+        *(lambda each=each: writer.query(INSERT + each) for each in clauses),
+        in_transaction,
+        lambda: writer.add("patient", EVE),
+        lambda: writer.put("patient", "2", EVE, if_absent=True),
+    ):
+        with pytest.raises(SteleError, match="erased"):
+            write()
+    assert names(clinic) == []
+    writer.put("patient", "2", BOB)
+    writer.query("UPDATE patient SET name = 'Robert'")
+    assert names(clinic) == ["Robert"]
+
+
+@pytest.mark.parametrize(
+    "clause", ["", " ON CONFLICT DO NOTHING", " ON CONFLICT (id) DO UPDATE SET name = 'x'"]
+)
+def test_postgres_reports_a_unique_violation(node, clinic, clause):
+    body = {"dialect": "postgres", "statement": INSERT + clause}
+    problem = node.ask("POST", f"/v1/ledgers/{clinic.name}/query", body).json
+    assert (problem["sqlstate"], "erased" in problem["detail"]) == ("23505", True)
+    assert names(clinic) == []
+
+
+def test_a_condition_finds_no_document_unless_its_transaction_puts_the_key(node, clinic):
+    def write(key):
+        body = {
+            "operations": [{"op": "put", "table": "patient", "key": key, "data": {"id": int(key)}}],
+            "conditions": [{"table": "patient", "key": "2", "version": None}],
+        }
+        return node.ask("POST", f"/v1/ledgers/{clinic.name}/transactions", body)
+
+    assert write("2").slug == "condition-failed"
+    assert write("3").status < 300
+
+
+def test_a_table_without_a_primary_key_that_references_itself_keeps_erased_keys(client, ledger):
+    lots = client.ledger(ledger)
+    lots.query("CREATE TABLE lot (parent STRING REFERENCES lot)")
+    lots.put("lot", "a", {})
+    lots.erase("lot", "a", "all", reason="asked for")
+    with pytest.raises(Invalid, match="erased"):
+        lots.query("INSERT INTO lot VALUE {} AT 'a'")
+    with pytest.raises(VersionMismatch, match="erased"):
+        lots.put("lot", "a", {}, if_absent=True)
+
+
+def test_a_transaction_updates_the_document_that_it_has_put_back(clinic):
+    with clinic.begin() as transaction:
+        transaction.put("patient", "2", BOB)
+        transaction.query("UPDATE patient SET name = 'Robert'")
+    assert names(clinic) == ["Robert"]
+
+
+def test_an_erased_key_is_free_in_a_table_that_nothing_references(unreferenced):
+    unreferenced.put("patient", "2", EVE, if_absent=True)
+    unreferenced.erase("patient", "2", "all", reason="asked for")
+    unreferenced.query(INSERT)
+    assert names(unreferenced) == ["Eve", "Max"]
+
+
+def test_conditions_stay_as_released_until_the_log_requires_the_new_protocol(node, clinic, monkeypatch):
+    monkeypatch.setattr(node.node.services.store.machine, "required_version", 13)
+    clinic.put("patient", "2", EVE, if_absent=True)
+    assert names(clinic) == ["Eve"]
