@@ -119,19 +119,30 @@ function answerFacts({ statement, parameters, types, erased }, others) {
   };
 }
 
-function rowParts({ rows, columns = [], row_types: rowTypes }) {
-  const { names, values } = inColumns(rows, columns, (at) => typesAt(rowTypes, at));
+const POSTGRES_NUMBERS = ["int2", "int4", "int8", "float4", "float8", "numeric"];
+
+// As `inColumns`, for PostgreSQL's rows: arrays of texts. Its columns may have equal names, so places stand for them.
+function inPlaces(rows, columnTypes) {
+  const types = columnTypes.map(({ type }) => (POSTGRES_NUMBERS.includes(type) ? "number" : undefined));
+  const values = rows.map((row) => new Map([row].flat().map((value, at) => [at, [value, types[at]]])));
+  return { names: [...new Set([...types.keys(), ...values.flatMap((row) => [...row.keys()])])], values };
+}
+
+function rowParts({ dialect, rows, columns = [], column_types: columnTypes = [], row_types: rowTypes }) {
+  const isPostgres = dialect === "postgres";
+  const { names, values } = isPostgres ? inPlaces(rows, columnTypes) : inColumns(rows, columns, (at) => typesAt(rowTypes, at));
+  const headings = names.map((name) => (isPostgres ? columns[name] : name) || "value");
   const shown = values.slice(0, Math.max(1, Math.floor(CELLS_SHOWN_MAX / names.length)));
   const cell = ([value, type]) => {
     const digits = digitsOf(value, type);
     const content = digits ?? (typeof value === "string" ? value : element("code", jsonText(value, type)));
     // A receipt with a range proof has no types for its amounts.
-    return { content, isNumber: digits !== undefined || (typeof value === "string" && /^-?\d+\.\d+$/.test(value)) };
+    return { content, isNumber: digits !== undefined || (!isPostgres && typeof value === "string" && /^-?\d+\.\d+$/.test(value)) };
   };
   const cells = shown.map((row) => names.map((name) => row.has(name) && cell(row.get(name))));
   return [
     element("h2", counted(rows.length, "row")),
     ...(shown.length < rows.length ? [warningOf(`this page shows only the first ${shown.length} rows. The receipt's file has all of them.`)] : []),
-    ...(rows.length ? [element("div", tableOf(names.map((name) => name || "value"), cells), "scroll")] : []),
+    ...(rows.length ? [element("div", tableOf(headings, cells), "scroll")] : []),
   ];
 }

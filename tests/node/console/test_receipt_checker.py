@@ -7,6 +7,8 @@ import sys
 import pytest
 import pytest_asyncio
 
+from stele.format.answer import answer_receipt, answer_text, sign_answer
+from stele.format.canonical import canonicalize
 from tests.node.console.browser import Watched, started_browser
 from tests.typescript.vectors import answers, documents, signatures
 from tests.typescript.vectors.builders import claim, sealed
@@ -107,6 +109,31 @@ async def test_an_answer_shows_what_was_signed(checker, vectors):
         "1",
     ]
     assert await checker.locator("td.number").count() == 4
+
+
+async def test_rows_in_postgresqls_dialect_are_shown_under_their_columns(checker, vectors):
+    inputs = vectors["answer with two of three"].inputs
+    checkpoint = json.loads(inputs["text"])["proof"]["checkpoint"]
+    types = [{"type": each, "modifier": -1} for each in ("numeric", "int8", "text", "text")]
+    signed = answers.CLAIM | {"dialect": "postgres", "column_types": types}
+    columns = ["amt", "?column?", "?column?", "0"]
+    result = canonicalize({"columns": columns, "rows": [["40.10", "7", "<b>", "1.5"], [None, "8", "", None]]})
+    text = answer_text(checkpoint.partition("\n\n")[0] + "\n", signed, result)
+    lines = "".join(sign_answer(each, text) for each in (answers.N0, answers.N1))
+    receipt = json.loads(answer_receipt(signed, result, checkpoint, lines))
+    assert (await verdict(checker, receipt, inputs["policy"]))[0] == "proved"
+    assert await checker.locator("th").all_text_contents() == columns
+    assert await checker.locator("td").all_text_contents() == [
+        "40.10",
+        "7",
+        "<b>",
+        "1.5",
+        "null",
+        "8",
+        "",
+        "null",
+    ]
+    assert await checker.locator("td.number").all_text_contents() == ["40.10", "7", "8"]
 
 
 async def test_other_keys_and_newer_kinds_are_not_called_forged(checker, vectors):
