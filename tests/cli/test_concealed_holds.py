@@ -38,6 +38,7 @@ def test_no_receipt_shows_the_terms_of_a_hold(books, caplog):
     for table in ("t", "sums"):
         books.place_hold(table, key="held-key", reason="fraud inquiry")
         placed = books.place_hold(table, prefix="held-prefix", reason="fraud inquiry")
+    caplog.clear()  # Some of these holds cover no document.
     for each in (*receipts(books), books.query_receipt("SELECT COUNT(*) FROM sums WHERE n = 1")):
         assert shown(each) == []
         assert placed.salt.encode() not in each

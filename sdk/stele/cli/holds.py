@@ -13,9 +13,9 @@ from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Se
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.ledgers import warn_if_importing
 from stele.cli.signing_keys import signing_key
-from stele.client import BlockingLedger, Hold, SteleError
+from stele.client import BlockingLedger, Hold
 from stele.files import destination
-from stele.format.names import is_table_id, table_name
+from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.load.sources import read_exact
 
@@ -44,6 +44,10 @@ def create_hold(
     ----------
     table
         Its name or id. The id, such as payslips@2, also reaches a dropped table whose name is in use again.
+    key
+        A document's key, or the values of its primary key with commas between them.
+    prefix
+        The beginning of keys, or of such values.
     release_key
         Verifier key of a person whose signature the release needs. May be repeated. Without one, every
         administrator can release the hold, and so can anybody with a stolen administrator's token.
@@ -51,33 +55,16 @@ def create_hold(
         How many of them must sign; by default all.
     """
     with session.open() as client:
-        reached = client.ledger(ledger)
-        hold = reached.place_hold(
+        hold = client.ledger(ledger).place_hold(
             table,
             reason=reason,
             key=key,
             prefix=prefix,
             release_keys=release_key,
             release_quorum=len(release_key) if release_quorum is None else release_quorum,
+            warn=lambda text: complain(f"warning: {text}"),
         )
-        session.printer().item(hold)
-        _warn_if_empty(reached, table, hold)
-
-
-def _warn_if_empty(ledger: BlockingLedger, table: str, hold: Hold) -> None:
-    """Warn of a hold that covers no document, perhaps because of a typing error."""
-    found: Iterator[object]
-    if hold.key is not None:
-        found = ledger.history(table, hold.key, limit=1, verify=False)
-    elif hold.prefix is not None and not is_table_id(table):
-        found = ledger.scan(table, prefix=hold.prefix, limit=1)
-    else:
-        return
-    try:
-        if next(found, None) is None:
-            complain(f"warning: table {table!r} has no {_extent(hold)}: the hold only covers later ones")
-    except SteleError as error:  # The hold is placed.
-        complain(f"warning: could not find out whether the hold covers a document: {error}")
+    session.printer().item(hold)
 
 
 @hold_app.command(name="list")

@@ -13,12 +13,13 @@ from stele.client.encoding import encode_json, texts_of
 from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
 from stele.client.proofs.reads import ProvedReads
 from stele.client.session import LedgerSession, name_and_id
+from stele.client.tables.hold_extents import Kind, extent_of
 from stele.client.transport.http import Request
 from stele.format.hold import Hold as RecordedHold
 from stele.format.hold import release_text
 from stele.format.names import table_name
 from stele.format.note import SigningKey, sign_note
-from stele.observer import log_warning
+from stele.observer import Warn, log_warning
 from stele.rules.holds import is_concealed, replaced_id, stands_for
 from stele.verify.proof import Proven
 from stele.wire.retention import Hold, TableRules
@@ -108,10 +109,11 @@ class Retentions:
         table: str,
         *,
         reason: str,
-        key: str | None = None,
+        key: object = None,
         prefix: str | None = None,
         release_keys: Sequence[str] = (),
         release_quorum: int = 0,
+        warn: Warn = log_warning,
     ) -> Hold:
         """Place a hold on a document, a key prefix, or a whole table.
 
@@ -119,11 +121,20 @@ class Retentions:
         Contents are kept until its release. With `release_keys` (verifier keys), `release_quorum` of them
         must sign the release.
 
+        In a table with a primary key, `key` may be its value, or a tuple of its values, and `prefix` their
+        beginning. A text that names existing documents as it is always means those. `warn` is told if the
+        hold gets another key, or covers no document.
+
         With a policy, the hold is proved, because a compromised leader could name other keys. Raises
-        VerificationFailed, Conflict, NotFound.
+        VerificationFailed, Conflict, Invalid, NotFound.
         """
-        named = {"key": key, "prefix": prefix}
-        body = {name: value for name, value in named.items() if value is not None}
+        named: dict[Kind, object] = {"key": key, "prefix": prefix}
+        extents = {
+            kind: await extent_of(self._session, table, kind, given)
+            for kind, given in named.items()
+            if given is not None
+        }
+        body = {kind: each.text for kind, each in extents.items()}
         signers = {"release_keys": texts_of(release_keys), "release_quorum": release_quorum}
         name, query = name_and_id(table)
         request = Request(
@@ -137,13 +148,23 @@ class Retentions:
         if self._session.trust is not None:
             proven = await self._reads.proved_entry(name)
             former = None if table in (name, proven.table) else table
-            wanted = reason, key, prefix, texts_of(release_keys), release_quorum, former
+            wanted = (
+                reason,
+                body.get("key"),
+                body.get("prefix"),
+                texts_of(release_keys),
+                release_quorum,
+                former,
+            )
             sent = RecordedHold(hold.id, hold.by, *wanted)
             if not any(stands_for(each, sent, hold.salt) for each in proven.holds):
                 raise VerificationFailed(
                     f"table {table!r} does not have hold {hold.id} as it was sent: compare its keys, and "
                     "find out who has changed it"
                 )
+        for extent in extents.values():
+            for each in extent.warnings:
+                warn(each)
         return hold
 
     async def hold(self, table: str, id: int) -> Hold:

@@ -1,0 +1,83 @@
+"""Find the key or prefix that a new hold is meant for, and whether it covers anything."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from stele.client.errors import Conflict, Forbidden, Invalid, NotFound, ServerFailed
+from stele.client.session import LedgerSession, name_and_id
+from stele.client.tables.key_values import key_of_values, meant_keys, primary_key
+from stele.format.errors import InvalidName
+from stele.format.names import check_document_key
+from stele.wire.inventory import StoredRevisions
+
+Kind = Literal["key", "prefix"]
+
+_NOUNS: dict[Kind, str] = {"key": "the key", "prefix": "the key prefix"}
+
+
+class Extent(NamedTuple):
+    """The key or prefix of a hold, and what to tell its author once it is placed."""
+
+    text: str
+    warnings: list[str]
+
+
+async def extent_of(session: LedgerSession, table: str, kind: Kind, given: object) -> Extent:
+    """Resolve a key, a prefix, or values of the primary key. It reads only what the sender may read.
+
+    Raises Invalid, and Unavailable.
+    """
+    if not isinstance(given, str):
+        if kind == "prefix":
+            raise Invalid(f"a prefix is a str, not {type(given).__name__}")
+        values = given if isinstance(given, list | tuple) else [given]
+        key = key_of_values(await primary_key(session, table), values)
+        return await _chosen(session, table, kind, key, [key])
+    try:
+        meant = meant_keys(await primary_key(session, table), given, is_prefix=kind == "prefix")
+        return await _chosen(session, table, kind, given, meant)
+    except (Forbidden, NotFound, Conflict, ServerFailed) as error:
+        # The request for the hold has the better answer, and may succeed all the same.
+        return Extent(given, [f"could not find out whether the hold covers a document: {error}"])
+
+
+async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, meant: list[str]) -> Extent:
+    """Choose `given` if it names documents, else the reading that does, else the likeliest one."""
+    noun = _NOUNS[kind]
+    valid = [each for each in dict.fromkeys([*meant, given]) if _fault(kind, each) is None]
+    if not valid:
+        raise Invalid(f"no document can have {noun} {given[:80]!r}: {_fault(kind, given)}")
+    stored = {each: await _stored(session, table, kind, each) for each in valid}
+    used = [each for each in valid if stored[each].revisions]
+    if given not in used and len(used) > 1:
+        raise Invalid(f"{given!r} can mean {noun} {' or '.join(map(repr, used))}: give one of these")
+    chosen = given if given in used else (used or valid)[0]
+    warnings = []
+    if chosen != given:
+        warnings.append(f"the hold is on {noun} {chosen!r}, which the primary key gives for {given!r}")
+    for other in used:
+        if other != chosen and not (kind == "prefix" and other.startswith(chosen)):
+            warnings.append(f"the hold does not cover {noun} {other!r}, which {given!r} can also mean")
+    found = stored[chosen]
+    if not found.revisions:
+        fact = f"table {table!r} has none with {noun} {chosen!r}"
+        warnings.append(f"the hold covers no document: {fact}. It only keeps later ones")
+    elif found.next is None and all(each.is_delete or each.erased is not None for each in found.revisions):
+        warnings.append(f"the hold covers no contents: all with {noun} {chosen!r} are erased already")
+    return Extent(chosen, warnings)
+
+
+def _fault(kind: Kind, text: str) -> InvalidName | None:
+    """Why no key is, or begins with, this text."""
+    try:
+        check_document_key("-" if kind == "prefix" and text in (".", "..") else text)
+    except InvalidName as error:
+        return error
+    return None
+
+
+async def _stored(session: LedgerSession, table: str, kind: Kind, text: str) -> StoredRevisions:
+    """The first page of the revisions, also those of deleted documents and dropped tables."""
+    name, query = name_and_id(table)
+    return await session.get(f"/inventory/{name}", StoredRevisions, query | {kind: text})

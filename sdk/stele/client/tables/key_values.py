@@ -1,0 +1,94 @@
+"""The keys that a person may mean by the values of a primary key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations, islice, pairwise
+from urllib.parse import unquote
+
+from stele.client.errors import Invalid
+from stele.client.session import LedgerSession
+from stele.client.transport.http import Request
+from stele.format.names import is_table_id, table_name, table_number
+from stele.rules.declaration import Field
+from stele.rules.keys import derived_key, key_fields
+from stele.rules.values import Unfit, number_in, stored_value
+from stele.wire.ledgers import TableInfo
+
+_READINGS_MAX = 32
+"""Ways to divide a text with further commas among the fields."""
+
+
+async def primary_key(session: LedgerSession, table: str) -> list[Field]:
+    """The fields of a table's primary key, or none. `table` is a name or any id. Raises NotFound."""
+    path = session.table_path(table_name(table))
+    found = await session.fetch(Request("GET", path), TableInfo)
+    while is_table_id(table) and table_number(table) < (created_seq := found.created_seq):
+        found = await session.fetch(Request("GET", path, {"as_of_seq": str(created_seq - 1)}), TableInfo)
+        if found.created_seq >= created_seq:
+            return []
+    return key_fields(found.declaration)
+
+
+def key_of_values(fields: Sequence[Field], values: Sequence[object]) -> str:
+    """The key for one value of each field. Raises Invalid."""
+    if not fields:
+        raise Invalid("the table has no primary key: give the document's key as a str")
+    names = ", ".join(each.name for each in fields)
+    if len(values) != len(fields):
+        raise Invalid(f"give one value for each field of the primary key ({names})")
+    try:
+        return derived_key([_stored(*each) for each in zip(fields, values, strict=True)])
+    except Unfit as error:
+        raise Invalid(f"a value does not fit the primary key ({names}): it {error}") from error
+
+
+def meant_keys(fields: Sequence[Field], text: str, *, is_prefix: bool = False) -> list[str]:
+    """The keys or key prefixes that `text` may mean, the likeliest first.
+
+    `text` is a key, or the values of the fields with commas between them. It is left out if the primary key
+    cannot give such a key, and there is another reading.
+    """
+    if not fields:
+        return [text]
+    readings = islice(_divided(text, len(fields), is_prefix=is_prefix), _READINGS_MAX)
+    found = [_derived(fields, each, is_prefix=is_prefix) for each in readings]
+    unescaped = [unquote(each) for each in (text.split(",") if len(fields) > 1 else [text])]
+    own = _derived(fields, [""] if text == "%" else unescaped, is_prefix=is_prefix)
+    # A prefix may end within an escape.
+    is_possible = own is not None and (own.startswith(text) if is_prefix else own == text)
+    keys = [text] * is_possible + [each for each in found if each is not None]
+    return list(dict.fromkeys(keys)) or [text]
+
+
+def _divided(text: str, fields: int, *, is_prefix: bool) -> Iterator[list[str]]:
+    """The ways to read a text as values with commas between them. A prefix may lack the last values."""
+    commas = [at for at, each in enumerate(text) if each == ","]
+    for count in reversed(range(fields)) if is_prefix else [fields - 1]:
+        for cuts in combinations(commas, count):
+            yield [text[start + 1 : end] for start, end in pairwise((-1, *cuts, len(text)))]
+
+
+def _derived(fields: Sequence[Field], texts: Sequence[str], *, is_prefix: bool) -> str | None:
+    """The key for values as texts, of which a prefix has only the beginning. None if they do not fit."""
+    lacking = len(fields) - len(texts)
+    if lacking < 0 or (lacking and not is_prefix):
+        return None
+    try:
+        whole = [_stored(*each) for each in zip(fields, texts[:-1] if is_prefix else texts, strict=False)]
+    except Unfit:
+        return None
+    if not is_prefix:
+        return derived_key(whole)
+    # Escapes depend on the whole key, so derive one that continues the prefix.
+    return derived_key([*whole, texts[-1] + "x", *[""] * lacking]).removesuffix("x" + "," * lacking)
+
+
+def _stored(field: Field, value: object) -> str | int:
+    """As `stored_value`, which takes no text for a number or a boolean. Raises Unfit."""
+    if isinstance(value, str) and field.type == "INT" and (number := number_in(value)) is not None:
+        value = number
+    elif isinstance(value, str) and field.type == "BOOL":
+        value = {"true": True, "false": False}.get(value.lower(), value)
+    stored: str | int = stored_value(field, value)
+    return stored
