@@ -187,13 +187,15 @@ class PlanApproval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class SubjectErasure:
     """What went and what stayed. `rules` describes the proved rule of each entry of `kept`, if one applies.
 
-    `proof` is the erasure list, as JSON text. Store it outside the cluster.
+    `proof` is the erasure list, as JSON text. Store it outside the cluster. `warnings` are those of the
+    plan, such as that keys keep data of the subject.
     """
 
     erased: list[Erased]
     kept: list[Kept]
     rules: list[str | None]
     proof: bytes
+    warnings: tuple[str, ...] = ()
 
     @property
     def missed(self) -> list[Kept]:

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 from stele.client.documents.approvals import Approvals
 from stele.client.documents.single import Documents
 from stele.client.erasure.inventory import Inventories, concurrently
+from stele.client.erasure.kept_keys import kept_keys_warning
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
 from stele.client.errors import Forbidden, Gone, Invalid, NotFound, ServerFailed, counted
 from stele.client.files.attachments import Attachments
 from stele.client.models import Approval
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
+from stele.client.tables.key_values import meant_keys, primary_key
 from stele.client.tables.retention import Retentions
 from stele.format.erasure import CONTEXT_REASON, version_ranges
 from stele.format.hold import Hold
@@ -377,6 +379,8 @@ class Survey:
         self.warnings += map(
             hidden_files_warning, sorted({each.table for each in going if each.attachments is None})
         )
+        if self.selection.only is None:
+            await self._warn_of_keys(documents)
         changed = [f"{each.key!r} in {each.table}" for each in documents if each.unmatched]
         if changed and not self.selection.keep_newer:
             self.warnings.append(
@@ -385,6 +389,22 @@ class Survey:
                 + ", ".join(changed[:_NAMED_MAX])
             )
         return documents
+
+    async def _warn_of_keys(self, documents: list[PlannedDocument]) -> None:
+        """Warn of keys that keep the subject's data, and of a prefix that a primary key writes otherwise."""
+        prefix = self.selection.prefix
+        for table in self._chosen():
+            keys = [each.key for each in documents if each.table == table.id and (each.parts or each.erased)]
+            if table.system or not (keys or prefix):
+                continue
+            fields = await primary_key(self.search.session, table.id)
+            if keys and (warning := kept_keys_warning(self.selection, table.id, fields, keys)):
+                self.warnings.append(warning)
+            self.warnings += [
+                f"the prefix may miss documents of {table.id}, whose primary key gives {each!r} for it"
+                for each in meant_keys(fields, prefix, is_prefix=True)
+                if not each.startswith(prefix) and not keys
+            ]
 
     async def _with_files(self, document: PlannedDocument) -> PlannedDocument:
         table, files = self.tables[document.table], self.system_table(ATTACHMENTS_TABLE)

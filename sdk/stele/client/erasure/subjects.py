@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import hashlib
 import secrets
 from collections.abc import Iterable, Sequence
@@ -360,7 +361,7 @@ class Subjects:
             )
         if wait_s is not None:
             await self.wait_until_cleared(result, wait_s=wait_s)
-        return result
+        return dataclasses.replace(result, warnings=plan.warnings)
 
     async def _erase_all(
         self,
