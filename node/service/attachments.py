@@ -28,7 +28,7 @@ class _Superseding:
     """Finds the superseded files of a document, given all that were committed, erased ones too."""
 
     before_seq: int = 0
-    """All files before this block are superseded."""
+    """Any file before this block may be superseded."""
     ids: set[str] = field(default_factory=set)
     newest_seqs: dict[str, int] = field(default_factory=dict)
     """By name."""
@@ -42,7 +42,13 @@ class _Superseding:
             self.before_seq = max(seq, self.before_seq)
 
     def covers(self, file: Attachment) -> bool:
-        return file.id in self.ids or file.seq < max(self.before_seq, self.newest_seqs[file.name])
+        return file.id in self.ids or file.seq < self.newest_seqs[file.name]
+
+    def marked(self, file: Attachment, created_version: int) -> Attachment:
+        """The file with its state, in a document that was last created with this version."""
+        if file.version < created_version or self.covers(file):
+            return replace(file, superseded=True)
+        return replace(file, superseded=True, uncertain=True) if file.seq < self.before_seq else file
 
 
 @dataclass(frozen=True)
@@ -97,10 +103,7 @@ class Owner:
         found.sort(key=lambda each: (each.name, -each.seq))
         current = [each.version for each in found if not superseding.covers(each)]
         created = await self._created_again(min(current)) if current else 0
-        found = [
-            replace(each, superseded=each.version < created or superseding.covers(each)) for each in found
-        ]
-        return Attachments(found, self.view.seq, erasure)
+        return Attachments([superseding.marked(each, created) for each in found], self.view.seq, erasure)
 
     async def _created_again(self, after_version: int) -> int:
         """The newest of the later versions that was put while the key was deleted or erased, or else 0."""

@@ -1,11 +1,14 @@
 """Files that version 0.2.0 has stored, erased, or left in the source of a move."""
 
 import io
+import json
 
 import pytest
 
 from chaos.checkers.traces import files_with
-from stele.client import BlockingClient, Gone
+from stele.cli.connection import Session
+from stele.cli.uncertain_files import list_uncertain
+from stele.client import BlockingClient, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.releases import python, tree_of
 from tests.releases.test_upgrade import cluster_of
@@ -34,7 +37,32 @@ def erase_correction(ledger, key):
     eventually(lambda: ledger.erasure(seq).complete, "the file is erased")
 
 
-def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_path):
+def uncertain(url, ledger, capsys):
+    capsys.readouterr()
+    list_uncertain(ledger, session=Session(endpoints=url, format="json"))
+    return [(each["key"], each["name"]) for each in json.loads(capsys.readouterr().out)]
+
+
+def check_uncertain_files(url, capsys):
+    """The files of "early" are named until they are attached again, and none is current by itself."""
+    assert uncertain(url, "files", capsys) == [("early", "a"), ("early", "b")]
+    assert uncertain(url, "moved", capsys) == []
+    with BlockingClient(url, trust=TrustPolicy.on_first_use()) as client:
+        files, warnings = client.ledger("files"), []
+        listed = files.attachments("t", "early", superseded=True)
+        assert [(each.superseded, each.uncertain) for each in listed] == [(True, True)] * 2
+        assert files.attachments("t", "early", warn=warnings.append) == []
+        files.attachments("t", "late", warn=warnings.append)
+        assert [each.id in text for each, text in zip(listed, warnings, strict=True)] == [True, True]
+        with pytest.raises(Gone, match=listed[1].id):
+            files.download("t", "early", "b", io.BytesIO())
+        files.download("t", "early", listed[1].id, content := io.BytesIO())
+        files.attach("t", "early", content.getvalue(), name="b")
+        assert [each.name for each in files.attachments("t", "early")] == ["b"]
+    assert uncertain(url, "files", capsys) == [("early", "a")]
+
+
+def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_path, capsys):
     gone, kept = b"the file of an erased document. ", b"the file of another document... "
     with cluster_of(RELEASE, tmp_path) as members:
         members.settled()
@@ -74,5 +102,6 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
                 assert len(files.attachments("t", key, superseded=True)) == 2
                 with pytest.raises(Gone):
                     files.download("t", key, "a", io.BytesIO())
+        check_uncertain_files(members.url(members.settled()), capsys)
         found = python(tree_of(RELEASE), "-c", DOWNLOADS, members.url(members.settled()), "a", "b", draft.id)
         assert found.split() == ["none", "0", "1"]

@@ -13,8 +13,10 @@ from cyclopts import App, Parameter
 from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, InputArgument, Session
 from stele.cli.context import Context, context_of
 from stele.cli.documents import read_data
-from stele.cli.exits import UsageError
+from stele.cli.exits import UsageError, complain
+from stele.cli.key_hints import hinting_at_key
 from stele.cli.progress import Bar, progress_bar
+from stele.cli.uncertain_files import list_uncertain
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
 from stele.files import destination
@@ -23,6 +25,7 @@ from stele.load.sources import STANDARD_INPUT
 COLUMNS = ("name", "size_bytes", "media_type", "version", "at", "id")
 
 attachment_app = App(name="attachment", help="Attach files to documents, list and download them.")
+attachment_app.command(list_uncertain, name="uncertain")
 
 
 @attachment_app.command(name="put")
@@ -72,7 +75,11 @@ def put_attachment(
         AttachedFile(sys.stdin.buffer if each == STANDARD_INPUT else each, name, media_type) for each in paths
     ]
     document, recorded = None if data is None else read_data(data), context_of(context)
-    with session.open() as client, _progress("uploading") as progress:
+    with (
+        session.open() as client,
+        hinting_at_key(client, ledger, table, key),
+        _progress("uploading") as progress,
+    ):
         attached = client.ledger(ledger).attach_many(
             table,
             key,
@@ -116,7 +123,11 @@ def get_attachment(
     if output is None and (Path(name).name != name or Path(name).exists()):
         raise UsageError(f"{name} already exists or is not a valid file name: give --output")
     target = sys.stdout.buffer if output == "-" else output or name
-    with connection.open(first_use=receipt is not None) as client, _progress("downloading") as progress:
+    with (
+        connection.open(first_use=receipt is not None) as client,
+        hinting_at_key(client, ledger, table, key),
+        _progress("downloading") as progress,
+    ):
         if receipt is not None:
             connection.trusted_key(client, ledger)
         reached = client.ledger(ledger)
@@ -138,9 +149,16 @@ def list_attachments(
     superseded
         Also list files that a later one has replaced, or that are from before the key was created again.
     """
-    with session.open() as client:
-        found = client.ledger(ledger).attachments(table, key, superseded=superseded)
-    session.printer().items(found, (*COLUMNS, "superseded") if superseded else COLUMNS)
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
+        found = client.ledger(ledger).attachments(
+            table,
+            key,
+            superseded=superseded,
+            warn=lambda text: complain(f"warning: {text}"),
+            on_erased=lambda seq: complain(f"block {seq} has erased files of the document, not included"),
+        )
+    marks = ["superseded"] * superseded + ["uncertain"] * any(each.uncertain for each in found)
+    session.printer().items(found, (*COLUMNS, *marks))
 
 
 @attachment_app.command(name="receipt")
@@ -154,7 +172,7 @@ def attachment_receipt(
     name
         The file's name, for the current one of that name, or its id.
     """
-    with connection.open(first_use=True) as client:
+    with connection.open(first_use=True) as client, hinting_at_key(client, ledger, table, key):
         connection.trusted_key(client, ledger)
         text = client.ledger(ledger).attachment_receipt(table, key, name)
     with destination(file) as out:

@@ -11,7 +11,8 @@ from stele.wire.members import Count, Hash, Hex32, Omitted, ReadSeq, Response, T
 class Attachment(Response, frozen=True):
     """A file of a document. It was committed with `version` of the document, in block `seq`.
 
-    `superseded`: a later file has or had the same name, or the key was created again since.
+    `superseded`: a later file has or had the same name, or the key was created again since. `uncertain`:
+    it counts as superseded only because an erasure has not recorded which file the erased one had replaced.
     """
 
     id: Hex32
@@ -23,6 +24,7 @@ class Attachment(Response, frozen=True):
     seq: Count
     at: Time
     superseded: Omitted[bool] = False
+    uncertain: Omitted[bool] = False
 
     @classmethod
     def of(cls, file_id: str, file: Manifest, version: int, seq: int, at: datetime) -> Attachment:

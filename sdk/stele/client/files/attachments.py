@@ -40,6 +40,7 @@ from stele.format.attachment import (
     MEDIA_TYPE_DEFAULT,
 )
 from stele.format.names import table_name
+from stele.observer import Warn, log_warning
 from stele.verify.attachment import files_in
 from stele.wire import attachments as wire
 from stele.wire.attachments import Attached, Attachment, Upload
@@ -60,6 +61,13 @@ OnProgress = Callable[[int, int], object]
 _is_id = re.compile(ID_PATTERN).fullmatch
 
 
+def _uncertainty(file: Attachment) -> str:
+    return (
+        f"an erased file may have replaced {file.name!r} of version {file.version}. If that is current, "
+        f"download it by its id {file.id}, and attach it again"
+    )
+
+
 class Attachments:
     """The files of documents.
 
@@ -78,14 +86,24 @@ class Attachments:
         superseded: bool = False,
         as_of_seq: int | None = None,
         verify: bool | None = None,
+        warn: Warn = log_warning,
+        on_erased: Callable[[int], object] | None = None,
     ) -> list[Attachment]:
         """The files of a document by name, also after its deletion.
 
         `superseded`: also those that are no longer current. `as_of_seq`: the files after that block. `verify`
         is on by default if the client has a trust policy. It proves each file, but not that none is missing.
-        Raises NotFound, Gone (erased), VerificationFailed.
+        `warn` is told of each `uncertain` file that the list leaves out. `on_erased` gets the newest block
+        that has erased files of the document. Raises NotFound, Gone (erased), VerificationFailed.
         """
-        found = (await self._files(table, key, superseded=superseded, as_of_seq=as_of_seq)).attachments
+        listed = await self._files(table, key, superseded=superseded, as_of_seq=as_of_seq)
+        found = listed.attachments
+        if listed.erasure is not None and on_erased is not None:
+            on_erased(listed.erasure)
+        if listed.erasure is not None and not superseded:
+            for each in (await self._files(table, key, superseded=True, as_of_seq=as_of_seq)).attachments:
+                if each.uncertain:
+                    warn(f"document {key!r} of table {table!r}: {_uncertainty(each)}")
         if self._session.should_verify(verify):
             for each in found:
                 await self._proved(table, key, each)
@@ -166,7 +184,9 @@ class Attachments:
         detail = f"document {key!r} of table {table!r} has no current file {file!r}"
         if listed.erasure is not None:
             detail += f": block {listed.erasure} has erased files of it, with their names"
-        if named:
+        if named and named[0].uncertain:
+            detail += f"; {_uncertainty(named[0])}"
+        elif named:
             detail += f". The superseded file of version {named[0].version} has the id {named[0].id}"
         if listed.erasure is None:
             raise NotFound(detail)
@@ -191,7 +211,9 @@ class Attachments:
                     named = each.manifest
                     is_owner = named.key == key and table in (named.table, table_name(named.table))
                     proved = Attachment.of(each.id, named, each.version, seq, at)
-                    if is_owner and proved == msgspec.structs.replace(file, superseded=False):
+                    if is_owner and proved == msgspec.structs.replace(
+                        file, superseded=False, uncertain=False
+                    ):
                         return text
             raise VerificationFailed(
                 f"the journal does not hold {file.name!r} as a file of document {key!r}", seen=report.note
