@@ -121,6 +121,30 @@ def test_commands(stele, books):
     assert start("shell", "gaps").communicate(script.encode(), 60)[1].count(b"2 erased") == 2
 
 
+def test_a_list_of_documents(stele, books):
+    reported = stele("query", "gaps", COUNT).err
+    for flags, count in (((), 4), (("--limit", 1), 1), (("--prefix", "k1"), 0), (("--snapshot",), 4)):
+        listed = stele("document", "list", "gaps", "p", *flags, "-o", "json")
+        assert (listed.code, len(listed.json), listed.err) == (0, count, reported)
+    assert stele("document", "list", "gaps", "whole").err == ""
+
+
+@pytest.mark.parametrize("table", ["order", "1-b"])
+def test_lists_of_the_past_and_of_files(stele, ledger, single, table):
+    with BlockingClient(url_of(single)) as client:
+        found = client.ledger(ledger)
+        found.create_table(table)
+        first, second = (found.attach(table, "k", b"", name=name, data={}) for name in "ab")
+        erasure = found.erase(table, "k", [0], reason="asked").seq
+    for file, is_erased in ((first, True), (second, False)):
+        listed = stele("document", "list", ledger, table, "--as-of-seq", file.seq)
+        assert (listed.code, "1 erased" in listed.err) == (0, is_erased)
+    listed = stele("attachment", "list", ledger, table, "k", "-o", "json")
+    assert ([each["id"] for each in listed.json], f"block {erasure} " in listed.err) == ([second.id], True)
+    assert stele("document", "list", ledger, "_stele_attachments").code == 0
+    assert stele("attachment", "uncertain", ledger, "-o", "json").json == []
+
+
 def test_the_summary_of_a_report(stele, books, tmp_path):
     made = stele("report", "create", "gaps", "--begin", "2020-01-01", "--file", tmp_path / "r")
     assert "3 documents" in made.err

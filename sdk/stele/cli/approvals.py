@@ -13,6 +13,7 @@ from stele.cli.documents import read_data
 from stele.cli.erasure_previews import announce_effects
 from stele.cli.erasures import AllVersions, parse_versions
 from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.key_hints import hinting_at_key
 from stele.cli.ledgers import warn_if_importing
 from stele.cli.reviews import is_confirmed
 from stele.cli.signing_keys import AUTHOR, Author
@@ -156,7 +157,7 @@ def request_put(
         The document, a JSON object: the text itself, @FILE, or - for standard input.
     """
     document = read_data(data)
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         _show_waiting(
             session, client.ledger(ledger).request_put(table, key, document, expires_in_s=expires_in_s)
         )
@@ -173,7 +174,7 @@ def request_delete(
     session: Session = SESSION,
 ) -> None:
     """Request approval to delete a document."""
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         _show_waiting(session, client.ledger(ledger).request_delete(table, key, expires_in_s=expires_in_s))
 
 
@@ -204,7 +205,7 @@ def request_erasure(
     if all_versions and versions is not None:
         raise UsageError("give either --versions or --all")
     chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         reached = client.ledger(ledger)
         announce_effects(reached, table, key, chosen)
         _show_waiting(

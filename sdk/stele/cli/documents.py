@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from itertools import chain, islice
 from typing import Annotated
 
 import msgspec
@@ -11,9 +12,10 @@ from cyclopts import App, Parameter
 
 from stele.cli.connection import NOW, SESSION, Flag, InputArgument, Moment, Session, Unverified
 from stele.cli.context import Context, assignments, context_of
-from stele.cli.exits import UsageError
+from stele.cli.exits import UsageError, complain
+from stele.cli.key_hints import hinting_at_key, key_hint
 from stele.cli.output import Printer, item_of
-from stele.cli.queries import value_of
+from stele.cli.queries import report_erased, value_of
 from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import Revision
@@ -69,7 +71,7 @@ def put(
     """
     document = read_data(data)
     signer = author.key()
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         written = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
@@ -118,7 +120,7 @@ def update(
     """
     amounts = assignments("--add", add)
     values = {field: value_of(text) for field, text in assignments("--set", set).items()}
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         updated = (
             client.ledger(ledger, signer=author.key())
             .with_context(context_of(context))
@@ -188,7 +190,7 @@ def get(
     proof
         Verify the answer, and show the proof. Without a key, trust the server's key on first use.
     """
-    with session.open(first_use=proof) as client:
+    with session.open(first_use=proof) as client, hinting_at_key(client, ledger, table, key):
         if proof:
             session.trusted_key(client, ledger)
         document = client.ledger(ledger).get(
@@ -221,7 +223,7 @@ def delete(
         Delete only if the document is at this version.
     """
     signer = author.key()
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         written = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
@@ -249,7 +251,7 @@ def history(
     limit
         Maximum number of revisions.
     """
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         print_history(session.printer(), client.ledger(ledger).history(table, key, limit=limit))
 
 
@@ -286,6 +288,8 @@ def list_documents(
 ) -> None:
     """List the documents of a table in key order, all as of one block.
 
+    Standard error says how many documents of the table are erased.
+
     Parameters
     ----------
     prefix
@@ -296,10 +300,16 @@ def list_documents(
         Maximum number of documents.
     """
     with session.open_unproved("a list of documents", unverified=unverified) as client:
-        documents = client.ledger(ledger).scan(
-            table, prefix=prefix, after=after, limit=limit, **moment.options()
-        )
-        session.printer().items(documents, DOCUMENT_COLUMNS)
+        reached, view = client.ledger(ledger), moment.options()
+        documents = reached.scan(table, prefix=prefix, after=after, limit=limit, **view)
+        first = list(islice(documents, 1))
+        session.printer().items(chain(first, documents), DOCUMENT_COLUMNS)
+        if first:
+            view |= {"as_of_seq": first[0].read_seq, "as_of": None}
+        elif prefix and (hint := key_hint(client, ledger, table, prefix, is_prefix=True)):
+            complain(hint)
+        # The scan has checked the table's name.
+        report_erased(reached.query(f'SELECT VALUE 1 FROM "{table}" LIMIT 0', **view))  # noqa: S608
 
 
 def read_data(argument: str | None) -> msgspec.Raw:

@@ -9,6 +9,7 @@ from cyclopts import App, Parameter
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.erasure_previews import announce_effects, show_preview
 from stele.cli.exits import UsageError, complain
+from stele.cli.key_hints import hinting_at_key
 from stele.cli.output import item_of
 from stele.cli.progress import Bar
 from stele.cli.waiting import wait_until
@@ -68,7 +69,7 @@ def create_erasure(
     """
     if (versions is None) != all_versions:
         raise UsageError("give either --versions or --all")
-    with session.open() as client:
+    with session.open() as client, hinting_at_key(client, ledger, table, key):
         reached = client.ledger(ledger)
         chosen: list[int] | Literal["all"] = "all" if versions is None else parse_versions(versions)
         if preview:
