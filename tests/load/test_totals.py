@@ -104,7 +104,12 @@ def test_totals_are_left_out(load, lines, totals):
         ("text,amount/TOTAL,40/a,10/b,20/TOTAL,30/c,5", [2, 5]),
         ("text,amount/Brought forward,9/a,1", [2]),
         ("text,amount/,11.35/a,5.10/b,6.25", [2]),
-        ("text,amount/a,1/b,1/c,2/d,4", []),
+        ("text,amount/a,1/b,1/c,2", []),
+        ("text,amount/a,1/b,1/c,2/d,7", []),
+        ("text,amount/a,100/b,200/c,300/Kokku,600", [5]),
+        ("text,amount/Rent,100/Rent,200/Rent kokku,300/Food,7", [4]),
+        ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
+        ("text,amount/a,3.10/,4/b,5", []),
         ("text,amount/a,50/b,-50/c,12.35/d,12.35", []),
         ("id,text/1,a/2,b/3,Balance", [4]),
     ],
@@ -112,6 +117,12 @@ def test_totals_are_left_out(load, lines, totals):
 def test_records_and_rows_in_doubt_are_loaded(load, lines, doubted):
     found, left_out, named = load(lines)
     assert (len(found), left_out, named) == (lines.count("/"), [], doubted)
+
+
+@pytest.mark.parametrize("last", ["Balance,915", "/Colgate Total,3", "Total Energies,40"])
+def test_a_record_after_a_subtotal_is_no_remark(load, last):
+    found, left_out, _ = load(RENT + "Rent Total,11.35/" + last)
+    assert (len(found), left_out) == (3, [4])
 
 
 def test_a_subtotal_does_not_break_the_type_of_a_column(load):

@@ -76,7 +76,7 @@ def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
 def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[int]) -> list[int]:
     """The indexes of the last rows that cannot be records, and of the notes after them or after `totals`."""
     notes: list[int] = []
-    count = 0
+    count, has_record = 0, False
     for index in reversed(range(1, len(rows))):
         row, is_apart = rows[index], not rows[index - 1]
         cells = [cell.strip() for cell in row if cell.strip() and cell != EMPTY_TEXT]
@@ -84,16 +84,17 @@ def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[
             continue
         first, best = label_of(cells[0]), max(map(label_of, cells))
         is_phrase = " " in cells[0] and not is_value(cells[0])
-        is_note = (is_phrase and width > 1 and len(cells) == 1) or first + ("" in row[:width]) > Label.NAME
+        is_text, looks = is_phrase and width > 1 and len(cells) == 1, first + ("" in row[:width])
         if len(row) > width and is_phrase and all(cell.startswith(" ") for cell in row[1:]):
             is_remark = True
         elif len(row) < width:  # It may also be a damaged record.
-            is_remark = is_note or best > Label.NAME or bool((best or is_apart) and not is_value(cells[0]))
-        elif is_note or best == Label.PLAIN or index in totals:
-            is_remark = is_apart and is_note and (first > Label.NAME or len(cells) == 1)
+            is_remark = is_text or best > Label.NAME or bool((best or is_apart) and not is_value(cells[0]))
+        elif is_text or looks > Label.NAME or best == Label.PLAIN or index in totals:
+            is_remark = is_apart and (is_text or looks >= Label.PLAIN)
+            has_record = has_record or not (is_text or best == Label.PLAIN or index in totals)
         else:
             break
         notes.append(index)
-        if is_remark or index in totals:
+        if is_remark or (index in totals and not has_record):
             count = len(notes)
     return notes[:count]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from math import isclose, isfinite
+from itertools import pairwise
+from math import isfinite
 from typing import NamedTuple
 
 from stele.load.cells import DecimalMark, digits_of
@@ -14,7 +15,7 @@ from stele.load.inference import meaning_of
 _COLUMNS_MAX = 8
 _GROUPS_KEPT = 64
 _SAMPLE_CELLS = 100
-_ERROR_MAX = 1e-4
+_ERROR_MAX, _ERROR_SHARE_MAX = 1e-4, 1e-13
 """Floats are several times faster than decimals, and the sums are never stored."""
 
 _CHANCE_DIGITS_MAX = 2
@@ -33,7 +34,8 @@ class Sums:
         """The last number of a record that was not zero."""
         self._added = 0
         self._records = self._doubted = 0.0
-        self._starts = deque([(0.0, 0.0)], maxlen=_GROUPS_KEPT)
+        self._starts = deque([0.0], maxlen=_GROUPS_KEPT)
+        self._starts_with_doubted = self._starts.copy()
 
     def begin(self, cells: Sequence[str]) -> None:
         """Go on to the next portion of rows."""
@@ -55,27 +57,32 @@ class Sums:
         """Pass a total. If it is loaded in doubt, later totals may include it or not."""
         self._added = index + 1
         self._doubted += self.values[index] if is_loaded else 0.0
-        self._starts.append((self._records, self._doubted))
+        self._starts.append(self._records)
+        self._starts_with_doubted.append(self._records + self._doubted)
 
     def is_sum(self, value: float) -> bool:
         """Whether it is the sum of all records so far, or of those after an earlier total."""
-        return abs(value) > 10 * _ERROR_MAX and any(
-            isclose(value, self._records - records + extra, rel_tol=1e-12, abs_tol=_ERROR_MAX)
-            for records, doubted in (*reversed(self._starts), (0.0, 0.0))
-            for extra in (0.0, self._doubted - doubted)
-        )
+        rest, error = self._records - value, self._error()
+        for start, starts in ((rest, self._starts), (rest + self._doubted, self._starts_with_doubted)):
+            if abs(start) < error or min(map(abs, map(start.__sub__, starts))) < error:
+                return abs(value) > 10 * error
+        return False
 
     def stops(self, marked: set[int]) -> Iterator[int]:
         """The `marked` indexes, and those that may have the sum of their group or of all records."""
-        whole, start = self._records, self._starts[-1][0]
+        whole, start, error = self._records, self._starts[-1], self._error()
         for index, value in enumerate(self.values):
-            rest = whole - value
-            if index in marked or (value and (abs(rest - start) < _ERROR_MAX or abs(rest) < _ERROR_MAX)):
+            if index in marked or (
+                value and (abs(whole - start - value) < error or abs(whole - value) < error)
+            ):
                 yield index
                 self.add_before(index + 1)
-                whole, start = self._records, self._starts[-1][0]
+                whole, start = self._records, self._starts[-1]
             else:
                 whole += value
+
+    def _error(self) -> float:
+        return _ERROR_MAX + abs(self._records) * _ERROR_SHARE_MAX
 
 
 class Agreement(NamedTuple):
@@ -83,8 +90,6 @@ class Agreement(NamedTuple):
 
     points: int
     """0 if it does not, 1 if it may do so by chance, otherwise 2."""
-    places: list[int]
-    """The columns that have sums."""
     is_repetition: bool
     """The sums only repeat the record above."""
 
@@ -100,24 +105,21 @@ def agreement(columns: Sequence[Sums], index: int) -> Agreement:
     # A total may repeat a year or a running balance, and may have the next row number.
     differs = any(each not in sums and value - each.last not in (0, 1) for each, value in filled)
     points = max(bool(sums) + (digits > _CHANCE_DIGITS_MAX) - differs, 0)
-    places = [each.place for each in columns if points and each.is_sum(each.values[index])]
-    return Agreement(points, places, bool(sums) and not digits)
+    return Agreement(points, bool(sums) and not digits)
 
 
 def summed_columns(names: Sequence[str], sample: Sequence[Sequence[str]], has_comma: bool) -> list[Sums]:
     """The columns of numbers other than ids, with the amounts first. `sample` has the cells by column."""
-    found: list[tuple[bool, int, Sums]] = []
+    found: list[tuple[bool, int, int]] = []
     for place, (name, column) in enumerate(zip(names, sample, strict=True)):
         cells = [cell.strip() for cell in column if cell.strip()]
-        first = cells[:_SAMPLE_CELLS]
-        numbers = {n: v for n, cell in enumerate(first) if (v := _number(cell, (".", ","))) is not None}
-        is_amount = meaning_of(name) == "amount" or not all(first[n].isdigit() for n in numbers)
-        counts_rows = place == 0 and [numbers.get(n, 0) - numbers.get(0, 0) for n in (1, 2)] == [1, 2]
-        is_id = meaning_of(name) == "code" or (counts_rows and not is_amount)
-        if numbers and len(numbers) * 2 >= len(first) and not is_id:
-            found.append((is_amount, len(cells), Sums(place, is_amount, has_comma)))
-    found.sort(key=lambda each: (*each[:2], each[2].place), reverse=True)
-    return [each for _, _, each in found[:_COLUMNS_MAX]]
+        numbers = [cell for cell in cells[:_SAMPLE_CELLS] if _number(cell, (".", ",")) is not None]
+        is_amount = meaning_of(name) == "amount" or not all(cell.isdigit() for cell in numbers)
+        steps = [] if is_amount or place else [int(b) - int(a) for a, b in pairwise(numbers[:3])]
+        is_id = meaning_of(name) == "code" or steps == [1, 1]
+        if numbers and len(numbers) * 2 >= len(cells[:_SAMPLE_CELLS]) and not is_id:
+            found.append((is_amount, len(cells), place))
+    return [Sums(place, is_amount, has_comma) for is_amount, _, place in sorted(found)[::-1][:_COLUMNS_MAX]]
 
 
 def _number(cell: str, marks: Sequence[DecimalMark]) -> float | None:

@@ -19,6 +19,9 @@ from stele.load.tables import Row
 
 _TOTAL_POINTS_MIN = 4
 _DOUBT_POINTS_MIN = 2
+_CHANCE_ROWS = 3
+"""The last record seldom equals the sum of so many."""
+
 _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
@@ -35,18 +38,19 @@ class _Judge:
         columns = list(zip(*rows, strict=True))
         self._sums = summed_columns(names, columns, has_comma)
         amounts = [each for each in self._sums if each.is_amount] or self._sums
-        self._amounts = [each.place for each in amounts]
+        self._counts = {each.place for each in self._sums if each not in amounts}
         labelled = maybe_labelled(rows)
         records = [row for index, row in enumerate(rows) if index not in labelled] or rows
         self._usual: dict[int, bool] = {}
         """The other columns that all records fill so far, and whether they hold numbers or dates."""
         for place, column in enumerate(zip(*records, strict=True)):
             values = [is_value(cell) for cell in column if cell not in _BLANK]
-            if len(values) * 2 >= len(column) and place not in self._amounts:
+            if len(values) * 2 >= len(column) and all(each.place != place for each in amounts):
                 self._usual[place] = sum(values) * 2 > len(values)
         self._names: set[str] = set()
         """Labels that have not added up, and so may be the names of records."""
         self._above: list[str] = []
+        self._count = 0
 
     def verdicts(self, portion: Sequence[list[str]], edges: set[int]) -> dict[int, bool]:
         """True for the index of each total, False for a row in doubt. `edges` begin or end the table."""
@@ -68,6 +72,7 @@ class _Judge:
                     each.end_group(index, is_loaded=not verdict)
         if portion[-1] and len(rows) - 1 not in found:
             self._above = rows[-1]
+        self._count += len(rows)
         return found
 
     def _verdict(self, row: list[str], index: int, is_edge: bool) -> bool | None:
@@ -75,18 +80,29 @@ class _Judge:
             return None
         label, text = max((label_of(cell, self._above), cell) for cell in row)
         sums = agreement(self._sums, index)
-        usual = [place for place in self._usual if place not in sums.places]
-        lacking = [p for p in usual if row[p] in _BLANK or (self._usual[p] and not is_value(row[p]))]
-        looks = label + (bool(lacking) + (lacking == usual) if lacking else 0)
-        adds_up = sums.points and (looks >= _DOUBT_POINTS_MIN or not sums.is_repetition)
-        points = looks + (sums.points if adds_up else 0)
-        if adds_up and points >= _TOTAL_POINTS_MIN and (lacking or text not in self._names):
+        lacking = {
+            p for p, kind in self._usual.items() if row[p] in _BLANK or (kind and not is_value(row[p]))
+        }
+        lacks_key = any(place == 0 or self._usual[place] for place in lacking)
+        looks = label + (2 if lacking and lacking >= self._usual.keys() - self._counts else lacks_key)
+        if not sums.points or (sums.is_repetition and not looks):
+            if label and len(self._names) < _NAMES_KEPT_MAX:
+                self._names.add(text)
+            if label < Label.PLAIN and self._above:
+                self._usual = {place: kind for place, kind in self._usual.items() if place not in lacking}
+            return False if (looks + is_edge if label else looks * is_edge) >= _DOUBT_POINTS_MIN else None
+        may_be_record = (sums.is_repetition and label < Label.PLAIN) or (
+            text in self._names and not lacks_key
+        )
+        if looks + sums.points >= _TOTAL_POINTS_MIN and not may_be_record:
             return True
-        if not adds_up and label and len(self._names) < _NAMES_KEPT_MAX:
-            self._names.add(text)
-        if not adds_up and not label and self._above:
-            self._usual = {place: kind for place, kind in self._usual.items() if place not in lacking}
-        return False if points + (is_edge and label > Label.NONE) >= _DOUBT_POINTS_MIN else None
+        # In any language, a total may end the table or extend the name of its group.
+        extends = any(
+            old and old in new and old != new and not is_value(new)
+            for old, new in zip(self._above, row, strict=False)
+        )
+        is_placed = not sums.is_repetition and (extends or (is_edge and self._count + index >= _CHANCE_ROWS))
+        return False if looks + sums.points + is_placed >= _DOUBT_POINTS_MIN else None
 
     def _even(self, rows: Sequence[list[str]]) -> list[list[str]]:
         width = self._width
@@ -146,10 +162,14 @@ class Totals:
                 "--keep-total loads them"
             )
         if self._doubted.count:
+            cure = (
+                "remove them, or give --skip-last-lines for those at the end"
+                if self._may_leave_out
+                else "remove them"
+            )
             yield (
-                f"{name}: loaded as records, but may be totals or balances: "
-                f"{self._doubted.text(self._unit)}; if they are, remove them, or give --skip-last-lines for "
-                "those at the end; if not, give --keep-total"
+                f"{name}: loaded as records, but may be totals or balances: {self._doubted.text(self._unit)}; "
+                f"if they are, {cure}; if not, give --keep-total"
             )
 
     def _portions(
