@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} alarms"
           action: "GET /readyz lists them"
+      - alert: SteleExpiryPaused
+        expr: max by (job) (stele_expiry_paused_ledgers) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Expiry waits in {{ $value }} ledgers after a restore, recovery or import"
+          action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
       - alert: SteleDiskFull
         expr: stele_disk_free_bytes < stele_disk_reserve_bytes
         for: 1m

@@ -223,3 +223,17 @@ tests:
             exp_annotations:
               summary: "The source shop has missed changes"
               action: "Find the cause, then run stele source compare and stele source reconcile"
+  - interval: 1m
+    input_series:
+      - {series: 'stele_expiry_paused_ledgers{job="stele", instance="n0"}', values: "2x10 0x10"}
+      - {series: 'stele_expiry_paused_ledgers{job="stele", instance="n1"}', values: "2x10 0x10"}
+    alert_rule_test:
+      - {alertname: SteleExpiryPaused, eval_time: 4m, exp_alerts: []}
+      - alertname: SteleExpiryPaused
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele}
+            exp_annotations:
+              summary: "Expiry waits in 2 ledgers after a restore, recovery or import"
+              action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
+      - {alertname: SteleExpiryPaused, eval_time: 12m, exp_alerts: []}

@@ -63,8 +63,8 @@ def init(
         Directory of the settings, certificates and keys on the hosts. To run a node on this machine without
         copying them, give the same folder as for --out.
     log_key
-        File with the log key of a cluster that is restored from a backup, or the pkcs11: URI of that key.
-        Default: create a new key.
+        File with the log key of a cluster that is restored from a backup or taken over by a standby, or the
+        pkcs11: URI of that key. Default: create a new key.
     """
     try:
         check_identifier("cluster", cluster)
@@ -91,7 +91,7 @@ def init(
 
 def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool, restores: bool) -> str:
     """Instructions for a new cluster, a restored one, or further nodes."""
-    lines = ["", "Next:"]
+    lines = ["", "Next, to restore a backup:" if restores else "Next:"]
     for node in new:
         config = shlex.quote(str(config_dir / f"{node.id}.toml"))
         lines.append(f"  On {node.raft_host}:")
@@ -117,6 +117,11 @@ def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool
             "A restored cluster keeps the API tokens of its backup. The new admin.token is NOT valid, unless "
             "the old cluster never had a token."
         )
+        lines += [
+            "Or, after a takeover, when steled recover has already run on the standby:",
+            "  Restore nothing, and keep its settings and log key. Copy only ca.pem and its new certificate",
+            "  and key there, and start it. The API tokens stay the same.",
+        ]
     return "".join(f"{line}\n" for line in lines)
 
 

@@ -42,5 +42,14 @@ def test_a_standby_takes_over_and_the_cluster_moves_back(hosts: Hosts) -> None:
     assert "certificate" in hosts.run(f"! {old}")
     hosts.follow(parts["Keep the old region out"])
     assert b"lost" in gzip.decompress((hosts.desk / "lost.ndjson.gz").read_bytes())
+    (recovery,) = json.loads(hosts.run("stele document list '$system' recoveries -o json 2>/dev/null"))
+    (shared_seq,) = recovery["data"]["last_shared_seq"].values()
+    lines = gzip.decompress((hosts.desk / "lost.ndjson.gz").read_bytes()).splitlines()[1:]
+    later = [
+        each["leaf"]["key"]
+        for line in lines[shared_seq + 1 :]
+        for each in json.loads(line).get("revisions", ())
+    ]
+    assert later == ["lost"]
     hosts.follow(parts["Move back"])
     hosts.run("stele document get accounts balances alan --policy accounts.policy")
