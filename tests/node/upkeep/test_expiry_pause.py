@@ -11,6 +11,7 @@ import pytest
 from node.access.first_token import first_token_of
 from node.trust.keys.signing_keys import create_log_key
 from node.upkeep.recovery import recover
+from stele.backup.mark import RESTORE_MARK
 from stele.client import BlockingClient, Forbidden, Invalid
 from stele.format.api_token import new_token
 from stele.journal.moving import move_ledger
@@ -141,7 +142,7 @@ def test_expiry_waits_in_a_backup_that_is_started_without_a_recovery(site):
     node = site.restored("n0")
     client = site.start(node)
     check_waits(site, node)
-    eventually(lambda: not (node.config.data_dir / "store/RESTORED").exists(), "the pause is recorded")
+    eventually(lambda: not (node.config.data_dir / "store" / RESTORE_MARK).exists(), "the pause is recorded")
     site.stop()
     node = site.node("n0")
     client = site.start(node)
