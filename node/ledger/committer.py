@@ -30,6 +30,7 @@ from typing import Any, Protocol, cast
 
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
+from node.ledger.series import CURRENT_LINK
 from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
@@ -64,6 +65,8 @@ _CLOCK_POLL_S = 0.01
 
 SWEEP_S = 0.1
 """How often expired commands are looked for."""
+
+SERIES_INTERRUPTED = "nothing was written, because the write before this one failed: repeat both in order"
 
 
 Submit = Callable[[Command], asyncio.Future[Outcome]]
@@ -146,7 +149,7 @@ class OwnClock:
 class _Pending:
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("command", "deadline_s", "encoded", "future", "key", "streamed", "tx")
+    __slots__ = ("after", "command", "deadline_s", "encoded", "future", "key", "streamed", "tx")
 
     def __init__(
         self,
@@ -160,6 +163,8 @@ class _Pending:
     ) -> None:
         self.command: Command | None = None
         """Kept while it waits for a lock."""
+        self.after: asyncio.Future[Outcome] | None = None
+        """The outcome of its predecessor in a series."""
         self.key = key
         self.encoded = encoded
         self.tx = tx
@@ -245,9 +250,21 @@ class Committer:
         """Queue a command; the future gives its Outcome.
 
         Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or what `admit` raises at once; the future
-        fails with NotLeader or Overloaded (nothing written) or CommitUnknown.
+        fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a series, both may be
+        StreamInterrupted.
         """
-        return self._submit(command, self._blocked if self._is_blocked(command) else self._single)
+        queue = self._blocked if self._is_blocked(command) else self._single
+        link = CURRENT_LINK.get()
+        if link is None or not isinstance(command, Transact):
+            return self._submit(command, queue)
+        if _has_failed(link.after):
+            raise StreamInterrupted(SERIES_INTERRUPTED)
+        link.outcome = self._submit(command, queue)
+        queue[-1].after = link.after
+        # The next write could overtake a blocked command, and a signed one that replicas refuse as overload.
+        if queue is self._single and not command.signed:
+            link.release()
+        return link.outcome
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
@@ -313,7 +330,7 @@ class Committer:
         try:
             if waited and self._is_blocked(command):
                 await self._unlocked.wait()
-            if after is not None and after.done() and after.exception() is not None:
+            if _has_failed(after):
                 raise StreamInterrupted("the lines before these were not committed")
             check()
             return self._submit(command, self._streamed)
@@ -585,6 +602,8 @@ class Committer:
             self._streamed_size_bytes = 0
         self._pending_size_bytes -= sum(len(item.encoded) for item in expired)
         self._fail(expired, Overloaded("the command waited too long to be proposed; nothing was written"))
+        if expired:
+            self._interrupt_series()
         for group in self._in_flight.values():
             for item in group:
                 if stalled if item.streamed else item.deadline_s <= now_s:
@@ -592,3 +611,18 @@ class Committer:
         self._wake_next_stream()
         busy = self.pending_commands or self._in_flight or self._waiting_for_room
         self._sweep = self._loop.call_later(SWEEP_S, self._expire) if busy else None
+
+    def _interrupt_series(self) -> None:
+        """Fail waiting commands whose predecessor has failed, so that no series continues after a gap."""
+        for queue in (self._single, self._blocked):
+            for _ in range(len(queue)):
+                item = queue.popleft()
+                if _has_failed(item.after):
+                    self._pending_size_bytes -= len(item.encoded)
+                    self._fail([item], StreamInterrupted(SERIES_INTERRUPTED))
+                else:
+                    queue.append(item)
+
+
+def _has_failed(outcome: asyncio.Future[Outcome] | None) -> bool:
+    return outcome is not None and outcome.done() and (outcome.cancelled() or outcome.exception() is not None)

@@ -43,6 +43,7 @@ from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.api.edge.web_pages import WebPages, preflight_response
 from node.ledger.reads import Reads
+from node.ledger.series import CURRENT_LINK
 from node.problems import Problem
 from node.telemetry import Metrics
 from node.upkeep.open_files import connections_max
@@ -171,6 +172,7 @@ class Dispatcher:
             now_s = asyncio.get_running_loop().time()
             deadline_s = deadline_s or now_s + limits.LEADER_WAIT_S
             is_final = call.streaming or call.route.streams or call.header(FORWARDED) is not None
+            is_final |= CURRENT_LINK.get() is not None  # Writes of a series would be repeated in any order.
             if is_final or call.route.leader == "never" or now_s >= deadline_s:
                 if isinstance(outcome, Exception):
                     raise outcome
@@ -182,6 +184,8 @@ class Dispatcher:
     async def _attempt(self, call: Call) -> Response:
         route = call.route
         if route.leader == "always" and not self.replica.is_leader:
+            if CURRENT_LINK.get() is not None:  # It could overtake a predecessor that is queued here.
+                raise NotLeader(self.replica.leader_id)
             return await self._pass_on(call)
         try:
             if self.read_log.is_on:

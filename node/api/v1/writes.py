@@ -18,6 +18,8 @@ from node.api.edge.parameters import LedgerQuery, field_problem
 from node.api.edge.problems import problem_response
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.config import Config
+from node.ledger.committer import SERIES_INTERRUPTED
+from node.ledger.series import CURRENT_LINK, Link
 from node.problems import Problem
 from stele.wire.writes import SingleWrite, Writes
 
@@ -49,7 +51,8 @@ async def post_writes(
     """Send independent writes of documents, transactions and commits together.
 
     Each is checked, counted and answered as if it had been sent alone with this request's credentials. They
-    run concurrently. A write without a line in the response may have happened.
+    run concurrently, except that a write with `follows` commits after the previous one. If that fails
+    temporarily, it fails with `stream-gap`. A write without a line in the response may have happened.
     """
     writes = _parsed(await bodies.read(call)).writes
     if query.wanted_ledger:
@@ -58,7 +61,7 @@ async def post_writes(
     tasks: list[asyncio.Task[None]] = []
     started_size_bytes, is_counted = 0, True
     try:
-        for index, write in enumerate(writes):
+        for index, (write, link) in enumerate(zip(writes, _links(writes), strict=True)):
             if started_size_bytes > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
                 started_size_bytes = 0
                 await bodies.turn()
@@ -67,9 +70,11 @@ async def post_writes(
                 request = CarriedRequest(call, inherited, write, is_counted=is_counted)
             except Problem as problem:
                 lines.add(index, problem_response(problem, call.request_id))
+                if link is not None:
+                    tasks.append(asyncio.create_task(link.skip()))
                 continue
             is_counted = False
-            tasks.append(asyncio.create_task(_answer(dispatch, request, index, lines)))
+            tasks.append(asyncio.create_task(_answer(dispatch, request, link, index, lines)))
         return await lines.send(config.node_id)
     except asyncio.CancelledError:
         for task in tasks:
@@ -97,15 +102,36 @@ def _of_ledger(write: SingleWrite, ledger_id: bytes) -> SingleWrite:
     return msgspec.structs.replace(write, target=f"{write.target.rstrip('?')}?ledger_id={ledger_id.hex()}")
 
 
-async def _answer(dispatch: Dispatch, request: CarriedRequest, index: int, lines: _Lines) -> None:
+def _links(writes: list[SingleWrite]) -> list[Link | None]:
+    """The link of each write that follows another one, or is followed."""
+    links: list[Link | None] = [None] * len(writes)
+    for index in range(1, len(writes)):
+        if writes[index].follows:
+            links[index - 1] = links[index - 1] or Link(None)
+            links[index] = Link(links[index - 1])
+    return links
+
+
+async def _answer(
+    dispatch: Dispatch, request: CarriedRequest, link: Link | None, index: int, lines: _Lines
+) -> None:
     response: Response | None = None
     try:
-        response = await dispatch.answer(cast(web.BaseRequest, request))
+        if link is not None:
+            CURRENT_LINK.set(link)
+            await link.wait()
+        if link is not None and link.is_broken:
+            response = problem_response(Problem("stream-gap", SERIES_INTERRUPTED), request.carrier.request_id)
+        else:
+            response = await dispatch.answer(cast(web.BaseRequest, request))
     finally:
         if response is None:
             problem = Problem("outcome-unknown", "the write was interrupted")
             response = problem_response(problem, request.carrier.request_id)
         lines.add(index, response)
+        if link is not None:
+            link.is_broken = response.status == 429 or response.status >= 500
+            link.release()
 
 
 class _Lines:

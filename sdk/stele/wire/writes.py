@@ -28,6 +28,7 @@ class SingleWrite(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     target: Annotated[str, Meta(description="Path and query after the ledger's path, percent-encoded.")]
     headers: dict[str, str] = {}
     body: Annotated[str, Meta(description="The text of the body.")] = ""
+    follows: Annotated[bool, Meta(description="Commit it after the previous write of the list.")] = False
 
 
 class Writes(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -111,3 +111,22 @@ def test_a_transaction_repeats_one_of_a_batch(node, ledger):
     ]
     assert (same.json, same.headers["Idempotent-Replayed"]) == (first["committed"], "true")
     assert other.slug == "idempotency-key-reused"
+
+
+def series(*writes):
+    return {"writes": [{**each, "follows": True} for each in writes]}
+
+
+def test_a_series_commits_in_order_and_passes_final_refusals(node, ledger):
+    large = put("a", json.dumps({"text": "x" * 100_000}))
+    writes = series(large, put("a", Authorization="other"), put("a"), put("a", "{"), large, put("a"))
+    lines = lines_of(node.ask("POST", f"/v1/ledgers/{ledger}/writes", writes))
+    assert [line["body"].get("version") for line in lines] == [0, None, 1, None, 2, 3]
+
+
+def test_a_series_ends_at_a_temporary_failure(limited):
+    token = limited.token("eve", "writer", ledger="shop")
+    body = series(*[put("series") for _ in range(60)])
+    found = outcomes(limited.send(token, "POST", "/v1/ledgers/shop/writes", body))
+    committed = found.index("rate-limited")
+    assert found == [201, *[200] * (committed - 1), "rate-limited", *["stream-gap"] * (59 - committed)]

@@ -19,6 +19,7 @@ from node.ledger.committer import (
     ShuttingDown,
     StreamInterrupted,
 )
+from node.ledger.series import CURRENT_LINK, Link
 from storage.commands import DropLedger, Operation, Transact, decode_group
 from storage.outcomes import LedgerChanged
 
@@ -429,3 +430,43 @@ async def test_delayed_writes_do_not_outlast_settling_or_the_limit() -> None:
         assert delayed.done()
     async with committer.locked("big", ["t"]):
         await asyncio.wait_for(committer.submit(large(1)), 30)
+
+
+async def submit_linked(committer: Committer, link: Link, command: Transact) -> object:
+    CURRENT_LINK.set(link)
+    await link.wait()
+    try:
+        return await committer.submit(command)
+    finally:
+        link.release()
+
+
+async def test_a_series_waits_for_a_write_that_a_lock_delays() -> None:
+    proposer, first = PromptProposer(), Link(None)
+    committer = Committer(proposer)
+    async with committer.locked("big", ["t"]):
+        both = asyncio.gather(
+            submit_linked(committer, first, large(1)),
+            submit_linked(committer, Link(first), replace(large(1), ledger="other")),
+        )
+        await committer.submit(command("unrelated"))
+    await both
+    assert proposer.ledgers == ["unrelated", "big", "other"]
+
+
+async def test_a_series_ends_with_a_write_that_expires() -> None:
+    proposer, first = HeldProposer(), Link(None)
+    committer = Committer(proposer, entries_in_flight_max=1, timeout_s=1)
+    committer.submit(command("in flight"))
+    await asyncio.sleep(0)
+    expiring = asyncio.create_task(submit_linked(committer, first, large(1)))
+    await asyncio.sleep(0.5)
+    second = Link(first)
+    queued = asyncio.create_task(submit_linked(committer, second, large(2)))
+    with pytest.raises(Overloaded):
+        await expiring
+    proposer.answer(0)
+    for later in (queued, asyncio.create_task(submit_linked(committer, Link(second), large(3)))):
+        with pytest.raises(StreamInterrupted):
+            await later
+    assert len(proposer.proposed) == 1
