@@ -6,8 +6,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from aiohttp import web
+from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
+from yarl import URL
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -23,6 +24,29 @@ async def serving(handler: Handler) -> AsyncIterator[str]:
         yield str(server.make_url("/")).rstrip("/")
     finally:
         await server.close()
+
+
+@asynccontextmanager
+async def proxying(url: str, handle: Callable[..., Awaitable[web.StreamResponse]]) -> AsyncIterator[str]:
+    """The URL of a proxy for the node at `url`. `handle(request, body, forward)` answers each request."""
+    async with ClientSession() as session:
+
+        async def pass_on(request: web.Request) -> web.StreamResponse:
+            body = await request.read()
+
+            async def forward() -> web.Response:
+                target = URL(url + request.raw_path, encoded=True)
+                async with session.request(
+                    request.method, target, data=body, headers=request.headers
+                ) as sent:
+                    return web.Response(
+                        status=sent.status, body=await sent.read(), content_type=sent.content_type
+                    )
+
+            return await handle(request, body, forward)
+
+        async with serving(pass_on) as own_url:
+            yield own_url
 
 
 def problem(slug: str, status: int, *, headers: dict[str, str] | None = None, **members: Any) -> web.Response:

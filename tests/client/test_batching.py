@@ -131,9 +131,10 @@ class Recorder:
 
     def __init__(self, refuse=None):
         self.requests, self.senders, self.refuse = [], {}, refuse
-        self.released = asyncio.Event()
+        self.released, self.connections = asyncio.Event(), set()
 
     async def handle(self, request):
+        self.connections.add(request.transport)
         is_batch = request.path.endswith("/writes")
         writes = (await request.json())["writes"] if is_batch else [{"target": request.path}]
         keys = [written(each["target"])["key"] for each in writes]
@@ -209,7 +210,7 @@ async def test_a_cancelled_close_leaves_no_connection_open():
     async with serving(server.handle) as url, Client(url) as client:
         callers = put_all(client, ["a", "slow", "b"])
         await eventually_async(lambda: len(server.requests) == 2, "the batch has arrived")
-        session = client._transport._connections.session()
+        await client.ledger("other").put("t", "idle", {})  # No caller closes this connection.
         closing = asyncio.create_task(client.close())
         await asyncio.sleep(0)
         for each in (closing, *callers):
@@ -217,4 +218,6 @@ async def test_a_cancelled_close_leaves_no_connection_open():
         await asyncio.wait([closing, *callers])
         server.released.set()
         assert closing.cancelled()
-        assert session.closed
+        await eventually_async(
+            lambda: all(each.is_closing() for each in server.connections), "all are closed"
+        )

@@ -49,7 +49,7 @@ async def test_a_write_that_never_had_its_turn_is_not_uncertain() -> None:
 
     async with serving(hang) as url, Client([url]) as client:
         shop = client.ledger("shop")
-        others = [asyncio.create_task(shop.put("cars", "k", {})) for _ in range(WINDOW_REQUESTS_MAX + 50)]
+        others = [asyncio.create_task(shop.put("cars", f"k{n}", {})) for n in range(WINDOW_REQUESTS_MAX + 50)]
         try:
             await full.wait()
             client._transport.timeout_s = 0.05

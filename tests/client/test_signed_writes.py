@@ -365,7 +365,7 @@ async def test_authors_who_write_at_once_sign_again(client: Client, ledger: str)
 
 @pytest.mark.parametrize("is_conditional", [False, True])
 async def test_only_a_write_without_conditions_is_signed_again(
-    client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch, is_conditional: bool
+    single: Cluster, client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch, is_conditional: bool
 ) -> None:
     """Each of the first ten signatures is for a version that another client takes."""
     here, signed = client.ledger(ledger), client.ledger(ledger, signer=ADA)
@@ -377,7 +377,8 @@ async def test_only_a_write_without_conditions_is_signed_again(
         found = await next_revision(table, key, read_seq)
         if lost < 10:
             lost += 1
-            await here.put("cars", "a", {})
+            async with Client(url_of(single)) as other:
+                await other.ledger(ledger).put("cars", "a", {})
         return found
 
     monkeypatch.setattr(signed._parts["SignedWrites"], "next_revision", outrun)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from copy import copy
 from itertools import count
 
 import msgspec
 
+from stele.client.documents.operations import documents_in
 from stele.client.encoding import encode_json
 from stele.client.errors import (
     Invalid,
@@ -22,7 +23,7 @@ from stele.client.errors import (
 )
 from stele.client.models import Write
 from stele.client.proofs.authors import checked_context
-from stele.client.session import idempotency_key_of
+from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.transport import retry
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
@@ -39,9 +40,7 @@ class _Outcomes(msgspec.Struct):
     outcomes: list[_Outcome]
 
 
-async def write_batch(
-    call: Callable[[Request], Awaitable[Answer]], path: str, writes: Sequence[Write], timeout_s: float
-) -> list[Committed | SteleError]:
+async def write_batch(session: LedgerSession, writes: Sequence[Write]) -> list[Committed | SteleError]:
     """The outcome of each transaction. Raises an error of the whole request only if nothing was written."""
     if len(writes) > BATCH_TRANSACTIONS_MAX:
         raise Invalid(f"a request has at most {BATCH_TRANSACTIONS_MAX} transactions, not {len(writes)}")
@@ -52,13 +51,19 @@ async def write_batch(
         encode_json(_members(each, key), f"writes[{place}]")
         for place, (each, key) in enumerate(zip(writes, keys, strict=True))
     ]
+    documents = [each for text in texts for each in documents_in(session.name, text)]
+    async with session.transport.write_turn(documents):
+        return await _send(session, texts, keys)
+
+
+async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> list[Committed | SteleError]:
     found: dict[int, Committed | SteleError] = {}
     uncertain: set[int] = set()
-    pending, until_s = [*range(len(writes))], time.monotonic() + timeout_s
-    for attempt in count(1) if writes else ():
+    pending, until_s = [*range(len(texts))], time.monotonic() + session.transport.timeout_s
+    for attempt in count(1) if texts else ():
         body = b'{"transactions":[%b]}' % b",".join([texts[place] for place in pending])
         try:
-            answer = await call(Request("POST", path, body=body))
+            answer = await session.call(Request("POST", session.path + "/batches", body=body))
             outcomes = _outcomes(answer, len(pending))
         except SteleError as error:
             if attempt == 1 and not error.may_have_happened:

@@ -23,6 +23,7 @@ from stele.client.results.rows import revision_types_in, typed_document, types_i
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
 from stele.client.times import moment_of
 from stele.client.transport.http import Request
+from stele.client.transport.write_order import DocumentName
 from stele.verify.entry import Moment
 from stele.wire.transactions import Updated, Written
 
@@ -94,6 +95,7 @@ class Documents:
             body=change_body(add, set, remove),
             headers=_precondition(if_version, False),
             idempotency_key=idempotency_key_of(idempotency_key),
+            documents=[(self._session.name, table, key)],
         )
         updated = await self._session.fetch(request, Updated)
         self._session.note_written(updated.seq)
@@ -108,19 +110,36 @@ class Documents:
     async def _write(
         self, operation: Put | Delete, if_version: int | None, if_absent: bool, repeat_key: str | None
     ) -> Written:
-        if self._session.signer is not None:
-            return await self._signing.write_signed(
-                operation, if_version=if_version, if_absent=if_absent, idempotency_key=repeat_key
-            )
         path = self._session.document_path(operation.table, operation.key)
+        documents = [(self._session.name, operation.table, operation.key)]
+        if self._session.signer is not None:
+            async with self._session.transport.write_turn(documents):
+                return await self._signing.write_signed(
+                    operation, if_version=if_version, if_absent=if_absent, idempotency_key=repeat_key
+                )
         method, data = ("PUT", operation.data) if isinstance(operation, Put) else ("DELETE", None)
-        return await self._send(method, path, data, _precondition(if_version, if_absent), repeat_key)
+        return await self._send(
+            method, path, data, _precondition(if_version, if_absent), repeat_key, documents
+        )
 
     async def _send(
-        self, method: str, path: str, data: Json | None, headers: dict[str, str], key: str | None
+        self,
+        method: str,
+        path: str,
+        data: Json | None,
+        headers: dict[str, str],
+        key: str | None,
+        documents: Sequence[DocumentName] = (),
     ) -> Written:
         body = None if data is None else encode_json(data, "data")
-        request = Request(method, path, body=body, headers=headers, idempotency_key=idempotency_key_of(key))
+        request = Request(
+            method,
+            path,
+            body=body,
+            headers=headers,
+            idempotency_key=idempotency_key_of(key),
+            documents=documents,
+        )
         written = await self._session.fetch(request, Written)
         self._session.note_written(written.seq)
         return written

@@ -16,6 +16,7 @@ from stele.client.bulk.signed_load import SignedLoad
 from stele.client.bulk.target import BulkTarget, Following, read_target
 from stele.client.documents.batches import write_batch
 from stele.client.documents.open_transaction import Habits, Looked, Reruns, Transaction
+from stele.client.documents.operations import documents_in
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
 from stele.client.documents.updates import signable, typed_commit
@@ -26,6 +27,7 @@ from stele.client.proofs.reads import Floor, ProvedReads
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
 from stele.client.transport.http import Request
+from stele.client.transport.write_order import DocumentName
 from stele.verify.entry import Moment
 from stele.wire.transactions import Begun, Committed
 
@@ -137,7 +139,7 @@ class Transactions:
             body["read_seq"] = read_seq
         if self._session.signer is not None:
             return await self._write_signed_body(body, signable(operations), idempotency_key)
-        return await self._write_body(encode_json(body), idempotency_key)
+        return await self.write_json(encode_json(body), idempotency_key=idempotency_key)
 
     async def write_many(self, writes: Iterable[Write]) -> list[Committed | SteleError]:
         """Commit up to 1,000 independent transactions in one request, each in a block of its own.
@@ -148,16 +150,14 @@ class Transactions:
         """
         if self._session.signer is not None:
             raise Invalid("write_many cannot sign: use write for each transaction")
-        found = await write_batch(
-            self._session.call, self._session.path + "/batches", [*writes], self._session.transport.timeout_s
-        )
+        found = await write_batch(self._session, [*writes])
         return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
 
     async def write_json(self, body: bytes, *, idempotency_key: str | None = None) -> Committed:
         """As write, with the request body as JSON text."""
         if self._session.signer is not None:
             return await self._write_signed_body(*_parsed(body), idempotency_key)
-        return await self._write_body(body, idempotency_key)
+        return await self._write_body(body, idempotency_key, documents_in(self._session.name, body))
 
     async def _write_signed_body(
         self, members: dict[str, Any], operations: Sequence[Operation], idempotency_key: str | None
@@ -170,11 +170,17 @@ class Transactions:
             return await self._write_body(encode_json({**members, "operations": signed}), key)
 
         is_conditional = "conditions" in members or "read_seq" in members
-        return await (write() if is_conditional else self._signing.sign_until_current(write))
+        documents = documents_in(self._session.name, encode_json(members))
+        async with self._session.transport.write_turn(documents):
+            return await (write() if is_conditional else self._signing.sign_until_current(write))
 
-    async def _write_body(self, body: bytes, idempotency_key: str | None) -> Committed:
+    async def _write_body(
+        self, body: bytes, idempotency_key: str | None, documents: Sequence[DocumentName] = ()
+    ) -> Committed:
         key = idempotency_key_of(idempotency_key)
-        request = Request("POST", self._session.path + "/transactions", body=body, idempotency_key=key)
+        request = Request(
+            "POST", self._session.path + "/transactions", body=body, idempotency_key=key, documents=documents
+        )
         return self._noted(await self._session.fetch(request, Committed))
 
     def _noted(self, committed: Committed) -> Committed:

@@ -2,6 +2,9 @@
 
 A batch carries one attempt of each write, and returns each one's ordinary response. Deadlines, retries and
 errors therefore stay with the caller. A slow request holds later writes back for a short time only.
+
+A write takes along the writes that wait for it (write_order.py), as a series that the node commits in order.
+Otherwise a busy document would get only one write for each round trip.
 """
 
 from __future__ import annotations
@@ -11,10 +14,11 @@ import contextvars
 import re
 import time
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from copy import copy
-from functools import lru_cache
+from functools import lru_cache, partial
 from urllib.parse import urlencode
 
 import aiohttp
@@ -33,6 +37,7 @@ from stele.client.limits import (
 )
 from stele.client.transport import retry
 from stele.client.transport.response import Answer
+from stele.client.transport.write_order import Turn
 from stele.wire.writes import WRITES_PER_REQUEST_MAX, SingleWrite, WriteResponse, is_write
 
 Destination = tuple[str, str | None]
@@ -55,6 +60,7 @@ class Batches:
 
     def __init__(self) -> None:
         self.paused_until_s = 0.0
+        self.series_paused_until_s = 0.0
         self.hold_s = BATCH_HOLD_S_MIN
         self.tasks: set[asyncio.Task[None]] = set()
         self._queues: weakref.WeakValueDictionary[Destination, Queue] = weakref.WeakValueDictionary()
@@ -86,10 +92,12 @@ class Batches:
 class Held:
     """One attempt of a write, from the time that it joins a queue."""
 
-    __slots__ = ("batch", "encoded", "is_commit", "reply")
+    __slots__ = ("batch", "encoded", "follows", "is_commit", "reply", "turn")
 
-    def __init__(self, encoded: bytes, *, is_commit: bool) -> None:
-        self.encoded = encoded
+    def __init__(self, write: SingleWrite, turn: Turn | None, *, is_commit: bool) -> None:
+        self.encoded = _encode(write)
+        self.follows = write.follows
+        self.turn = turn
         self.is_commit = is_commit
         self.reply: asyncio.Future[Reply | None] = asyncio.get_running_loop().create_future()
         self.batch: _Batch | None = None
@@ -114,6 +122,8 @@ class Queue:
         self.destination = destination
         self._loop = asyncio.get_running_loop()
         self._held: list[Held] = []
+        self._following: dict[Turn, Held] = {}
+        """Writes that wait for earlier writes of their documents."""
         self._in_flight: dict[object, float] = {}
         """Requests, and when they left."""
 
@@ -136,19 +146,28 @@ class Queue:
             self.ended(sending)
 
     def hold(
-        self, method: str, path: str, query: Mapping[str, str] | None, headers: dict[str, str], body: bytes
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None,
+        headers: dict[str, str],
+        body: bytes,
+        turn: Turn | None,
     ) -> Held | None:
         """Add a write; None if it is not valid Unicode, and so cannot be part of a batch."""
         target = path.removeprefix(self.destination[0]) + (
             f"?{_query_text(tuple(query.items()))}" if query else ""
         )
+        follows = turn is not None and bool(turn.blockers)
         try:
-            held = Held(
-                _encode(SingleWrite(method, target, headers, body.decode())),
-                is_commit=_is_commit(method, path),
-            )
+            write = SingleWrite(method, target, headers, body.decode(), follows)
+            held = Held(write, turn, is_commit=_is_commit(method, path))
         except UnicodeError:
             return None
+        if turn is not None and follows:
+            self._following[turn] = held
+            turn.on_ready = partial(self.withdraw, turn)
+            return held
         self._held.append(held)
         # Other writes may be waiting for a busy document that only this commit releases.
         is_awaited = held.is_commit and not self._latest_only_commits
@@ -157,6 +176,12 @@ class Queue:
         elif self._flushing is None:
             self._flushing = self._loop.call_at(self._held_until_s, self._flush)
         return held
+
+    def withdraw(self, turn: Turn) -> None:
+        """Return a following write to its caller, unless it has left in a series."""
+        held = self._following.pop(turn, None)
+        if held is not None and not held.reply.done():
+            held.reply.set_result(None)
 
     def departed(self, request: object, *, only_commits: bool) -> None:
         self._latest_only_commits = only_commits
@@ -182,17 +207,47 @@ class Queue:
     def _flush(self) -> None:
         self._is_flushing_soon = False
         held, self._held, self._flushing = [each for each in self._held if not each.reply.done()], [], None
-        if len(held) == 1 or time.monotonic() < self.batches.paused_until_s:
+        if time.monotonic() < self.batches.paused_until_s:
             for each in held:
                 each.reply.set_result(None)
             return
-        first = size_bytes = 0
-        for place, each in enumerate(held):
-            size_bytes += len(each.encoded)
-            is_full = place + 1 - first == WRITES_PER_REQUEST_MAX or size_bytes >= BATCH_SIZE_BYTES_MAX
-            if is_full or each is held[-1]:
-                _Batch(self, held[first : place + 1])
-                first, size_bytes = place + 1, 0
+        for writes in self._packed(held):
+            if len(held) == len(writes) == 1:
+                writes[0].reply.set_result(None)
+            else:
+                _Batch(self, writes)
+
+    def _packed(self, held: list[Held]) -> Iterator[list[Held]]:
+        """The writes of each batch. A series ends with its batch, and the remaining writes keep waiting."""
+        writes: list[Held] = []
+        size_bytes = 0
+        for first in held:
+            for write in self._series(first):
+                writes.append(write)
+                size_bytes += len(write.encoded)
+                if len(writes) == WRITES_PER_REQUEST_MAX or size_bytes >= BATCH_SIZE_BYTES_MAX:
+                    yield writes
+                    writes, size_bytes = [], 0
+                    break
+        if writes:
+            yield writes
+
+    def _series(self, first: Held) -> Iterator[Held]:
+        """Yield a write, then take each write that waits only for those yielded before."""
+        yield first
+        if (
+            first.turn is None
+            or not first.turn.followers
+            or time.monotonic() < self.batches.series_paused_until_s
+        ):
+            return
+        taken, candidates = {first.turn}, deque(first.turn.followers)
+        while candidates:
+            turn = candidates.popleft()
+            if turn in self._following and turn.blockers <= taken:
+                taken.add(turn)
+                candidates.extend(turn.followers)
+                yield self._following.pop(turn)
 
 
 class _Batch:
@@ -257,7 +312,11 @@ class _Batch:
 
     def _send_alone(self, refusal: Exception) -> None:
         if retry.slug_of(refusal) not in ("unauthenticated", "forbidden"):
-            self._queue.batches.paused_until_s = time.monotonic() + BATCHES_PAUSE_S
+            batches, until_s = self._queue.batches, time.monotonic() + BATCHES_PAUSE_S
+            if any(each.follows for each in self._writes):  # An older node may take batches without series.
+                batches.series_paused_until_s = until_s
+            else:
+                batches.paused_until_s = until_s
         for each in self._writes:
             each.batch = None
             if not each.reply.done():

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from types import TracebackType
@@ -39,6 +39,7 @@ from stele.client.transport.proxies import reason_of
 from stele.client.transport.request_limit import Window
 from stele.client.transport.response import Answer, read_body
 from stele.client.transport.route import Route
+from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
 from stele.wire.cluster import ClusterStatus
 
 LEDGER_ID = "Stele-Ledger-Id"
@@ -63,6 +64,11 @@ _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
 
 _FROM_GATEWAYS = ("http-502", "http-504")
 """Bad Gateway and Gateway Timeout without a problem document. Nodes do not send these."""
+
+_NOT_SENT = (
+    "the request was not sent, because it waited for this client's other requests until its deadline: "
+    "start fewer at once, or raise timeout_s"
+)
 
 
 def path_segment(text: str) -> str:
@@ -103,6 +109,8 @@ class Request:
     """Problems that are raised at once although they are temporary, because the caller handles them."""
     instead_of_cosigners: Callable[[], Mapping[str, str]] = dict
     """The parameters for a node of the first release, which lacks the parameter `cosigners`."""
+    documents: Collection[DocumentName] = ()
+    """The documents that it writes. It commits after this client's earlier writes of them."""
 
     @property
     def writes(self) -> bool:
@@ -135,6 +143,7 @@ class _Call:
         self._last: BaseException | None = None
         self.uncertain = False
         self.has_begun = False
+        self.turn: Turn | None = None
         self.is_unsent = False
         """Whether the present attempt has ended while it waited for a batch."""
 
@@ -172,10 +181,7 @@ class _Call:
         if isinstance(error, TimeoutError) and isinstance(self._last, Exception):
             cause = self._last
         elif isinstance(error, TimeoutError) and not self.has_begun:
-            cause = Unavailable(
-                "the request was not sent, because it waited for this client's other requests until its "
-                "deadline: start fewer at once, or raise timeout_s"
-            )
+            cause = Unavailable(_NOT_SENT)
         final = retry.final_error(cause)
         doubtful = self._request.writes and self.uncertain and isinstance(final, Unavailable)
         if doubtful and not isinstance(final, OutcomeUnknown):
@@ -221,6 +227,7 @@ class Transport:
         self._connections = Connections(headers, tls)
         self._watch: SilenceWatch | None = None
         self._window = Window()
+        self._order = WriteOrder()
         self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
 
     async def close(self) -> None:
@@ -246,6 +253,7 @@ class Transport:
             self._watch = SilenceWatch(session, self.route)
             self._window = Window()  # Requests of a former event loop or process never leave theirs.
             self._batches = Batches()
+            self._order = WriteOrder()
             self._transactions = asyncio.Semaphore(TRANSACTIONS_OPEN_MAX)
         return self._watch
 
@@ -270,12 +278,43 @@ class Transport:
         finally:
             turns.release()
 
+    @asynccontextmanager
+    async def write_turn(self, documents: Collection[DocumentName]) -> AsyncIterator[None]:
+        """Context manager: as `Request.documents`, for a write of several requests.
+
+        Raises Unavailable at the timeout.
+        """
+        self._watched()
+        order = self._order
+        turn = order.join(documents)
+        try:
+            try:
+                async with asyncio.timeout(self.timeout_s):
+                    await turn.ready()
+            except TimeoutError as error:
+                raise Unavailable(_NOT_SENT) from error
+            yield
+        finally:
+            order.leave(turn)
+
     async def call(self, request: Request) -> Answer:
         """Send a request, retrying until it is answered or the deadline has passed.
 
         Raises SteleError.
         """
-        call, failures = _Call(request), 0
+        call = _Call(request)
+        if not request.documents:
+            return await self._retried(call, request)
+        self._watched()
+        order = self._order
+        call.turn = order.join(request.documents)
+        try:
+            return await self._retried(call, request)
+        finally:
+            order.leave(call.turn)
+
+    async def _retried(self, call: _Call, request: Request) -> Answer:
+        failures = 0
         deadline_s = asyncio.get_running_loop().time() + self.timeout_s
         try:
             async with asyncio.timeout_at(deadline_s):
@@ -294,6 +333,10 @@ class Transport:
 
     async def _attempt(self, call: _Call, request: Request) -> Answer:
         """Wait for a turn, and send the request. A write that may have happened goes first."""
+        if call.turn is not None and call.turn.blockers:
+            if (answer := await self._in_series(call, request, call.turn)) is not None:
+                return replace(answer, follows_doubt=True) if call.uncertain else answer
+            await call.turn.ready()
         self._watched()
         window = self._window
         # The wait is not part of the attempt: nothing is sent, so nothing becomes uncertain.
@@ -309,16 +352,33 @@ class Transport:
         window.leave(turn, None)
         return replace(answer, follows_doubt=True) if call.uncertain else answer
 
+    async def _in_series(self, call: _Call, request: Request, turn: Turn) -> Answer | None:
+        """The response to a write that has left with its predecessor; None if it must be sent by itself."""
+        queue = self._queue(request, await self._authorization())
+        if queue is None or not turn.blockers:
+            return None
+        try:
+            with call:
+                reply = await self._in_batch(call, request, queue)
+                return None if reply is None else self._accepted(*reply)
+        finally:
+            call.has_begun |= call.uncertain
+            queue.withdraw(turn)
+
     async def _once(self, call: _Call, request: Request) -> Answer:
         async with asyncio.timeout(request.attempt_timeout_s):
             authorization = await self._authorization()
             queue = self._queue(request, authorization)
             if queue is None:
                 return await self._alone(request, authorization)
-            reply = None if queue.is_idle else await self._in_batch(call, request, queue)
+            is_lone = queue.is_idle and not (call.turn is not None and call.turn.followers)
+            reply = None if is_lone else await self._in_batch(call, request, queue)
             if reply is None:
                 return await queue.alone(request.method, request.path, self._alone(request, authorization))
-        url, answer = reply
+        return self._accepted(*reply)
+
+    def _accepted(self, url: str, answer: Answer) -> Answer:
+        """The response to a write of a batch. Raises its error unless it is a success."""
         self.route.answered(url, answer.headers.get("X-Stele-Node"))
         if not 200 <= answer.status < 300:
             raise self._refusal(url, answer)
@@ -341,7 +401,9 @@ class Transport:
         """The response to a write that has left with others; None if it must be sent alone."""
         headers = self._request_id | request.all_headers()
         headers.pop("Content-Type", None)
-        held = queue.hold(request.method, request.path, request.query, headers, request.body or b"")
+        held = queue.hold(
+            request.method, request.path, request.query, headers, request.body or b"", call.turn
+        )
         try:
             return None if held is None else await held.replied()
         except BaseException:

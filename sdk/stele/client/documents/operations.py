@@ -1,0 +1,27 @@
+"""Finds the documents that a transaction writes."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stele.client.transport.write_order import DocumentName
+
+
+class _Operation(msgspec.Struct, gc=False):
+    table: str
+    key: str
+
+
+class _Transaction(msgspec.Struct, gc=False):
+    operations: list[_Operation]
+
+
+_decode = msgspec.json.Decoder(_Transaction).decode
+
+
+def documents_in(ledger: str, body: bytes) -> list[DocumentName]:
+    """The documents of a transaction's JSON text. Empty for a malformed one, which the node refuses."""
+    try:
+        return [(ledger, each.table, each.key) for each in _decode(body).operations]
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return []
