@@ -41,6 +41,7 @@ from stele.client.trust.key_changes import (
     names_unknown_cosigners,
     why_not_followed,
 )
+from stele.client.trust.majority import AWAITED_MAJORITY, MajorityMissing, with_majority
 from stele.client.trust.memory import CheckpointMemory, Remembered
 from stele.client.trust.policy import Guard, TrustPolicy, cluster_of, forget_hint, is_key_of
 from stele.format.errors import InvalidName
@@ -334,6 +335,12 @@ class LedgerSession:
                 f"the server does not state the id of ledger {self.name!r}: {error}"
             ) from error
 
+    async def for_others(self, make: Callable[[], Awaitable[bytes]]) -> bytes:
+        """Call `make` for a receipt. Unless the policy names cosigners, wait for a majority, or warn."""
+        if (await self.guard()).policy.cosigners():
+            return await make()
+        return await with_majority(self.transport, self.name, make)
+
     async def with_quorum(self, read: Callable[[], Awaitable[T]]) -> T:
         """Call `read`, following the cluster's keys if its checkpoint lacks signatures.
 
@@ -356,6 +363,8 @@ class LedgerSession:
                         # If the server answers without the signatures, retry once. If it reports that they
                         # are missing, retry until the deadline.
                         shown = isinstance(error, VerificationFailed)
+                        if not shown and AWAITED_MAJORITY.get() is not None:
+                            raise MajorityMissing(str(error)) from error
                         if shown and shown_before:
                             self._advise(await self.guard(), error)
                             raise

@@ -7,10 +7,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from stele.verify.errors import Malformed, MalformedNote, Mismatch, OtherKeys, Unsigned
+from stele.verify.errors import (
+    Malformed,
+    MalformedNote,
+    Mismatch,
+    OtherCosigners,
+    OtherKeys,
+    TooFewCosigners,
+    Unsigned,
+)
 from stele.verify.limits import CHECKPOINT_SIZE_MAX
 from stele.verify.merkle import verify_consistency
-from stele.verify.note import VerifierKey, decode_base64, open_note
+from stele.verify.note import VerifierKey, decode_base64, open_note, split_note
 from stele.verify.policy import TrustPolicy
 
 _ROOT_SIZE_BYTES = 32
@@ -58,7 +66,12 @@ def parse_checkpoint(note: str, trust: Trust, origin: str | None = None) -> Chec
     expected = [key.name for key in logs] if origin is None else [origin]
     if checkpoint.origin not in expected:
         raise Mismatch("origin of the checkpoint", expected=", ".join(expected), found=checkpoint.origin)
-    policy.check_quorum(signers)
+    try:
+        policy.check_quorum(signers)
+    except OtherKeys as error:
+        _, lines = split_note(note)
+        kind = OtherCosigners if len(lines) > len(signers) else TooFewCosigners
+        raise kind(error.what, expected=error.expected, found=error.found) from None
     return checkpoint
 
 

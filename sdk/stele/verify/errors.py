@@ -72,11 +72,28 @@ class Unsigned(VerificationError):
 class OtherKeys(Unsigned):
     """A checkpoint that the keys of a policy have not signed. It may be genuine."""
 
+    likely_cause = (
+        "A key rotation, a recovery or a move between the policy and the checkpoint has this effect: use the "
+        "policy of the checkpoint's time and cluster"
+    )
+
     def __str__(self) -> str:
-        return (
-            f"{super().__str__()}. A key rotation, a recovery or a move between the policy and the "
-            "checkpoint has this effect: use the policy of the checkpoint's time and cluster"
-        )
+        return f"{super().__str__()}. {self.likely_cause}"
+
+
+class TooFewCosigners(OtherKeys):
+    """A checkpoint of the policy's log that was taken before the policy's quorum had cosigned it."""
+
+    likely_cause = (
+        "A receipt or export may have been made without a policy, before enough cosigners had signed: ask "
+        "for a new one, made with this policy"
+    )
+
+
+class OtherCosigners(TooFewCosigners):
+    """As TooFewCosigners, with signatures of keys that may have replaced those of the policy."""
+
+    likely_cause = f"{TooFewCosigners.likely_cause}. Other keys have signed it, too. {OtherKeys.likely_cause}"
 
 
 class Unapproved(VerificationError):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
@@ -66,14 +66,17 @@ class Receipts:
         Without `data`, the receipt of the current document withholds the content. The role auditor can only
         get such receipts.
 
-        The receipt holds for everyone with the same trust policy. Raises NotFound for a version that does not
-        exist, Invalid for a history of more than 1,000 revisions or about 8 MiB, VerificationFailed.
+        The receipt holds for everyone with the same trust policy. If that names no cosigners, the call waits
+        a few seconds for a majority of the replicas, and logs a warning if they do not cosign.
+
+        Raises NotFound for a version that does not exist, Invalid for a history of more than 1,000 revisions
+        or about 8 MiB, VerificationFailed.
         """
         moment = moment_of(as_of_seq, as_of)
         if not data:
             if version is not None or moment is not None or history:
                 raise Invalid("only the receipt of the current document can be had without its data")
-            return await self._session.with_quorum(lambda: self._receipt_without_data(table, key))
+            return await self._issued(lambda: self._receipt_without_data(table, key))
         if sum([version is not None, moment is not None, history]) > 1:
             raise Invalid("version, as_of_seq, as_of and history exclude each other")
         path = self._session.document_path(table, key)
@@ -98,7 +101,10 @@ class Receipts:
             text, _ = await self.checked_receipt(shown, members, proof, floor)
             return text
 
-        return await self._session.with_quorum(read)
+        return await self._issued(read)
+
+    async def _issued(self, read: Callable[[], Awaitable[bytes]]) -> bytes:
+        return await self._session.for_others(lambda: self._session.with_quorum(read))
 
     async def timestamps(self, from_size: int = 0) -> AsyncGenerator[Timestamp, None]:
         """All timestamps of the ledger's checkpoints, from a size on.
@@ -200,11 +206,12 @@ class Receipts:
 
         Raises NotFound, VerificationFailed.
         """
-        return await self._session.with_quorum(lambda: self._block_receipt(seq))
+        return await self._issued(lambda: self._block_receipt(seq))
 
     async def proved_block(self, seq: int) -> dict[str, Any]:
         """A block, proved to be in the journal. Raises NotFound, VerificationFailed."""
-        block: dict[str, Any] = msgspec.json.decode(await self.block_receipt(seq))["block"]
+        receipt = await self._session.with_quorum(lambda: self._block_receipt(seq))
+        block: dict[str, Any] = msgspec.json.decode(receipt)["block"]
         return block
 
     async def _block_receipt(self, seq: int) -> bytes:

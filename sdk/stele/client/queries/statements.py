@@ -192,10 +192,14 @@ class Queries:
         from stele.client.queries.complete.receipt import make_receipt
 
         asked = Asked(statement, parameters)
-        answering = Answering(
-            self._session, self._ranges, self._documents, self._tables, asked, for_receipt=True
-        )
-        return await make_receipt(answering, asked, await self._session.guard())
+
+        async def make() -> bytes:
+            answering = Answering(
+                self._session, self._ranges, self._documents, self._tables, asked, for_receipt=True
+            )
+            return await make_receipt(answering, asked, await self._session.guard())
+
+        return await self._session.for_others(make)
 
     async def _verified_query(
         self,

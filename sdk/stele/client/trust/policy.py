@@ -12,6 +12,7 @@ from copy import copy
 from dataclasses import dataclass, replace
 
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
+from stele.client.trust.majority import AWAITED_MAJORITY
 from stele.client.trust.memory import CheckpointMemory, Remembered
 from stele.text import NotText, restored
 from stele.verify.approvals import RequiredSigners
@@ -297,8 +298,8 @@ class Guard:
         return {"proof": "true"} | self.wait_query()
 
     def wait_query(self) -> dict[str, str]:
-        """Query parameters that make the server wait for the policy's cosignatures."""
-        return {"cosigners": self._cosigners} if self._cosigners else {}
+        """Query parameters that make the server wait for the policy's cosignatures, or a receipt's."""
+        return {"cosigners": self._cosigners} if self._cosigners else dict(AWAITED_MAJORITY.get() or {})
 
     def legacy_wait_query(self) -> dict[str, str]:
         """As `wait_query`, for nodes of the first release: a number of replicas, and names of witnesses."""

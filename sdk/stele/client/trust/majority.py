@@ -1,0 +1,75 @@
+"""Receipts of a client whose policy names no cosigners. Their readers usually demand a majority."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
+
+from stele.client.errors import SteleError, Unavailable
+from stele.client.transport.http import Request, Transport, routed_to
+from stele.observer import log_warning
+from stele.verify.errors import VerificationError
+from stele.verify.note import VerifierKey
+from stele.wire.cluster import ClusterKeys, ClusterStatus
+
+MAJORITY_TIMEOUT_S = 6.0
+"""The time to learn the voters' keys. It is also a little more than a node waits for cosignatures."""
+
+AWAITED_MAJORITY: ContextVar[Mapping[str, str] | None] = ContextVar("awaited majority", default=None)
+"""Query parameters for every proof of the receipt that the current task makes."""
+
+
+class MajorityMissing(Exception):
+    """The awaited majority has not cosigned. It is not a SteleError, so that no read retries it."""
+
+
+async def with_majority(transport: Transport, ledger: str, make: Callable[[], Awaitable[bytes]]) -> bytes:
+    """Make a receipt that a majority of the voters has cosigned; failing that, make it again, and warn."""
+    try:
+        return await _cosigned(transport, ledger, make)
+    except MajorityMissing as error:
+        reason = str(error)
+    receipt = await make()
+    log_warning(
+        f"the receipt may lack the cosignatures of a majority of the replicas ({reason}). A policy that "
+        "demands them then refuses it: get it again later, with that policy"
+    )
+    return receipt
+
+
+async def _cosigned(transport: Transport, ledger: str, make: Callable[[], Awaitable[bytes]]) -> bytes:
+    try:
+        async with asyncio.timeout(MAJORITY_TIMEOUT_S):
+            token = AWAITED_MAJORITY.set(await _majority_query(transport, ledger))
+    except (SteleError, VerificationError, TimeoutError) as error:
+        raise MajorityMissing(f"cannot read the voters' keys: {str(error) or 'timed out'}") from error
+    try:
+        return await make()
+    except Unavailable as error:
+        if transport.timeout_s > MAJORITY_TIMEOUT_S:
+            raise
+        raise MajorityMissing(str(error)) from error  # The deadline has ended the node's wait.
+    finally:
+        AWAITED_MAJORITY.reset(token)
+
+
+async def _majority_query(transport: Transport, ledger: str) -> dict[str, str]:
+    """Query parameters that make a node wait for a majority of the voters, each with all its keys."""
+    headers = routed_to(ledger)
+    status = (await transport.call(Request("GET", "/v1/cluster", headers=headers))).decode(ClusterStatus)
+    keys = (await transport.call(Request("GET", "/v1/cluster/keys", headers=headers))).decode(ClusterKeys)
+    voters = {each.id for each in status.members if each.voter}
+    majority = len(voters) // 2 + 1
+    signers = [
+        _quorum(len(each.verifier_keys), [VerifierKey.parse(key).key_id.hex() for key in each.verifier_keys])
+        for each in keys.replicas
+        if each.state == "active" and each.node in voters
+    ]
+    # A number alone also counts standbys. It must do until a new cluster has recorded the voters' keys.
+    query = {"cosignatures": str(majority)}
+    return query if len(signers) < len(voters) else query | {"cosigners": _quorum(majority, signers)}
+
+
+def _quorum(required: int, members: list[str]) -> str:
+    return f"{required}({','.join(members)})"
