@@ -6,9 +6,11 @@ from copy import deepcopy
 import pytest
 
 from node.service import authors
+from node.upkeep.retention_expiry import EXPIRY_INTERVAL_S
 from stele.client import Client, Invalid, Put, TrustPolicy, VerificationFailed, Write
 from stele.rules.system import CONTEXTS_TABLE
 from tests.node.guarded import Guarded
+from tests.waiting import eventually_async
 
 WHY = {"user": "Zoë\x7f\r\n🙂", "ticket": 17}
 
@@ -150,19 +152,22 @@ async def test_a_context_goes_with_the_last_content_of_its_transaction(ledger):
 
 
 async def test_expiry_spares_a_held_document_and_its_context(node, ledger, monkeypatch):
-    for key in ("p", "other"):
-        await ledger.with_context(WHY).put("people", key, {})
+    await ledger.create_table("lasting")
+    # Only the expiry of the contexts themselves erases the last one.
+    for table, key in (("people", "p"), ("people", "unheld"), ("lasting", "k")):
+        await ledger.with_context(WHY).put(table, key, {})
     await ledger.place_hold("people", key="p", reason="case 17")
     for table in (CONTEXTS_TABLE, "people"):
         await ledger.set_retention(table, keep_days=0, erase_after_days=1)
     monkeypatch.setattr("node.upkeep.retention_expiry.DAY_US", -1_000_000)
-    services = node.node.services
-    for table in services.store.tables_that_expire():
-        node.run(services.expiring._expire(table))
+    node.advance(EXPIRY_INTERVAL_S)
+
+    async def only_the_held_remain():
+        found = [await ledger.query(f"SELECT * FROM {each}") for each in (CONTEXTS_TABLE, "people")]  # noqa: S608
+        return [(len(rows), rows.erased) for rows in found] == [(1, 2), (1, 1)]
+
+    await eventually_async(only_the_held_remain, "the other contents have expired")
     assert await authors_of(ledger) == [("clerk", WHY)]
-    for table in (CONTEXTS_TABLE, "people"):
-        rows = await ledger.query(f"SELECT * FROM {table}")  # noqa: S608
-        assert (len(rows), rows.erased) == (1, 1)
 
 
 async def test_each_transaction_of_a_batch_has_its_own_context(ledger):

@@ -20,6 +20,7 @@ from stele.client import Client, SteleError, verify_query_receipt
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.verify import TrustPolicy, VerificationError
 from stele.wire.postgres import Column, Description
+from tests.client.served import drop, proxying
 from tests.client.test_cosigned_answers import answers, cluster  # noqa: F401
 
 _numbers = count()
@@ -165,17 +166,19 @@ async def test_a_transaction_reports_violations_at_the_statement(client, sql, ta
 
 
 @pytest.mark.parametrize(("returning", "rows"), [("", []), (" RETURNING n", [["11"], ["21"]])])
-async def test_a_write_whose_answer_is_lost_happens_once(sql, table, returning, rows):
-    commit, attempts = Statements.commit, count()
+async def test_a_write_whose_answer_is_lost_happens_once(cluster, sql, table, returning, rows):
+    attempts = count()
 
-    async def losing(*arguments):
-        done = await commit(*arguments)
-        if not next(attempts):
-            raise Problem("outcome-unknown", "the leader was replaced")
-        return done
+    async def losing(request, body, forward):
+        response = await forward()
+        return drop(request) if b"UPDATE" in body and not next(attempts) else response
 
-    with patch.object(Statements, "commit", losing):
-        assert await run(sql, f"UPDATE {table} SET n = n + 1{returning}") == (rows, "UPDATE 2")
+    async with (
+        proxying(cluster.nodes[0].url, losing) as url,
+        Client(url, token=cluster.token, only_these=True) as client,
+    ):
+        found = await run(client.ledger("books").postgres(), f"UPDATE {table} SET n = n + 1{returning}")
+    assert found == (rows, "UPDATE 2")
     assert next(attempts) == 2
     assert (await run(sql, f"SELECT sum(n) FROM {table}"))[0] == [["32"]]
 
@@ -203,6 +206,20 @@ async def test_a_reader_learns_nothing_of_other_tables(cluster, client, table):
                 assert (sqlstate_of(hidden), str(hidden)) == ("42P01", str(absent).replace("z", "s"))
         assert await sqlstate(run(sql, f"UPDATE {table} SET n = 0")) == "42501"
         assert await sqlstate(run(sql, "CREATE TABLE mine (n int)")) == "42501"
+
+
+async def test_a_writer_reads_nothing_through_a_write(cluster, client, sql, table):
+    token = await client.create_token("bob", datetime.now(UTC) + timedelta(hours=1))
+    await client.add_grant("bob", "writer", ledger="books", table=table)
+    async with Client(cluster.nodes[0].url, token=token) as other:
+        blind = other.ledger("books").postgres()
+        for text in (
+            f"INSERT INTO {table} VALUES (3, 'c', 30) RETURNING mail",
+            f"INSERT INTO {table} VALUES (1, 'c', 30) ON CONFLICT (id) DO UPDATE SET n = 0",
+        ):
+            assert await sqlstate(blind.describe(text)) == await sqlstate(run(blind, text)) == "42501", text
+        assert await run(blind, f"INSERT INTO {table} VALUES (3, 'c', 30)") == ([], "INSERT 0 1")
+    assert (await run(sql, f"SELECT n FROM {table} ORDER BY id"))[0] == [["10"], ["20"], ["30"]]
 
 
 async def test_reads_are_logged_and_the_journal_has_no_literals(cluster, sql, table):

@@ -116,9 +116,43 @@ def test_any_words_are_a_command_or_refused():
 
 
 def test_any_value_of_a_setting_is_taken_or_refused():
-    settings, chance = Settings("me", has_policy=True), random.Random(4)
-    for name, default in settings.values.current.items():
-        for _ in range(50):
-            with suppress(Refusal):
-                settings.set(name, damaged(chance, default.encode()).decode(errors="replace"))
-    assert (settings["TimeZone"], settings["DateStyle"]) == ("UTC", "ISO, MDY")
+    defaults, changed, chance = Settings("me", has_policy=True).values.current, set(), random.Random(4)
+    plausible = [
+        "on",
+        "off",
+        "2",
+        "5s",
+        "error",
+        "read committed",
+        "escape",
+        "LATIN1",
+        "CET",
+        "German",
+        "other",
+    ]
+    for name, default in defaults.items():
+        for text in [
+            *plausible,
+            *[damaged(chance, default.encode()).decode(errors="replace") for _ in range(50)],
+        ]:
+            settings = Settings("me", has_policy=True)
+            try:
+                settings.set(name, text)
+            except Refusal:
+                assert settings.values.current == defaults
+                continue
+            shown = settings.show(name)
+            settings.set(name, shown)
+            assert settings.values.current == {**defaults, name: shown}
+            changed |= {name} if shown != default else set()
+    # Other values of these would change how statements are read, or how their results are written.
+    fixed = {"array_nulls", "bytea_output", "client_encoding", "DateStyle", "IntervalStyle", "lc_collate"}
+    fixed |= {
+        "lc_ctype",
+        "server_encoding",
+        "session_authorization",
+        "standard_conforming_strings",
+        "TimeZone",
+    }
+    assert fixed <= defaults.keys() - changed
+    assert changed >= {"application_name", "statement_timeout", "stele.cosigned", "transaction_isolation"}

@@ -2,13 +2,14 @@
 
 from types import SimpleNamespace
 
+from node.access.roles import Grant, Principal
 from node.query.reading import declaration_of
 from node.service.statement_reads import StatementReads
 from stele.query.plan.past import USER_TABLES, History, Moment, Snapshot
 from stele.query.syntax.declarations import parse_declaration
 from storage.errors import BlockUnknown
 from tests.query.test_transactions import _CALL, _done
-from tests.storage.index.replica import TABLE, Replica
+from tests.storage.index.replica import LEDGER, TABLE, Replica
 
 
 def declared(replica, past, *, seq=None, sender=_CALL):
@@ -56,6 +57,11 @@ def test_a_history_has_the_fields_that_never_had_another_type():
 def test_only_a_reader_learns_a_declaration():
     replica = Replica(0)
     seq = declare(replica, "a INT")
-    stranger = SimpleNamespace(principal=SimpleNamespace(may=lambda *_: False))
-    for past in (Snapshot(TABLE, Moment(seq)), History(TABLE), History("unknown")):
-        assert declared(replica, past, sender=stranger) is None
+    reader = SimpleNamespace(principal=Principal("ann", (Grant("reader", LEDGER, TABLE),)))
+    for past in (Snapshot(TABLE, Moment(seq)), History(TABLE)):
+        assert declared(replica, past, sender=reader) == parse_declaration(["a INT"])
+        for grant in (Grant("writer", LEDGER, TABLE), Grant("reader", LEDGER, "other")):
+            assert (
+                declared(replica, past, sender=SimpleNamespace(principal=Principal("bob", (grant,)))) is None
+            )
+    assert declared(replica, History("unknown"), sender=reader) is None

@@ -206,14 +206,25 @@ def differences(server, answers, *, is_lenient):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("cases_of", [of_casts, of_lists, of_patterns, of_mixed_types])
+@pytest.mark.parametrize("cases_of", [of_casts, of_lists, of_patterns])
 def test_answers_are_those_of_postgresql(postgres_server, cases_of):  # noqa: F811
     answers = {sql: answer(resolve) for sql, resolve in cases_of()}
-    refusals = {NOT_SUPPORTED, "42883", "42725"} if cases_of is of_mixed_types else {NOT_SUPPORTED}
-    compared = {sql: each for sql, each in answers.items() if each[0] != "error" or each[1] not in refusals}
-    is_lenient = cases_of is of_mixed_types
-    assert not (found := differences(postgres_server, compared, is_lenient=is_lenient)), "\n".join(found)
-    assert len(compared) > len(answers) * (0.1 if is_lenient else 0.85)
+    compared = {sql: each for sql, each in answers.items() if each != ["error", NOT_SUPPORTED]}
+    assert not (found := differences(postgres_server, compared, is_lenient=False)), "\n".join(found)
+    assert len(compared) > len(answers) * 0.85
+
+
+@pytest.mark.system
+def test_mixed_types_choose_the_signature_of_postgresql(postgres_server):  # noqa: F811
+    answers = {sql: answer(resolve) for sql, resolve in of_mixed_types()}
+    refusals = [["error", each] for each in (NOT_SUPPORTED, "42883", "42725")]
+    refused = {sql: each for sql, each in answers.items() if each in refusals}
+    compared = {sql: each for sql, each in answers.items() if sql not in refused}
+    assert not (found := differences(postgres_server, compared, is_lenient=True)), "\n".join(found)
+    # Most of these calls are mistakes, so only refusals of calls that PostgreSQL answers count.
+    lacking = differences(postgres_server, refused, is_lenient=True)
+    answered = sum(each[0] != "error" for each in answers.values())
+    assert len(lacking) < 0.05 * answered, "\n".join(lacking)
 
 
 OVER_ROWS = """\

@@ -1,10 +1,14 @@
 """Following the advice for RENAME COLUMN gives the table that CREATE TABLE gives with the new name."""
 
+import re
+
 import pytest
 
 from stele.client import BlockingClient, Invalid
 from tests.node.served import ServedNode
 
+STATEMENTS = re.compile(r"(ALTER TABLE|(CREATE|DROP) [A-Z ]*INDEX|UPDATE [^;,]+ SET) .*")
+"""The SQL at the end of a message, whatever text precedes it."""
 TABLES = [
     ("(@ DECIMAL(9, 2) CONSTRAINT positive CHECK (@ >= 0))", [], ["9.5", "100"]),
     (
@@ -52,6 +56,6 @@ def test_the_advice_loses_no_rule(client, table, old, written, new):
     ledger = ledger_with(client, old, *table)
     with pytest.raises(Invalid) as caught:
         ledger.query(f"ALTER TABLE T RENAME COLUMN {written} TO {new}")
-    for statement in str(caught.value).partition(" write ")[2].split("; "):
+    for statement in STATEMENTS.search(str(caught.value))[0].split("; "):
         ledger.query(statement)
     assert state(ledger) == state(ledger_with(client, new, *table))

@@ -95,6 +95,11 @@ def test_an_import_has_the_same_counts_also_across_an_upgrade(tmp_path):
     copy.store.engine.write(batch)
     copy.reopen()
     committed(copy.one(Import(LEDGER, tuple(blocks), finish=True)))
-    assert [*copy.store.engine.scan(b"e", b"f")] == [*source.store.engine.scan(b"e", b"f")]
+    for seq in range(2, journal.size):
+        original, imported = (each.store.view(LEDGER, seq) for each in (source, copy))
+        for since in (None, 0, seq // 2):
+            assert imported.erased("t", since) == original.erased("t", since)
+    assert imported.erased("t", 0) > 10
     source.store.close()
     copy.store.close()
+    assert fsck.check(copy.path).findings == []

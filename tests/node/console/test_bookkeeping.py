@@ -56,7 +56,9 @@ def node(tmp_path_factory):
     write("PUT", "/tables/invoice/documents/i3", {"no": 3, "total": "-555.5", "due": None, "note": MARKUP})
     odd = {"10": [1e21, 1.5e-7, [], {"a b": None}], "9": "\x7f\n\U0001f600", "long": "\U0001f600" * 400}
     write("PUT", "/tables/invoice/documents/i4", {"lines": [], "__proto__": {}, **odd})
-    write("POST", "/erasures", {"table": "invoice", "key": "i2", "versions": "all", "reason": "asked for"})
+    served.erasure = write(
+        "POST", "/erasures", {"table": "invoice", "key": "i2", "versions": "all", "reason": "asked for"}
+    )
     write("PATCH", "/tables/invoice", {"fields": [*FIELDS, "note STRING"]})
     write("PUT", "/tables/lot/documents/L7", {"v": "new"})
     write("PUT", "/tables/invoice/retention", {"keep_days": 3650})
@@ -84,7 +86,7 @@ async def texts(watched, selector):
     return await watched.page.locator(selector).all_inner_texts()
 
 
-async def test_declared_fields_are_proved_columns(watched):
+async def test_declared_fields_are_proved_columns(watched, node):
     await watched.open(INVOICES)
     badges = await watched.badges()
     assert [state for state, _ in badges] == ["proved"] * 4, badges
@@ -102,7 +104,11 @@ async def test_declared_fields_are_proved_columns(watched):
         *('lot: "L7", price: 5.50\nlot: "L7", price: -1.00', "", ""),
     ]
     _, erased, third, fourth = await texts(watched, "tbody tr")
-    assert ("i2" in erased, "erased in block" in erased, MARKUP in third, "1e+21" in fourth) == (True,) * 4
+    assert ("i2" in erased, MARKUP in third, "1e+21" in fourth) == (True,) * 3
+    assert await texts(watched, "tbody tr.erased") == [erased]
+    assert (
+        await watched.page.locator(f'tr.erased a[href="{LEDGER}/blocks/{node.erasure["seq"]}"]').count() == 1
+    )
     totals = [await watched.page.get_by_text(each, exact=True).bounding_box() for each in TOTALS]
     assert len({round(each["x"] + each["width"]) for each in totals}) == 1
     assert watched.complaints == []

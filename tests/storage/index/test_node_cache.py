@@ -28,14 +28,23 @@ def test_a_load_reads_each_new_key_once_and_no_node(monkeypatch):
     books.check_roots()
 
 
-def test_an_erased_value_leaves_the_cache():
+def test_an_erased_value_leaves_the_cache(monkeypatch):
+    places, written = set(), NodeCache.written
+
+    def noting(cache, nodes):
+        places.update((cache, path) for path in nodes)
+        written(cache, nodes)
+
+    def cached():
+        return b"".join(cache.get(path) or b"" for cache, path in places)
+
+    monkeypatch.setattr(NodeCache, "written", noting)
     books = Books()
     books.apply(books.provable())
-    books.apply(books.post("a", account="secret"), books.post("b"), books.seal())
-    (index,) = books.state.ready_provable()
-    assert b"secret" in index.tree._cache.get("")
+    books.apply(books.post("a", account="secret"), *[books.post(f"k{n}") for n in range(100)], books.seal())
+    assert b"secret" in cached()
     books.apply(books.erase("a"))
-    assert b"secret" not in index.tree._cache.get("")
+    assert b"secret" not in cached()
 
 
 def test_the_caches_of_a_store_share_their_bounds(monkeypatch):
