@@ -226,7 +226,8 @@ class Binder:
             hint = f"; for the query around this one, write {fields_of(others, node)}" if others else ""
             raise self.wrong(not_grouped(node) + hint, node)
         if node.outer is not None:
-            return BareField(node, own, None, Alias(node.outer, scope), None, "")
+            if_absent = _two_fields(node, (*own, *others)) if self.dialect.refuses_ambiguity else ""
+            return BareField(node, own, None, Alias(node.outer, scope), None, if_absent)
         is_column = role in (Role.COLUMN, Role.ELEMENT)
         if self.dialect.refuses_ambiguity:
             self.check_single_holder(node, own, others)
@@ -245,10 +246,7 @@ class Binder:
         if_absent = ""
         if self.dialect.refuses_ambiguity and others and otherwise is None:
             # SQL decides by the columns of the tables whether the query around is meant. Documents have none.
-            if_absent = (
-                f"{quoted(node.text)} can mean two fields, because a document has none of this name: "
-                f"write {fields_of((*own, *others), node)}"
-            )
+            if_absent = _two_fields(node, (*own, *others))
         if otherwise is None and outer is None and (table := scope.table(scope.unscoped(node))) is not None:
             otherwise = WholeTable(table, role is Role.COLLECTION or (node.scoped and is_column))
         if document is not None and document.is_exact:
@@ -287,6 +285,13 @@ class Binder:
 def fields_of(variables: Sequence[Variable], name: Name) -> str:
     """The field of each variable, for errors."""
     return " or ".join(each.field(name) for each in variables)
+
+
+def _two_fields(node: Name, variables: Sequence[Variable]) -> str:
+    return (
+        f"{quoted(node.text)} can mean two fields, because a document has none of this name: "
+        f"write {fields_of(variables, node)}"
+    )
 
 
 def no_variable(node: Name) -> str:

@@ -89,7 +89,7 @@ class DeclaredNames:
         """Whether a subquery may select an outer field. `no IN (SELECT no FROM t)` is then always true."""
         if self._binder.dialect.refuses_ambiguity:
             return False
-        message = f"no matching document has a field {quoted(node.text)}, so it means that of the outer query"
+        message = f"no matching document has a field {quoted(node.text)}, so it may mean the outer query's"
         self._binder.mistakes.suspect([each.origin for each in own], (node,), message)
         return True
 

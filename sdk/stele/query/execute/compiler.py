@@ -16,6 +16,7 @@ from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.resolution import (
     FieldName,
+    Ranged,
     contested_value,
     converted,
     each_element,
@@ -24,6 +25,7 @@ from stele.query.execute.resolution import (
     finder,
     followed,
     index_step,
+    inner_or_outer,
     resolved_field,
     table_prefix,
     table_value,
@@ -131,6 +133,9 @@ class Compiler:
         self.dialect = binder.dialect
         self._subquery = subquery
         self.uses = Uses(set(), set())
+        self.sources: dict[tuple[int | None, int], Ranged] = {}
+        """The planned sources, by the origins and slots of their variables."""
+
         self.strict = Strict(binder) if self.dialect.refuses_missing else None
         """The checks of strict mode; None in permissive mode."""
 
@@ -314,7 +319,10 @@ class Compiler:
         self.uses = Uses(set(), before.possible)  # The outer meaning is only a possible one.
         outer = None if meaning.outer is None else self._name(node, meaning.outer)
         self.uses = before
-        found = FieldName(self.binder, meaning, outer).evaluate()
+        if outer is not None and meaning.name.outer is not None:
+            found = inner_or_outer(self.binder, meaning, outer, self.sources)
+        else:
+            found = FieldName(self.binder, meaning, outer).evaluate()
         return found if self.strict is None else self.strict.field(found, slots, node)
 
     def path(self, node: Path, scope: Scope) -> Evaluate:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from operator import itemgetter
+from operator import is_not, itemgetter
+from typing import NamedTuple
 
 from stele.query.bind.binder import BareField, Binder, Contested, WholeTable, no_variable, two_prefixes
 from stele.query.bind.scope import Scope, Variable
@@ -87,6 +88,51 @@ def contested_value(binder: Binder, node: Name, meaning: Contested) -> Evaluate:
     return compute
 
 
+class Ranged(NamedTuple):
+    """What a source of FROM ranges over: a Table, or a value that depends on these `slots` of a row."""
+
+    value: Evaluate
+    slots: frozenset[int]
+
+
+def inner_or_outer(
+    binder: Binder, field: BareField, outer: Evaluate, sources: Mapping[tuple[int | None, int], Ranged]
+) -> Evaluate:
+    """Read a name that an outer query declares. It means the subquery's field if any document has that.
+
+    The choice is the same for all documents of the subquery, and does not depend on its conditions.
+    `sources` are by the origins and slots of their variables.
+    """
+    node, is_in = field.name, has_field(field.name, in_any_case=True)
+    written = '"' + node.text.replace('"', '""') + '"' if node.is_quoted else node.text
+    own = FieldName(binder, field._replace(outer=None, if_absent=""), None).evaluate()
+
+    def is_in_source(holder: Variable, row: Row) -> bool:
+        value, slots = sources[holder.origin, holder.slot]
+        given = [row[each] for each in slots]
+        before, found = row[0].built.get((compute, holder.slot), (None, False))
+        if before is None or any(map(is_not, before, given)):
+            whole = value(row[: holder.slot])
+            if isinstance(whole, Table):
+                found = whole.has_field(written, is_in)
+            else:
+                found = any(map(is_in, each_element(whole, row)))
+            row[0].built[compute, holder.slot] = given, found
+        return bool(found)
+
+    def compute(row: Row) -> Value:
+        found = own(row)
+        if is_known(found) or any(is_in(row[each.slot]) for each in field.holders):
+            return found
+        if not any(is_in_source(each, row) for each in field.holders):
+            return outer(row)
+        if found is MISSING and field.if_absent:
+            raise binder.failed(field.if_absent, node)
+        return found
+
+    return compute
+
+
 class FieldName:
     """Reads a field named without its table. `outer` evaluates its meaning in the enclosing query."""
 
@@ -129,13 +175,11 @@ class FieldName:
                 found, provider = field, holder
         if provider is not None:
             self._check_meaning(row, provider)
-            self._note_level(row, is_outer=False)
             return found
         if self._document is not None and type(plain(row[self._document.slot])) is not dict:
             return row[self._document.slot]
         if self._outer is not None:
             found = self._outer(row)
-            self._note_level(row, is_outer=True)
             if found is not MISSING:
                 return found
         if self._otherwise is not None:
@@ -146,15 +190,6 @@ class FieldName:
                 return found
         is_unmatched = any(each.may_be_unmatched and row[each.slot] is None for each in self._holders)
         return None if is_unmatched else MISSING
-
-    def _note_level(self, row: Row, *, is_outer: bool) -> None:
-        """Warn if a declared field of an outer query stands in for only some documents."""
-        if self._node.outer is not None and row[0].built.setdefault((self, "level"), is_outer) != is_outer:
-            message = (
-                f"{quoted(self._node.text)} means a field of the outer query for some documents, and their "
-                "own for others: write its table before it"
-            )
-            row[0].context.warn(str(self._binder.failed(message, self._node)))
 
     def _check_meaning(self, row: Row, meaning: Variable | str) -> None:
         """Raises EvaluationFailed if the name had another meaning for an earlier row."""

@@ -25,6 +25,13 @@ from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.join_order import implied_by
+from stele.query.plan.key_order import (
+    Place,
+    aggregated_in_key_order,
+    depends_on_order,
+    in_key_order,
+    place_of,
+)
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
@@ -99,6 +106,8 @@ class QueryPlanner:
             binder, lambda *query: QueryPlanner(binder, Steps(), present, past_tables).query(*query).values
         )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
+        self._feeds_order = False
+        """Whether the query that is being planned is in the FROM of one that depends on the order of rows."""
 
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
         """Compile a subquery only once, because conditions are also examined for terms."""
@@ -179,7 +188,7 @@ class QueryPlanner:
         rows: Rows = lambda row: [row]  # noqa: E731
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
-        totals = None
+        totals = place = None
         if node.source is not None:
             # Before LET, its names would mean fields.
             terms = tuple([each for each in terms_of(node.where) if not uses_let(each, node.let)])
@@ -187,20 +196,27 @@ class QueryPlanner:
                 implied_by(terms) if isinstance(node.source, Join) and not self.dialect.is_unbound else ()
             )
             extreme = _extreme(node, found)
+            may_stop = bool(extreme) or (node.limit is not None and not windows)
+            feeds_order = self._feeds_order
+            self._feeds_order = depends_on_order((*found, *windows)) or (feeds_order and not may_stop)
             ranged, inner = self.sources.ordered_source(
-                node.source,
+                self.sources.keyed(node.source, inner) if self._feeds_order else node.source,
                 inner,
                 terms,
                 extreme if is_grouped else () if uses_let(order, node.let) else order,
-                may_stop=bool(extreme) or (node.limit is not None and not windows),
+                may_stop=may_stop,
                 needs=None if windows else self._needs(node, scope, found),
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
+            place = self._place(node.source, inner) if self._feeds_order else None
+            self._feeds_order = feeds_order
         if node.let:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
             rows = _filtered(rows, self.compiler.condition(node.where, inner))
         rows = clearing_suspects(self.binder, rows, inner)
+        if place is not None and (self._feeds_order or depends_on_order(windows)):
+            rows, is_ordered, place = in_key_order(rows, place), False, None
         # After GROUP BY, a name that is not grouped is refused anyway.
         sort_keys = tuple([each for each in numbered if with_column_name(each, node.columns) is each])
         rows = self._aliases.checked(node, found if is_grouped else (sort_keys, windows), rows, inner)
@@ -209,10 +225,10 @@ class QueryPlanner:
                 rows = self._first_known(rows, node, scope, inner, extreme[0])
             is_ordered = False
             before = rows, inner
-            rows, inner = self._grouped(node, *before, found)
+            rows, inner = self._grouped(node, *before, found, place)
             group = tuple([self._named_by_column(each, named, inner) for each in node.group or ()])
             if group != (node.group or ()):
-                rows, inner = self._grouped(replace(node, group=group), *before, found)
+                rows, inner = self._grouped(replace(node, group=group), *before, found, place)
             elif totals is not None:
                 rows = totals.instead_of(rows, _once_each(found, before[1]).values(), self.dialect)
             counted = self._counted_table(node, scope, found)
@@ -239,6 +255,12 @@ class QueryPlanner:
         if node.distinct:
             values = _distinct(values, self._row_key(node))
         return Query(_between(values, bounds), bool(sorts))
+
+    def _place(self, source: Source | Join, scope: Scope) -> Place | None:
+        """The place of a row in a scan; None if the rows have that order anyway."""
+        table = table_of(source, scope)
+        is_scanned = table is not None and all(each != table for each, _ in self.sources.used_indexes)
+        return None if is_scanned else place_of(scope)
 
     def _row_key(self, node: Select | SetOperation) -> Key:
         """What equal rows have in common, for DISTINCT and set operators."""
@@ -337,7 +359,7 @@ class QueryPlanner:
         return table if is_count and table not in self._past_tables else None
 
     def _grouped(
-        self, node: Select, rows: Rows, scope: Scope, found: tuple[Aggregate, ...]
+        self, node: Select, rows: Rows, scope: Scope, found: tuple[Aggregate, ...], place: Place | None
     ) -> tuple[Rows, Scope]:
         """Rows with the group's keys, its aggregates, and the group itself if it is named."""
         keys = node.group or ()
@@ -377,9 +399,15 @@ class QueryPlanner:
             around=scope.around,
         )
         computing = [self.compiler.aggregating(each, scope) for each in found_once]
+        aggregates = [
+            aggregated_in_key_order(compute, argument, place)
+            if place and argument and depends_on_order([each])
+            else (compute, argument)
+            for each, compute, argument in zip(found_once, computing, arguments, strict=True)
+        ]
         grouping = Grouping(
             [self.compiler.compile(each.expression, scope) for each in keys],
-            list(zip(computing, arguments, strict=True)),
+            aggregates,
             members if node.group_name is not None else None,
         )
         return lambda row: grouping.rows(row, rows(row)), after

@@ -14,6 +14,7 @@ from stele.query.bind.scope import Scope, Variable, bound
 from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
+from stele.query.execute.resolution import Ranged
 from stele.query.execute.run import Evaluate, Row, Rows, Table, Values
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
 from stele.query.plan.exact_ranges import IndexMatch
@@ -139,7 +140,7 @@ class SourcePlanner:
         still evaluate them. Rows are sorted if an index allows it. `is_fixed`: the first source stays the
         outer one.
         """
-        node = self._keyed(node, scope) if self.dialect.refuses_mixed_types else node
+        node = self.keyed(node, scope) if self.dialect.refuses_mixed_types else node
         chain = chain_of(node)
         if is_fixed or chain is None or not (chain.leader is not None or _are_tables(chain.sources, scope)):
             if isinstance(node, Join) and reads_working_table(node):
@@ -184,10 +185,10 @@ class SourcePlanner:
         first = self._from_working_table(node.right, scope)
         return replace(node, kind="left" if node.kind == "right" else node.kind, left=first, right=node.left)
 
-    def _keyed(self, node: Source | Join, scope: Scope) -> Source | Join:
-        """Bind the key of each document, for errors."""
+    def keyed(self, node: Source | Join, scope: Scope) -> Source | Join:
+        """Bind the key of each document, for errors and for the order of a scan."""
         if isinstance(node, Join):
-            return replace(node, left=self._keyed(node.left, scope), right=self._keyed(node.right, scope))
+            return replace(node, left=self.keyed(node.left, scope), right=self.keyed(node.right, scope))
         is_keyed = node.key is not None or table_of(node, scope) is None
         return node if is_keyed else replace(node, key=UNNAMED)
 
@@ -263,6 +264,9 @@ class SourcePlanner:
         if table is not None:
             if isinstance(node.expression, Name):
                 self.binder.check_table(node.expression, scope.tables)
+            self.compiler.sources[node.at, scope.width] = Ranged(
+                lambda row: row[0].tables[table], frozenset()
+            )
             return self._table(node, table, scope, inner, wishes)
         around = Scope(scope.tables, width=scope.width) if node.is_closed else scope.in_from_clause()
         if is_recursion(node) and scope.width == 1 and not node.unpivot:  # It is read only once.
@@ -272,6 +276,7 @@ class SourcePlanner:
         value, uses = self.compiler.tracked(node.expression, around, self.compiler.collection)
         range_over = _unpivoted if node.unpivot else _ranged
         slots = frozenset(slot for slot in uses.possible if slot < scope.width)
+        self.compiler.sources[node.at, scope.width] = Ranged(value, slots)
         return Found(_binding(node, lambda row: range_over(self._checked_source(value(row), node))), slots)
 
     def _checked_source(self, value: Value, node: Source) -> Value:

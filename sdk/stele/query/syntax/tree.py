@@ -44,7 +44,7 @@ class Name(Node):
     `scoped` (`@name`): a variable before a table. `is_query`: WITH gives this name to a query.
 
     The binder may set `origin`, which is that of the variable, or `outer`, the field of an outer query that
-    the name means for documents without a field of their own.
+    the name means unless a document of its own query has such a field.
     """
 
     folded: str

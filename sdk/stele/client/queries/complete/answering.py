@@ -30,6 +30,7 @@ from stele.client.results.rows import Rows, rows_with
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
 from stele.query.errors import QueryError
+from stele.query.syntax.schema import quoted
 from stele.query.values.model import Value
 from stele.rules.table import TableEntry
 from stele.verify.entry import Moment
@@ -157,7 +158,10 @@ class Answering:
 
     async def _planned(self, statement: Statement, parameters: Sequence[Value], *, may_scan: bool) -> Rows:
         signed = [each for each in statement.entries if await self._ranges.demands_signers(each)]
-        trial = Trial(statement, parameters, Proved(), signed, has_subtotals=self._has_subtotals)
+        tried = partial(
+            Trial, statement, parameters, has_subtotals=self._has_subtotals, for_receipt=self._for_receipt
+        )
+        trial = tried(Proved(), signed)
         trial.run()
         lacking = [name for name, each in statement.indexes.items() if not each]
         if lacking and (self._for_receipt or len(lacking) == len(statement.entries)):
@@ -173,7 +177,7 @@ class Answering:
             if is_long and trial.reads_once and not self._for_receipt:
                 return await self._streamed(trial, wanted[0])
             proved, now = await self._fetch(trial, wanted), trial.context.now
-            trial = Trial(statement, parameters, proved, signed, now, has_subtotals=self._has_subtotals)
+            trial = tried(proved, signed, now)
             is_short = (
                 sum(len(each.entries) + sum(map(len, each.groups)) for each in self.parts) <= ROWS_AT_ONCE
             )
@@ -182,6 +186,7 @@ class Answering:
             if not trial.has_gaps and len({each.index.checkpoint for each in self.proofs}) == 1:
                 if trial.failure is not None:
                     raise trial.failure
+                await self._check_absent(trial.assumed_absent)
                 await self._count_unproved(statement)
                 return self._marked(rows_with(rows, trial.context.warnings))
         if trial.has_gaps and trial.keys:
@@ -191,6 +196,17 @@ class Answering:
                 code="too-large",
             )
         raise Unsettled("the proofs of the query's indexes keep having different checkpoints; try again")
+
+    async def _check_absent(self, fields: set[tuple[str, str]]) -> None:
+        """Raise NotProvable if a table has a field after all, which a receipt's rows assume that it lacks."""
+        for table, name in sorted(fields):
+            text = f"SELECT VALUE 1 FROM {quoted(table)} AS d WHERE d.{name} IS NOT MISSING LIMIT 1"  # noqa: S608
+            search = Answering(self._session, self._ranges, self._documents, self._tables, Asked(text, ()))
+            if await search.rows():
+                raise NotProvable(
+                    f"{name} means a field of table {table!r}, and the receipt would not show that: "
+                    "write its table before the name"
+                )
 
     def _run(self, trial: Trial) -> list[Any]:
         return [result_row(each, typed=self._session.typed) for each in trial.run()]

@@ -6,6 +6,7 @@ import asyncio
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -28,6 +29,11 @@ from stele.verify.errors import InvalidProof, Malformed, Mismatch
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
 from stele.verify.receipt import ReceiptReport
 from stele.verify.statement_proof import PARTS_MAX, ShownPart, StatementProof
+
+_MISTAKEN_NAME = (
+    "version 0.3.0 took a field of a subquery for that of the outer query, and has probably made the "
+    "receipt; make a new one"
+)
 
 
 async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> bytes:
@@ -100,7 +106,19 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> Row
     )
     if outcome.refusal is not None:
         raise InvalidProof(f"the proof does not answer the statement: {outcome.refusal}")
-    claims = receipt.rows or []
+    try:
+        rows = _claimed_rows(receipt.rows or [], outcome, typed=typed)
+    except Mismatch as error:
+        if outcome.has_inner_field:
+            raise InvalidProof(f"{_MISTAKEN_NAME}: {error}") from error
+        raise
+    rows.complete, rows.erased, rows.read_seq = True, receipt.erased or 0, report.checkpoint.size - 1
+    rows.warnings, rows.erased_proved = tuple(outcome.warnings), True
+    return rows
+
+
+def _claimed_rows(claims: Sequence[msgspec.Raw], outcome: Outcome, *, typed: bool) -> Rows:
+    """Raises Mismatch unless the claims are the rows of the outcome."""
     if len(claims) != len(outcome.rows):
         raise Mismatch("number of rows", expected=len(outcome.rows), found=len(claims))
     rows = Rows()
@@ -110,8 +128,6 @@ def checked_rows(report: ReceiptReport, timeout_s: float, *, typed: bool) -> Row
         if proved != claimed:
             raise Mismatch(f"row {number}", expected=proved.decode(), found=claimed.decode())
         rows.append(with_types(decode_exactly(text, object), types if typed else None))
-    rows.complete, rows.erased, rows.read_seq = True, receipt.erased or 0, report.checkpoint.size - 1
-    rows.warnings, rows.erased_proved = tuple(outcome.warnings), True
     return rows
 
 

@@ -51,6 +51,8 @@ class Outcome(msgspec.Struct):
     refusal: str | None = None
     has_gaps: bool = False
     is_ordered: bool = False
+    has_inner_field: bool = False
+    """As in Trial. Version 0.3.0 gave wrong rows then."""
 
 
 def check_repeatable(statement: str) -> None:
@@ -116,7 +118,8 @@ def _evaluated(case: Case, *, is_unbound: bool) -> Outcome:
             refusal="the statement reads ranges or documents that the proof does not cover", has_gaps=True
         )
     query = trial.statement.plan.query
-    return Outcome(rows, trial.context.warnings, is_ordered=query is not None and query.is_ordered)
+    is_ordered = query is not None and query.is_ordered
+    return Outcome(rows, trial.context.warnings, is_ordered=is_ordered, has_inner_field=trial.has_inner_field)
 
 
 def _trial(case: Case, *, is_unbound: bool) -> Trial:
@@ -134,7 +137,7 @@ def _trial(case: Case, *, is_unbound: bool) -> Trial:
     statement.plan.check_parameters(len(body["parameters"]))
     parameters = values_of(body["parameters"], body.get("types"))
     has_subtotals = any(each.request.group_fields for each in case.parts)
-    return Trial(statement, parameters, Proved(case.parts), has_subtotals=has_subtotals)
+    return Trial(statement, parameters, Proved(case.parts), has_subtotals=has_subtotals, for_receipt=True)
 
 
 def _main() -> None:

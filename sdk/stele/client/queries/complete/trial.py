@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -48,8 +48,13 @@ class Trial:
         now: Timestamp | None = None,
         *,
         has_subtotals: bool = False,
+        for_receipt: bool = False,
     ) -> None:
-        """Totals of the `signed` tables come from their rows, and without `has_subtotals`, all groups do."""
+        """Totals of the `signed` tables come from their rows, and without `has_subtotals`, all groups do.
+
+        A receipt must not disclose a whole table only to show that no document has a field. So `for_receipt`
+        looks for the field in the proved documents alone.
+        """
         self.statement = statement
         self.parameters = parameters
         self.context = RunContext(now=now)
@@ -63,6 +68,11 @@ class Trial:
         self.scanned: set[str] = set()
         self.exhausted: dict[IndexName, int] = {}
         """The numbers of first rows that were too few."""
+        self.assumed_absent: set[tuple[str, str]] = set()
+        """Tables, each with a field that only their unproved documents may have."""
+        self.has_inner_field = False
+        """Whether the documents of a subquery have a field that an outer query declares."""
+        self._for_receipt = for_receipt
         self._proved = proved
         self._signed = signed
         self._has_subtotals = has_subtotals
@@ -97,7 +107,22 @@ class Trial:
             total, subtotals = partial(self._total, name), partial(self._subtotals, name)
             table = ProvableTable(declaration, partial(self._read, name), total, scan, get, subtotals)
         table.size = sys.maxsize  # A join must not replace its lookups with a scan.
+        if self._for_receipt:
+            table.has_field = partial(self._has_field, name)
         return table
+
+    def _has_field(self, table: str, name: str, is_in: Callable[[Value], bool]) -> bool:
+        parts = [each for each in self._proved.parts if each.table == table]
+        if any(is_in(document) for each in parts for _, document in self._documents(table, each.entries)):
+            self.has_inner_field = True
+            return True
+        if all(each.within([EVERYTHING], descending=False) is None for each in parts):
+            self.assumed_absent.add((table, name))
+            self.context.warn(
+                f"{name} means a field of the outer query unless a document of table {table!r} has "
+                "it, and the receipt does not show all of them: write its table before the name"
+            )
+        return False
 
     def _parts(self, table: str, index: str) -> list[Part]:
         return [each for each in self._proved.parts if (each.table, each.index) == (table, index)]

@@ -1,0 +1,46 @@
+"""Give rows the order of a scan where an aggregate depends on it, so that no index changes the result.
+
+Such aggregates are those of PostgreSQL's dialect that collect values, or that round after each addition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from operator import itemgetter
+
+from stele.query.bind.scope import Scope
+from stele.query.execute.run import Evaluate, Row, Rows
+from stele.query.syntax.tree import Aggregate, Window
+from stele.query.values.model import Value
+from stele.query.values.routines import Routine
+
+Place = Callable[[Row], tuple[str, ...]]
+"""The keys of a row's documents, in the order of FROM."""
+
+Compute = Callable[[list[Value], Row], Value]
+
+
+def depends_on_order(calls: Iterable[Aggregate | Window]) -> bool:
+    return any(isinstance(each.function, Routine) for each in calls)
+
+
+def place_of(scope: Scope) -> Place | None:
+    """For the scope after a FROM that binds its keys. None if a source that is not a table leads."""
+    own = scope.levels[0]
+    if not own or own[0].key_slot is None:
+        return None
+    slots = [each.key_slot for each in own if each.key_slot is not None]
+    return lambda row: tuple([key if type(key := row[slot]) is str else "" for slot in slots])
+
+
+def in_key_order(rows: Rows, place: Place) -> Rows:
+    return lambda row: sorted(rows(row), key=place)
+
+
+def aggregated_in_key_order(compute: Compute, argument: Evaluate, place: Place) -> tuple[Compute, Evaluate]:
+    """An aggregate and its argument. Sorting its values takes less memory than sorting whole rows."""
+
+    def computed(placed: list[Value], row: Row) -> Value:
+        return compute([value for _, value in sorted(placed, key=itemgetter(0))], row)
+
+    return computed, lambda row: (place(row), argument(row))

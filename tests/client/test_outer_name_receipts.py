@@ -1,0 +1,60 @@
+"""Proofs of statements in which the documents of a table decide what a name means."""
+
+import json
+from itertools import count
+
+import pytest
+
+from stele.client import BlockingClient, NotProvable, TrustPolicy, verify_query_receipt
+from stele.verify.errors import InvalidProof
+from tests.client.conftest import url_of
+
+pytestmark = pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+
+QUERY = """SELECT VALUE no FROM people
+    WHERE no = 1 AND EXISTS (SELECT buyer FROM orders WHERE buyer = no AND city = 'Bern')"""
+_numbers = count()
+
+
+@pytest.fixture
+def policy(single):
+    return TrustPolicy(single.verifier_key)
+
+
+@pytest.fixture
+def shop(single, policy):
+    name = f"shop{next(_numbers)}"
+    with BlockingClient(url_of(single), trust=policy) as client:
+        client.create_ledger(name)
+        ledger = client.ledger(name)
+        ledger.create_table("people", ["no INT", "city STRING"])
+        ledger.create_table("orders", ["buyer INT"])
+        ledger.put("people", "1", {"no": 1, "city": "Bern"})
+        ledger.put("orders", "own", {"buyer": 1})
+        ledger.put("orders", "other", {"buyer": 2, "item": "of a stranger"})
+        ledger.query("CREATE PROVABLE INDEX by_no ON people (no)")
+        ledger.query("CREATE PROVABLE INDEX by_buyer ON orders (buyer)")
+        yield ledger
+
+
+def test_a_receipt_does_not_disclose_the_table_and_says_what_it_assumes(shop, policy):
+    assert shop.query(QUERY) == shop.query(QUERY, complete=True) == [1]
+    report = verify_query_receipt(shop.query_receipt(QUERY), policy)
+    assert (report.rows, len(report.rows.warnings)) == ([1], 1)
+    assert {row.key for each in report.proofs.ranges for row in each.rows} == {"1", "own"}
+
+
+def test_a_document_outside_the_range_decides_the_answer_and_prevents_a_receipt(shop):
+    shop.put("orders", "other", {"buyer": 2, "city": "Bern"})
+    assert shop.query(QUERY) == shop.query(QUERY, complete=True) == []
+    with pytest.raises(NotProvable):
+        shop.query_receipt(QUERY)
+
+
+def test_a_receipt_with_both_meanings_fails_with_its_likely_cause(shop, policy):
+    shop.put("orders", "second", {"buyer": 1, "city": "Chur"})
+    receipt = shop.query_receipt(QUERY)
+    assert verify_query_receipt(receipt, policy).rows == []
+    former = json.dumps(json.loads(receipt) | {"receipt": 2, "rows": [1]}).encode()
+    with pytest.raises(InvalidProof, match=r"0\.3\.0"):
+        verify_query_receipt(former, policy)
