@@ -14,6 +14,7 @@ from stele.query.bind.binder import Binder, Role
 from stele.query.bind.checks import COMPARISONS
 from stele.query.bind.declared_names import DeclaredNames
 from stele.query.bind.inference import ARITHMETIC, common, computed, element_of, rows_of, type_of
+from stele.query.bind.mistakes import is_ordering
 from stele.query.bind.overloads import takes_query
 from stele.query.bind.scope import Scope, key_slot
 from stele.query.syntax import tree
@@ -179,6 +180,9 @@ class ExpressionBinder:
         types = [*map(type_of, operands)]
         if operator in COMPARISONS:
             self._compare(node, operands[0], operands[1:], is_compared=operator != "IS DISTINCT FROM")
+            for each in operands if is_ordering(node) else ():
+                if isinstance(each, tree.Cast):
+                    self._check_cast(each.inferred, type_of(each.operand), node)
         else:
             if operator in ("+", "-") and any(each.kind == "DATE" and each.is_declared for each in types):
                 self.beside([each for each in types if each.parameter is None], node, is_compared=False)
@@ -235,11 +239,14 @@ class ExpressionBinder:
         given = type_of(operand)
         inferred = inference.of_cast(node, given)
         self.expect(operand, Type(declared_kind(node.type), scale=inferred.scale))
-        if self._binder.declarations and not self._binder.dialect.is_ion:
-            self._binder.mistakes.beside(inferred, given, node, is_compared=False)
+        self._check_cast(inferred, given, node)
         return replace(
             node, operand=self._text(operand) if inferred.kind == "STRING" else operand, inferred=inferred
         )
+
+    def _check_cast(self, target: Type, given: Type, node: Node) -> None:
+        if self._binder.declarations and not self._binder.dialect.is_ion:
+            self._binder.mistakes.beside(target, given, node, is_compared=False)
 
     def _as_time(self, node: tree.AsTime, scope: Scope) -> Node:
         operand = self.bound(node.operand, scope)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from stele.query.bind.dialect import Dialect
 from stele.query.errors import EvaluationFailed, LiteralInvalid
-from stele.query.syntax.tree import Name, Node
+from stele.query.syntax.tree import Name, Node, Operation
 from stele.query.values.decimals import as_number
 from stele.query.values.model import Value, as_time
 from stele.query.values.names import fold
@@ -62,19 +62,23 @@ class Mistakes:
         """By the origin of the variable at which the path begins."""
 
     def report(self, parameters: Sequence[Value], warn: Callable[[str], None]) -> None:
-        """Raises EvaluationFailed for an impossible date, and in strict mode for a wrong type."""
-        doubts = [*self._doubts]
+        """Raises EvaluationFailed for an impossible date as a bound, and in strict mode for a wrong type."""
+        doubts, warnings = [*self._doubts], [*self._warnings]
         for number, declared, node, is_compared, is_list in self._expected:
             given = parameters[number]
             for each in map(of_value, given if is_list and isinstance(given, list) else [given]):
                 if fact := _impossible(declared, each):
-                    raise EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
+                    error = EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
+                    if is_ordering(node):
+                        raise error
+                    (doubts if is_compared else warnings).append(str(error))
+                    break
                 if is_compared and (fact := _mismatch(declared, each)):
                     doubts.append(self._placed(fact, node))
                     break
         if doubts and self._dialect.refuses_missing:
             raise EvaluationFailed(doubts[0])
-        for text in (*doubts, *self._warnings):
+        for text in (*doubts, *warnings):
             warn(text)
 
     def _placed(self, message: str, node: Node) -> str:
@@ -91,7 +95,7 @@ class Mistakes:
     def beside(
         self, declared: Type, other: Type, node: Node, *, is_compared: bool, is_list: bool = False
     ) -> None:
-        """Check a value beside a declared one. Raises LiteralInvalid.
+        """Check a value beside a declared one. Raises LiteralInvalid for an impossible date as a bound.
 
         Writes check the types of a comparison with each document that they read.
         """
@@ -100,7 +104,9 @@ class Mistakes:
             if is_compared or declared.kind in TIMES:
                 self._expected.append(_Expected(other.parameter, declared, node, is_compared, is_list))
         elif fact := _impossible(declared, other):
-            raise LiteralInvalid(fact, self._text, node.at)
+            if is_ordering(node):
+                raise LiteralInvalid(fact, self._text, node.at)
+            (self._doubts if is_compared else self._warnings)[self._placed(fact, node)] = None
         elif is_compared and (fact := _mismatch(declared, other)):
             self._doubts[self._placed(fact, node)] = None
 
@@ -133,8 +139,13 @@ def is_decided(left: Type, right: Type) -> bool:
     )
 
 
+def is_ordering(node: Node) -> bool:
+    """Whether an impossible date would silently drop all rows. Elsewhere, it may stand for "no date"."""
+    return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
+
+
 def _impossible(declared: Type, other: Type) -> str:
-    """The error for a text beside a time that has the form of a date, but is none; otherwise empty."""
+    """The message for a text beside a time that has the form of a date, but is none; otherwise empty."""
     found = _begins_with_date(other.text or "") if declared.kind in TIMES else None
     if found is None or type(as_time(found[0])) is not str:
         return ""

@@ -36,6 +36,7 @@ from stele.query.syntax.tree import (
     Update,
     sources_in,
 )
+from stele.query.values.answers import undeclared_decimals
 from stele.query.values.model import Literals, Value, may_equal_key, written
 from stele.query.values.static_types import ANY, Type
 from stele.rules.declaration import Declaration
@@ -174,6 +175,8 @@ def plan(
     bound = bind(statement, binder, Scope((*scope.tables, *past)), past_tables)
     planner = QueryPlanner(binder, steps, with_committed(indexes or {}, past_tables, scope), past_tables)
     made = _plan(bound.tree, parameters, planner, scope, past, writable)
+    if made.changes is not None and declared and not dialect.is_ion:
+        made = replace(made, changes=_warning_of_texts(made.changes, declarations or {}))
     if not isinstance(tree, Explain):
         return replace(
             made,
@@ -261,6 +264,22 @@ def _plan(
         return Plan(parameters, planner.compiler.collection(tree, scope))
     query = planner.query(tree, scope)
     return Plan(parameters, collected(query), query)
+
+
+def _warning_of_texts(changes: Changes, declarations: Mapping[str, Declaration | None]) -> Changes:
+    """Warn of each undeclared field in which a statement stores a decimal."""
+
+    def changed(row: Row) -> Iterator[Change]:
+        for each in changes(row):
+            declaration = declarations.get(each.table)
+            for path in undeclared_decimals(each.document, () if declaration is None else declaration.fields):
+                row[0].context.warn(
+                    f"field {path} of table {each.table!r} is not declared, so a decimal is stored in it as "
+                    "a text: declare it as DECIMAL, or write CAST(… AS FLOAT) for a number"
+                )
+            yield each
+
+    return changed
 
 
 def _changing(row: Row) -> Value:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -15,7 +16,7 @@ from stele.query.values.decimals import DeclaredDecimal, IonNumber, decimal_text
 from stele.query.values.ion_types import ION, Entry
 from stele.query.values.model import MISSING, Value, as_whole
 from stele.query.values.timestamps import Timestamp
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, Field, field_named, quoted
 from stele.rules.documents import rules_of
 
 _UNTYPED = frozenset((str, int, float, bool, type(None)))
@@ -67,13 +68,32 @@ def types_of(value: Value) -> Any:
     return "decimal" if type(value) is DeclaredDecimal else None
 
 
+def undeclared_decimals(value: Value, fields: Sequence[Field], path: str = "") -> Iterator[str]:
+    """The paths at which a new document has a declared decimal outside of `fields`, and so stores a text."""
+    if type(value) is DeclaredDecimal:
+        yield path
+    elif isinstance(value, list):
+        for each in value:
+            yield from undeclared_decimals(each, fields, path)
+    elif type(value) is dict:
+        for name, each in value.items():
+            if type(each) in _UNTYPED:
+                continue
+            field = field_named(fields, name)
+            while field is not None and field.items is not None:
+                field = field.items
+            if field is None or field.type in ("OBJECT", "ARRAY"):
+                inner = () if field is None else field.fields
+                yield from undeclared_decimals(each, inner, f"{path}.{quoted(name)}".removeprefix("."))
+
+
 def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
     """Encode a new document in its stored, canonical form, without rounding.
 
     Raises ConstraintViolated if a value does not fit its declared type, and CanonicalError if it cannot be
     stored.
     """
-    document = _storable(value)
+    document = _storable(value, declaration and Field("OBJECT", fields=declaration.fields))
     if declaration is not None:
         document = rules_of(declaration).stored(document)
     before = document.get(ION)
@@ -83,12 +103,19 @@ def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
     return canonicalize(document)
 
 
-def _storable(value: Value) -> Value:
-    """Replace times and MISSING, recursively."""
+def _storable(value: Value, field: Field | None) -> Value:
+    """Replace times and MISSING, recursively. `field` is the declared one that gets the value."""
     if isinstance(value, dict):
-        return {name: _storable(each) for name, each in value.items()}
+        return {
+            name: each
+            if type(each) in _UNTYPED
+            else _storable(each, field and field_named(field.fields, name))
+            for name, each in value.items()
+        }
     if isinstance(value, list):
-        return [_storable(each) for each in value]
+        return [_storable(each, field and field.items) for each in value]
+    if isinstance(value, Timestamp) and field is not None and field.type == "DATE":
+        value = value.as_date or value
     return beyond_json(value) if value is MISSING or isinstance(value, Timestamp) else value
 
 

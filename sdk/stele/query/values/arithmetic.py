@@ -194,6 +194,7 @@ def _with_dates(operator: str, compute: Binary) -> Binary:
         if found is not MISSING or not {type(left), type(right)} & {str, Timestamp}:
             return found
         sides = [as_whole(as_time(each)) for each in (left, right)]
+        sides = [each.as_date or each if type(each) is Timestamp else each for each in sides]
         if operator == "+" and type(sides[1]) is Timestamp:
             sides.reverse()
         moment, other = sides

@@ -13,14 +13,10 @@ from stele.query.values.functions import EXTREMES
 from stele.query.values.model import Value, as_time
 from stele.query.values.timestamps import Timestamp
 
-COMPARED = (
-    "a text of digits is compared with a number, and never matches it: give both one type, by "
-    "declaring the field as DECIMAL with ALTER TABLE, or with CAST(… AS DECIMAL)"
-)
+COMPARED = "a text of digits is compared with a number, and never matches it: write CAST(… AS DECIMAL)"
 MISORDERED = (
-    "these values are texts, whose characters are in another order than their numbers: declare the field as "
-    "DECIMAL with ALTER TABLE, write CAST(… AS DECIMAL) for the order of numbers, or CAST(… AS STRING) for "
-    "that of characters"
+    "these values are texts, whose characters are in another order than their numbers: write "
+    "CAST(… AS DECIMAL) for the order of numbers, or CAST(… AS STRING) for that of characters"
 )
 UNFIT = (
     "a declared decimal or time is compared with a value of another type, and never matches it: write a "

@@ -167,6 +167,9 @@ def _as_timestamp(value: Value) -> Value:
         return found
     at_us, rest_ns = divmod(found.instant_ns - _EPOCH_NS, 1000)
     try:
-        return found if rest_ns else Timestamp.declared(format_time(at_us))
+        widened = found if rest_ns else Timestamp.declared(format_time(at_us))
     except InvalidTime:  # By its offset, the time is beyond the years 1 to 9999.
         return found
+    if found.precision == "day":
+        widened.as_date = found
+    return widened

@@ -50,6 +50,9 @@ class Timestamp:
     Immutable. It is not a dataclass, because msgspec would encode that as a JSON object.
     """
 
+    as_date: Timestamp | None = None
+    """The date that has become this time beside a TIMESTAMP. It remains that where only a date fits."""
+
     def __init__(
         self,
         year: int,
@@ -224,6 +227,12 @@ class Timestamp:
         The result is at least as precise as `part`. A day beyond the end of the month becomes its last day.
         Raises ValueError outside years 1 to 9999.
         """
+        later = self._plus(part, count)
+        if self.as_date is not None and part in ("year", "month", "day"):
+            later.as_date = self.as_date.plus(part, count)
+        return later
+
+    def _plus(self, part: str, count: int) -> Timestamp:
         precision = self._at_least(part)
         if part in ("year", "month"):
             months = self.year * 12 + self.month - 1 + count * (12 if part == "year" else 1)
