@@ -30,6 +30,13 @@ def test_rows_are_tuples_in_the_order_of_the_description(cursor):
     assert cursor.execute("DELETE FROM postings WHERE amount = 3 RETURNING account").fetchall() == [("c",)]
 
 
+@pytest.mark.parametrize("count", [0, 1])
+def test_an_array_of_any_values_is_described_as_an_array(cursor, count):
+    cursor.executemany(INSERT, [("a", 1)] * count)
+    cursor.execute("SELECT VALUE [account, amount] FROM postings")
+    assert ([each[1] for each in cursor.description], cursor.fetchall()) == (["ARRAY"], [(["a", 1],)] * count)
+
+
 def test_only_a_commit_writes(cursor, books):
     cursor.execute(INSERT, ("a", 1))
     cursor.connection.rollback()

@@ -101,7 +101,7 @@ class ColumnSurvey:
 
     def _type(self) -> Field:
         if self._is_any:
-            return ANY
+            return self._declared if self._declared and holds_anything(self._declared) else ANY
         if not self._types:
             return self._declared or Field("STRING")
         if self._types <= _NUMBERS:
