@@ -116,12 +116,18 @@ def test_empty_cells_without_a_name_may_be_surplus_or_lacking(given, delimiter, 
         "id,text,amount,\na,Tea,1.00,\nb,2.00,\n",
         "id,text,amount,\na,Tea,1.00,\nb,Ink\nc,Pen,1.00\n",
         "id,amount,fee\na,4.50,0.10\nb,1,200.00,\n",
+        "name,city,note\nAnn,Bern,\nSmith,John,Bern,\n",
         "name,city,note\nAnn,Bern,x\nSmith, John,Bern,\n",
     ],
 )
 def test_a_delimiter_at_the_end_does_not_hide_a_shift(tmp_path, text):
     with pytest.raises(InputError, match="line 3: the record has"):
         first_line(saved(tmp_path, text), AMOUNTS)
+
+
+def test_a_delimiter_at_the_end_may_follow_an_optional_cell(tmp_path):
+    path = saved(tmp_path, "a,6.25,\nb,5.10,gift,\n")
+    assert amounts(path, no_header=True, columns="id,amount,note") == ["6.25", "5.10"]
 
 
 def test_a_refusal_shows_an_empty_text(tmp_path):

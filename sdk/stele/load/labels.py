@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from enum import IntEnum
 from functools import lru_cache
 
+from stele.load.amounts import currency_of
 from stele.load.cells import EMPTY_TEXT, is_value
 
 _TOTALS = (
@@ -32,6 +33,7 @@ _split = re.compile(
 ).split
 _words = re.compile(r"[^\W\d]+").findall
 _name = re.compile(rf"(?<![^\W\d])(?!(?:{_QUALIFIERS})\b)[^\W\d]+").findall
+_without_asides = re.compile(r"\([0-9][^()]*\)").sub  # As in Total (2 items).
 _LABEL_LENGTH_MAX = 80
 
 
@@ -60,9 +62,10 @@ def _parsed(cell: str) -> tuple[Label, list[str]]:
     parts = _split(cell.lower())
     if len(parts) == 1:
         return Label.NONE, []
-    rest, is_balance = " ".join(parts[::2]), parts[1] in _BALANCES.split("|")
-    if name := _name(rest):
-        return Label.NAME if _name(parts[-1]) else Label.LIKELY, [] if is_balance else name
+    rest, is_balance = _without_asides("", " ".join(parts[::2])), parts[1] in _BALANCES.split("|")
+    name = _name(rest)
+    if not all(map(currency_of, name)):
+        return Label.NAME if name[-1] in _name(parts[-1]) else Label.LIKELY, [] if is_balance else name
     return Label.LIKELY if is_balance and not _words(rest) else Label.PLAIN, []
 
 

@@ -31,7 +31,7 @@ class Sums:
         self.values: list[float] = []
         """Of the current portion of rows."""
         self.last = 0.0
-        """The last number of a record that was not zero."""
+        """The last loaded number that was not zero."""
         self._added = 0
         self._records = self._doubted = 0.0
         self._starts = deque([0.0], maxlen=_GROUPS_KEPT)
@@ -56,7 +56,9 @@ class Sums:
     def end_group(self, index: int, is_loaded: bool) -> None:
         """Pass a total. If it is loaded in doubt, later totals may include it or not."""
         self._added = index + 1
-        self._doubted += self.values[index] if is_loaded else 0.0
+        if is_loaded:
+            self._doubted += self.values[index]
+            self.last = self.values[index] or self.last
         self._starts.append(self._records)
         self._starts_with_doubted.append(self._records + self._doubted)
 
@@ -115,7 +117,7 @@ def summed_columns(names: Sequence[str], sample: Sequence[Sequence[str]], has_co
         cells = [cell.strip() for cell in column if cell.strip()]
         numbers = [cell for cell in cells[:_SAMPLE_CELLS] if _number(cell, (".", ",")) is not None]
         is_amount = meaning_of(name) == "amount" or not all(cell.isdigit() for cell in numbers)
-        steps = [] if is_amount or place else [int(b) - int(a) for a, b in pairwise(numbers[:3])]
+        steps = [] if is_amount or place else [float(b) - float(a) for a, b in pairwise(numbers[:3])]
         is_id = meaning_of(name) == "code" or steps == [1, 1]
         if numbers and len(numbers) * 2 >= len(cells[:_SAMPLE_CELLS]) and not is_id:
             found.append((is_amount, len(cells), place))

@@ -96,7 +96,7 @@ def table_of(
         and not any(_has_cells(row[needed - 1 :]) for row in sample)
     ):
         needed -= 1
-    fits = _Padding(sample, needed, width, len(header) if options.no_header else None).fits
+    fits = _Padding([first[1], *sample] if options.no_header else sample, needed, width).fits
 
     def even(rows: Iterator[Row], header: list[str]) -> Iterator[list[str]]:
         rest = header[1:]
@@ -127,14 +127,12 @@ def table_of(
 class _Padding:
     """Tells a row with more or fewer empty cells at its end from one whose cells have shifted."""
 
-    def __init__(self, sample: Sequence[list[str]], needed: int, width: int, length_max: int | None) -> None:
+    def __init__(self, sample: Sequence[list[str]], needed: int, width: int) -> None:
         """The columns from `needed` to `width` have neither names nor cells."""
         self._needed, self._width = needed, width
         full = [row for row in sample if len(row) >= width]
         full = [row for row in full if not any(map(label_of, row))] or full
         self._length = min(map(len, full), default=needed)
-        if length_max is not None:
-            self._length = min(self._length, length_max)
         self._usual = [row for row in full if len(row) == self._length]
 
     def fits(self, row: list[str]) -> bool:
@@ -151,6 +149,9 @@ class _Padding:
         """Whether a cell is like others of its column. The 1 of an unquoted 1,200.00 is unlike 4.50."""
         if not _has_cells([cell]) or _kind(cell) in self._kinds[place]:
             return True
+        if not self._kinds[place]:  # A shift would have moved the cell here from the left.
+            left = self._kinds[place - 1] if place else set()
+            return not left & ({"digits", "value"} if is_value(cell) else {"text", "continuation"})
         may_be_cut = _kind(cell) == "digits" and following[:1].isdigit()
         return is_value(cell) and not may_be_cut and bool(self._kinds[place] & {"digits", "value"})
 

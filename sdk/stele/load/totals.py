@@ -1,7 +1,7 @@
 """Leave the totals out of a table's rows, and name the rows that are in doubt. Pure.
 
-A row gets points for its label (up to 3), for lacking cells that all records have (up to 2), and for adding
-up (up to 2). It is a total if it adds up and has 4 points, and is in doubt if it has 2.
+A row gets points for its label (up to 3), for lacking the date or id of a record (up to 2), and for adding up
+(up to 2). It is a total if it adds up and has 4 points, and is in doubt if it has 2.
 """
 
 from __future__ import annotations
@@ -47,6 +47,11 @@ class _Judge:
             values = [is_value(cell) for cell in column if cell not in _BLANK]
             if len(values) * 2 >= len(column) and all(each.place != place for each in amounts):
                 self._usual[place] = sum(values) * 2 > len(values)
+        texts = [place for place, kind in self._usual.items() if not kind]
+        self._keys = self._usual.keys() - {
+            place for place in texts if place != min(self._usual.keys() - self._counts)
+        }
+        """Those that identify a record: dates, numbers and a leading text."""
         self._names: set[str] = set()
         """Labels that have not added up, and so may be the names of records."""
         self._above: list[str] = []
@@ -80,29 +85,37 @@ class _Judge:
             return None
         label, text = max((label_of(cell, self._above), cell) for cell in row)
         sums = agreement(self._sums, index)
-        lacking = {
-            p for p, kind in self._usual.items() if row[p] in _BLANK or (kind and not is_value(row[p]))
-        }
-        lacks_key = any(place == 0 or self._usual[place] for place in lacking)
-        looks = label + (2 if lacking and lacking >= self._usual.keys() - self._counts else lacks_key)
-        if not sums.points or (sums.is_repetition and not looks):
-            if label and len(self._names) < _NAMES_KEPT_MAX:
-                self._names.add(text)
-            if label < Label.PLAIN and self._above:
-                self._usual = {place: kind for place, kind in self._usual.items() if place not in lacking}
-            return False if (looks + is_edge if label else looks * is_edge) >= _DOUBT_POINTS_MIN else None
-        may_be_record = (sums.is_repetition and label < Label.PLAIN) or (
-            text in self._names and not lacks_key
-        )
-        if looks + sums.points >= _TOTAL_POINTS_MIN and not may_be_record:
+        lacking = {place for place in self._usual if self._lacks(row[place], place)}
+        lacks_key = not lacking.isdisjoint(self._keys)
+        looks = label + lacks_key + (lacks_key and lacking >= self._usual.keys() - self._counts)
+        if not sums.points or (sums.is_repetition and not label and not lacking):
+            self._note_record(label, text, lacking)
+            points = looks + is_edge if label else looks * is_edge
+        else:
+            is_name = text in self._names and not lacks_key
+            is_chance = sums.is_repetition and label < Label.PLAIN
+            points = looks + sums.points
+            if points >= _TOTAL_POINTS_MIN and not is_name and not is_chance:
+                return True
+            points += bool(lacking) or (not is_chance and self._ends_group(row, index, is_edge))
+        return False if points >= _DOUBT_POINTS_MIN else None
+
+    def _lacks(self, cell: str, place: int) -> bool:
+        return cell in _BLANK or (self._usual[place] and not is_value(cell))
+
+    def _note_record(self, label: Label, text: str, lacking: set[int]) -> None:
+        """A row that does not add up shows what records may be called, and what they may lack."""
+        if label and len(self._names) < _NAMES_KEPT_MAX:
+            self._names.add(text)
+        for place in lacking if label < Label.PLAIN and self._above else ():
+            del self._usual[place]
+
+    def _ends_group(self, row: list[str], index: int, is_edge: bool) -> bool:
+        """Whether a row ends the table or extends the name above it, as totals do in any language."""
+        if is_edge and self._count + index >= _CHANCE_ROWS:
             return True
-        # In any language, a total may end the table or extend the name of its group.
-        extends = any(
-            old and old in new and old != new and not is_value(new)
-            for old, new in zip(self._above, row, strict=False)
-        )
-        is_placed = not sums.is_repetition and (extends or (is_edge and self._count + index >= _CHANCE_ROWS))
-        return False if looks + sums.points + is_placed >= _DOUBT_POINTS_MIN else None
+        pairs = zip(self._above, row, strict=False)
+        return any(old and old != new and old in new and not is_value(new) for old, new in pairs)
 
     def _even(self, rows: Sequence[list[str]]) -> list[list[str]]:
         width = self._width
@@ -168,8 +181,8 @@ class Totals:
                 else "remove them"
             )
             yield (
-                f"{name}: loaded as records, but may be totals or balances: {self._doubted.text(self._unit)}; "
-                f"if they are, {cure}; if not, give --keep-total"
+                f"{name}: loaded as records, but may be totals or balances: "
+                f"{self._doubted.text(self._unit)}; if they are, {cure}; if not, give --keep-total"
             )
 
     def _portions(
