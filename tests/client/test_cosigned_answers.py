@@ -5,7 +5,7 @@
 import asyncio
 import base64
 import json
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from copy import deepcopy
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -56,8 +56,14 @@ _numbers = count()
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
+        yield running
+
+
+@contextmanager
+def running_cluster(root):
     """n0 leads. The policy demands two of the three replicas."""
-    root, ports = tmp_path_factory.mktemp("cluster"), {f"n{n}": (free_port(), free_port()) for n in range(3)}
+    ports = {f"n{n}": (free_port(), free_port()) for n in range(3)}
     create_log_key(root / "log-key.pem")
     peers = tuple(
         Peer.parse(f"{name},{name},127.0.0.1:{raft},http://127.0.0.1:{http}")
@@ -293,6 +299,33 @@ def test_the_client_refuses_a_genuine_answer_to_another_request(cluster):
             books.query("SELECT VALUE ? FROM wages", 1, cosigned=True)
 
 
+def test_the_client_refuses_an_answer_of_another_ledger_id(cluster):
+    genuine = json.loads(cluster.books.query_receipt("1", cosigned=True))
+
+    def answered_with(**changes):
+        async def replay(*_):
+            return with_signers(genuine | changes, *map(cosigner, cluster.nodes))
+
+        with patch.object(answers(cluster.nodes[0]), "receipt", replay):
+            return cluster.books.query("1", cosigned=True, consistency="snapshot")
+
+    assert answered_with() == [1]
+    with pytest.raises(VerificationFailed):
+        answered_with(ledger_id="0" * 32)
+
+
+def test_a_replica_signs_for_a_time_only_the_newest_block_of_that_time(cluster):
+    first, second = (cluster.books.put("wages", "w", {"pay": 1}) for _ in range(2))
+    size = json.loads(cluster.books.query_receipt("1", cosigned=True))["read_seq"] + 1
+    path = f"/v1/ledgers/books/query/signatures?consistency=snapshot&min_seq={size - 1}"
+    signed = []
+    for seq in (first.seq - 1, first.seq, second.seq):
+        body = {"statement": "1", "size": size, "read_seq": seq, "as_of": first.at.isoformat()}
+        response = cluster.nodes[1].ask("POST", path, body, {"Authorization": f"Bearer {cluster.token}"})
+        signed.append(response.status == 200)
+    assert signed == [False, True, False]
+
+
 @pytest.mark.parametrize(
     "statement",
     [
@@ -434,16 +467,14 @@ def test_commands(cluster, tmp_path):
     assert stele("query", "books", "1", "--cosigned", **cluster.environment).code == 2
 
 
-def test_after_a_rotation_with_a_node_down(cluster):
-    """The last test of the cluster, which it changes."""
-    rotate_replica(cluster.nodes[1].config, ml_dsa=True)
-    cluster.nodes[1].config.cosigner_key_path.with_suffix(".pem.former").unlink()
-    cluster.books.put("wages", "w", {"pay": 1})
-    cluster.nodes[2].stop()
-    assert cluster.books.query("SELECT VALUE pay FROM wages", cosigned=True).cosigned_by == (
-        "stele/n0",
-        "stele/n1",
-    )
+def test_after_a_rotation_with_a_node_down(tmp_path):
+    with running_cluster(tmp_path) as own:
+        rotate_replica(own.nodes[1].config, ml_dsa=True)
+        own.nodes[1].config.cosigner_key_path.with_suffix(".pem.former").unlink()
+        own.books.put("wages", "w", {"pay": 1})
+        own.nodes[2].stop()
+        rows = own.books.query("SELECT VALUE pay FROM wages", cosigned=True)
+    assert rows.cosigned_by == ("stele/n0", "stele/n1")
 
 
 def test_one_node_with_an_ml_dsa_key(tmp_path):

@@ -203,22 +203,41 @@ def test_a_scalar_subquery_with_several_rows_gets_a_warning():
 
 
 @pytest.mark.parametrize(
-    ("text", "parameters"),
+    "text",
     [
-        ("SELECT COUNT(*) FROM p WHERE day <= '2026-09-31'", ()),
-        ("SELECT COUNT(*) FROM p WHERE acct = 2 AND day <= ?", ("2026-02-29",)),
-        ("SELECT COUNT(*) FROM p WHERE day IN ('2026-01-31', '2026-13-01')", ()),
-        ("SELECT COUNT(*) FROM p WHERE day IN ?", (["2026-01-31", "2026-13-01"],)),
-        ("SELECT COUNT(*) FROM p WHERE seen BETWEEN '2026-01-01' AND '2026-01-31T25:00:00Z'", ()),
-        ("SELECT COUNT(*) FROM p WHERE day < CAST(? AS DATE)", ("2026-09-31",)),
-        ("SELECT COALESCE(day, '2026-04-31') FROM p", ()),
-        ("SELECT day - '2026-04-31' FROM p", ()),
-        ("DELETE FROM p WHERE acct = 2 AND day > '2026-09-31'", ()),
+        "SELECT COUNT(*) FROM p WHERE day <= ?",
+        "SELECT COUNT(*) FROM p WHERE acct = 2 AND day <= ?",
+        "SELECT COUNT(*) FROM p WHERE seen BETWEEN '2026-01-01' AND ?",
+        "SELECT COUNT(*) FROM p WHERE day < CAST(? AS DATE)",
+        "DELETE FROM p WHERE acct = 2 AND day > ?",
     ],
 )
-def test_an_impossible_date_is_an_error(text, parameters):
-    with pytest.raises(QueryError, match="not a valid date"):
-        answer(text, *parameters)
+@pytest.mark.parametrize("date", ["2026-09-31", "2026-02-29", "2026-13-01"])
+def test_an_impossible_date_as_a_bound_is_an_error(text, date):
+    assert not answer(text, "2026-09-30")[1]
+    for statement in ((text, date), (text.replace("?", f"'{date}'"),)):
+        with pytest.raises(QueryError, match=date):
+            answer(*statement)
+
+
+@pytest.mark.parametrize(
+    ("text", "parameters", "value"),
+    [
+        ("SELECT COUNT(*) FROM p WHERE day IN ('2026-01-31', '2026-13-01')", (), "2026-13-01"),
+        ("SELECT COUNT(*) FROM p WHERE day IN ?", (["2026-01-31", "2026-13-01"],), "2026-13-01"),
+        ("SELECT COALESCE(day, '2026-04-31') FROM p", (), "2026-04-31"),
+        ("SELECT day - '2026-04-31' FROM p", (), "2026-04-31"),
+    ],
+)
+def test_an_impossible_date_elsewhere_is_named_in_a_warning(text, parameters, value):
+    assert any(value in each for each in answer(text, *parameters)[1])
+
+
+def test_an_impossible_time_as_a_bound_is_an_error():
+    text = "SELECT VALUE ref FROM p WHERE seen BETWEEN '2026-01-01' AND '2026-01-31T{}:00:00Z'"
+    assert len(answer(text.format(23))[0]) == 1
+    with pytest.raises(QueryError, match="2026-01-31T25"):
+        answer(text.format(25))
 
 
 @pytest.mark.parametrize(
