@@ -129,6 +129,8 @@ def test_other_commands_name_the_key(stele, books, value):
         done = stele(group, command, books.name, "inv", value, *rest)
         assert (done.code != 0, repr(key) in done.err) == (True, True), (command, done.err)
     assert repr(key) in stele("document", "list", books.name, "inv", "--prefix", value).err
+    assert repr(key) in stele("receipt", "get", books.name, "inv", value).err
+    assert "warning" not in stele("receipt", "get", books.name, "inv", key).err
     assert books.get("inv", key).version == 0
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -15,6 +16,7 @@ from msgspec import UNSET
 
 from stele.cli.connection import CONNECTION, NOW, Connection, File, Flag, InputArgument, Moment
 from stele.cli.exits import InputError, UsageError, complain
+from stele.cli.key_hints import hinting_at_key, key_hint
 from stele.cli.queries import check_cosigned, cosigned_words, showing_warnings, statement_text, value_of
 from stele.client.queries.receipts import QueryReceiptReport, verify_query_receipt
 from stele.files import destination, write_whole
@@ -79,7 +81,7 @@ def get_receipt(
     without_data
         Leave out the content, which the role auditor may not read. For the current document only.
     """
-    with connection.open(first_use=True) as client:
+    with connection.open(first_use=True) as client, hinting_at_key(client, ledger, table, key):
         connection.trusted_key(client, ledger)
         text = client.ledger(ledger).receipt(
             table,
@@ -90,6 +92,8 @@ def get_receipt(
             history=history,
             data=not without_data,
         )
+        if json.loads(text)["kind"] == "absence" and (hint := key_hint(client, ledger, table, key)):
+            complain(f"warning: the receipt proves that there is no document {key!r}; {hint}")
     with destination(file) as out:
         out.write(text)
 
