@@ -22,6 +22,7 @@ def test_only_omitted_members_are_left_out_and_times_have_six_decimals():
         "copy_id",
         "departure",
         "erasing",
+        "expiry_paused",
         "importing",
         "move",
         "time_corrections",
