@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 
-from stele.client import BlockingClient, TrustPolicy
+from stele.client import BlockingClient, Invalid, TrustPolicy
 from tests.node.qldb.driver import Driver
 
 FIELDS = ["z STRING", "m DECIMAL(9, 3)"]
@@ -137,3 +137,22 @@ def test_a_repeated_update_has_the_types_of_the_first_answer(books):
     first = books.update("t", "a", add={"m": 1}, idempotency_key="once")
     books.query("ALTER TABLE t DROP m")
     assert same(books.update("t", "a", add={"m": 1}, idempotency_key="once").data, first.data)
+
+
+@pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
+def test_texts_from_before_a_declaration_need_a_cast_as_the_messages_advise(books):
+    books.create_table("fees")
+    books.put("fees", "a", {"v": "9.50"})
+    before = f"fees AS OF SEQ {books.put('fees', 'b', {'v': '100.00'}).seq}"
+    books.query("ALTER TABLE fees ADD v DECIMAL(10, 2)")
+    with pytest.raises(Invalid) as refused:
+        books.query(f"SELECT SUM(v) FROM {before}")
+    doubted = [
+        books.query(f"SELECT MAX(v) FROM {before}"),
+        books.query(f"SELECT v FROM {before} WHERE v > 20"),
+    ]
+    for message in (str(refused.value), *[each.warnings[0] for each in doubted]):
+        assert ("CAST" in message, "declar" in message) == (True, False)
+    cast = "CAST(v AS DECIMAL(10, 2))"
+    rows = books.query(f"SELECT VALUE [MAX({cast}), SUM({cast})] FROM {before}")
+    assert (rows, rows.warnings) == ([[100, 109.5]], ())
