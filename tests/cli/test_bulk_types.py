@@ -45,3 +45,10 @@ def test_numbered_keys_do_not_replace_another_file(stele, ledger, tmp_path):
     refused = load(april)
     assert (refused.code, "--replace" in refused.err, len(stored(stele, ledger, "u"))) == (1, True, 2)
     assert load(april, "--replace").json["replaced"] == 2
+
+
+def test_totals_and_skipped_lines_are_not_stored(stele, ledger, tmp_path):
+    path = saved(tmp_path, "account,n\nRent,5\nRent,6\nRent Total,11\nFood,1\nChecked,99\n")
+    done = stele("bulk", ledger, "t", path, "--key-template", "{#}", "--skip-last-lines", "1")
+    assert (done.code, "line 4" in done.err) == (0, True)
+    assert [each["n"] for each in stored(stele, ledger, "t")] == [5, 6, 1]

@@ -150,7 +150,7 @@ class Sheet:
             if self._above <= row < len(self._values):
                 found[column].add(currency)
         for column in self._typed_in.intersection(found):
-            amounts = (amount_of(row[column]) for row in rows if type(row[column]) is str)
+            amounts = (amount_of(cell) for row in rows if isinstance(cell := row[column], str))
             found[column] |= {each.currency for each in amounts if each and each.currency}
         mixed = {column for column, currencies in found.items() if len(currencies) > 1}
         if not mixed or any(map(_names_currencies, zip(*rows, strict=True))):
