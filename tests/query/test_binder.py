@@ -127,7 +127,7 @@ def test_an_undeclared_field_comes_before_that_of_an_outer_query():
 
     assert count("no = 2", {"no": 2}, {"no": 3}) == (1, 0)
     assert count("no = a.no", {"no": 1}, {}) == (1, 0)
-    assert count("no = 1", {"no": 2}, {}) == (1, 1)
+    assert count("no = 1", {"no": 2}, {}) == (0, 0)
 
 
 @pytest.mark.parametrize(
@@ -231,6 +231,22 @@ def test_an_impossible_date_as_a_bound_is_an_error(text, date):
 )
 def test_an_impossible_date_elsewhere_is_named_in_a_warning(text, parameters, value):
     assert any(value in each for each in answer(text, *parameters)[1])
+
+
+@pytest.mark.parametrize(
+    ("condition", "count"),
+    [
+        ("day <> ?", 1),
+        ("day = ?", 0),
+        ("day NOT IN (?, '2026-01-01')", 1),
+        ("NULLIF(day, ?) > '2026-01-01'", 1),
+    ],
+)
+def test_an_impossible_date_can_stand_for_no_date(condition, count):
+    text = f"SELECT VALUE COUNT(*) FROM p WHERE {condition}"  # noqa: S608
+    for statement in ((text, "0000-00-00"), (text.replace("?", "'0000-00-00'"),)):
+        rows, warnings = answer(*statement)
+        assert (rows, len(warnings)) == ([count], 1)
 
 
 def test_an_impossible_time_as_a_bound_is_an_error():

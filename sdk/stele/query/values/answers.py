@@ -93,7 +93,7 @@ def document_of(value: Value, declaration: Declaration | None = None) -> bytes:
     Raises ConstraintViolated if a value does not fit its declared type, and CanonicalError if it cannot be
     stored.
     """
-    document = _storable(value, declaration and Field("OBJECT", fields=declaration.fields))
+    document = _storable(value, None if declaration is None else Field("OBJECT", fields=declaration.fields))
     if declaration is not None:
         document = rules_of(declaration).stored(document)
     before = document.get(ION)
