@@ -869,7 +869,7 @@ var TrustPolicy = class _TrustPolicy {
     return new _TrustPolicy(this.logs, replicas, groups, remains(this.quorum) ? this.quorum : NO_QUORUM);
   }
   /** The names of the witnesses among these verified signers. Throws unless they meet the quorum. */
-  checkQuorum(signers, what = "checkpoint") {
+  checkQuorum(signers, what = "checkpoint", likelyCause = OTHER_KEYS) {
     const names = [...this.witnesses].filter(([, key]) => includesKey(signers, key)).map(([name]) => name);
     const met = /* @__PURE__ */ new Set([NO_QUORUM, ...names]);
     for (const [name, { required, members }] of this.groups) {
@@ -878,7 +878,7 @@ var TrustPolicy = class _TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`
+      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${likelyCause}`
     );
     return names;
   }
@@ -1285,6 +1285,8 @@ function parseTreeHead(text2) {
   const root = toHex(base64(HASH_SIZE_BYTES)(encoded, "checkpoint.root"));
   return treeHead({ origin, size: Number(size), root }, "checkpoint");
 }
+var TOO_FEW_COSIGNERS = "A receipt or export may have been made without a policy, before enough cosigners had signed: ask for a new one, made with this policy";
+var OTHER_COSIGNERS = `${TOO_FEW_COSIGNERS}. Other keys have signed it, too. ${OTHER_KEYS}`;
 async function verifyCheckpoint(note, policy, origin) {
   checkPolicy(policy);
   const logs = await policy.logKeys(text(origin, "origin"));
@@ -1298,7 +1300,9 @@ async function verifyCheckpoint(note, policy, origin) {
     "unsigned",
     `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint. ${OTHER_KEYS}`
   );
-  return Object.freeze({ ...head, note, log: labelOf(log), cosigners: policy.checkQuorum(signers) });
+  const likelyCause = lines.length > signers.length ? OTHER_COSIGNERS : TOO_FEW_COSIGNERS;
+  const cosigners = policy.checkQuorum(signers, "checkpoint", likelyCause);
+  return Object.freeze({ ...head, note, log: labelOf(log), cosigners });
 }
 async function verifyGrowth(older, newer, path2) {
   const [from, to] = [treeHead(older, "older"), treeHead(newer, "newer")];

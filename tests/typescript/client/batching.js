@@ -150,3 +150,50 @@ test("each write of a failed batch has its own error and key", async () => {
   for (const [n, { name, idempotencyKey, mayHaveHappened }] of errors.entries())
     assert.deepEqual([name, idempotencyKey, mayHaveHappened], ["Unavailable", `k${n}`, false]);
 });
+
+test("writes to a key keep their order, whatever their size, kind and fate", async () => {
+  const lost = (forward) => forward().then(() => Promise.reject(new TypeError("lost")));
+  const faults = {
+    none: (forward) => forward(),
+    "no series": (forward, { body }) =>
+      body?.includes('"follows"') ? reply(problem(400, "unknown-field")) : forward(),
+    refusals: (forward, _, n) => (n % 3 ? forward() : reply(problem(503, "no-leader"))),
+    "lost responses": (forward, _, n) => (n % 3 ? forward() : lost(forward)),
+  };
+  for (const [name, fault] of Object.entries(faults)) {
+    let requests = 0;
+    const faulty = async (url, init) => fault(() => fetch(url, init), init, ++requests);
+    const ledger = connect({ fetch: faulty }).ledger(direct.name);
+    const put = (key, data) => ({ op: "put", table: "t", key, data });
+    const kinds = [
+      (data) => ledger.put("t", name, data),
+      (data) => ledger.update("t", name, { set: data }),
+      (data) => ledger.write([put("shared", data), put(name, data)]),
+      () => ledger.delete("t", name),
+    ];
+    const data = (n) => ({ pad: n % 13 === 6 ? "x".repeat(20_000) : "" });
+    const seqs = (await Promise.all(range(40).map((n) => kinds[n % 4](data(n))))).map((each) => each.seq);
+    assert.deepEqual(seqs, seqs.toSorted((a, b) => a - b), name);
+    if (name === "none") assert(requests < 10);
+  }
+});
+
+test("a write that is aborted while it waits lets no later one pass, and other keys go on", async () => {
+  let release;
+  const released = new Promise((resolve) => (release = resolve));
+  const delaying = async (url, init) => {
+    if (init.body.includes("slow")) await released;
+    return fetch(url, init);
+  };
+  const ledger = connect({ fetch: delaying }).ledger(direct.name);
+  const aborted = new AbortController();
+  const first = ledger.put("t", "waits", { slow: "x".repeat(20_000) });
+  const second = ledger.put("t", "waits", {}, { signal: aborted.signal });
+  const third = ledger.put("t", "waits", {});
+  await ledger.put("t", "other", {});
+  aborted.abort();
+  await assert.rejects(second, { name: "AbortError" });
+  await ledger.put("t", "other", {});
+  release();
+  assert.deepEqual([(await first).version, (await third).version], [0, 1]);
+});

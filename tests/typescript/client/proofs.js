@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import test from "node:test";
-import { VerificationFailed } from "stele-ledger";
+import { TrustPolicy, VerificationFailed, verifyReceipt } from "stele-ledger";
 import { FileMemory } from "stele-ledger/node";
 import { all, connect, newLedger, problem, proxy, trust } from "./support.js";
 
@@ -138,4 +138,27 @@ test("a ledger that takes a known name is refused until the old one is forgotten
   await assert.rejects(client.ledger(name).get("t", "k"), VerificationFailed);
   await client.forget(name);
   await assert.rejects(client.ledger(name).get("t", "k"), { code: "table-unknown" });
+});
+
+test("without cosigners in the policy, a receipt waits for a majority or warns", async (t) => {
+  const logOnly = await TrustPolicy.ofKeys(trust.logs[0].text);
+  const [warnings, awaited] = [[], []];
+  const between = await proxy(t, (forward, { url }) => {
+    awaited.push(...new URL(url, between.url).searchParams.getAll("cosignatures"));
+    return forward();
+  });
+  const onWarning = (each) => warnings.push(each);
+  const ledger = connect({ trust: logOnly, onWarning }, between.url).ledger(other.name);
+  await ledger.put("t", "fresh", {});
+  for (const options of [{}, { history: true }])
+    await verifyReceipt(await ledger.receipt("t", "fresh", options), trust);
+  assert.deepEqual([awaited, warnings], [["1", "1"], []]);
+
+  between.handle = (forward, { url }) =>
+    url.includes("cosignatures") ? problem(503, "not-cosigned") : forward();
+  const receipt = JSON.parse(await ledger.receipt("t", "fresh"));
+  assert.equal(warnings.length, 1);
+  receipt.proof.checkpoint = receipt.proof.checkpoint.replace(/(\n\n.*\n)[^]*/, "$1");
+  const refusal = { code: "unsigned", message: /without a policy/ };
+  await assert.rejects(verifyReceipt(JSON.stringify(receipt), trust), refusal);
 });

@@ -3,6 +3,9 @@
  *
  * A batch carries one attempt of each write and returns each one's ordinary response, so deadlines, retries
  * and errors stay with the caller.
+ *
+ * A write takes along the writes that wait for it (write-order.ts), as a series that the node commits in order.
+ * Otherwise a busy document would get only one write for each round trip.
  */
 
 import { utf8 } from "../format/bytes.js";
@@ -11,6 +14,7 @@ import { decode } from "./decoding.js";
 import { isPlainObject } from "./encoding.js";
 import { errorOf, hasCode, malformed, SteleError, Unavailable } from "./errors.js";
 import { Deadline, onAbort, soon } from "./waiting.js";
+import type { Turn } from "./write-order.js";
 
 /** A request holds back later writes for twice the time that the last one took, within these bounds. */
 const HOLD_MS_MIN = 10;
@@ -34,6 +38,7 @@ export interface Attempt {
   readonly headers: Readonly<Record<string, string>>;
   readonly body: string | undefined;
   readonly signal: AbortSignal;
+  readonly turn?: Turn | undefined;
   /** Set while the attempt may have reached this endpoint. */
   endpoint?: string | undefined;
 }
@@ -55,6 +60,9 @@ export class Batches {
   readonly send: Send;
   readonly timeoutMs: number;
   pausedUntilMs = 0;
+  seriesPausedUntilMs = 0;
+  /** Writes that wait for earlier writes of their documents. */
+  readonly following = new Map<Turn, Held>();
   /** By ledger and credentials. An idle queue is removed. */
   readonly #queues = new Map<string, Queue>();
 
@@ -68,15 +76,53 @@ export class Batches {
   }
 
   /** The queue for an attempt; undefined if it must go alone. */
-  queue({ method, path, headers, body = "" }: Attempt): Queue | undefined {
-    const [ledgerPath] = LEDGER_PATH.exec(path) ?? [];
-    if (!ledgerPath || !WRITE.test(`${method} ${path.slice(ledgerPath.length)}`)) return undefined;
-    if (this.isPaused || isLarge(body)) return undefined;
-    const name = `${ledgerPath} ${headers.Authorization ?? ""}`;
+  queue(attempt: Attempt): Queue | undefined {
+    const ledgerPath = batchPathOf(attempt);
+    if (!ledgerPath || this.isPaused) return undefined;
+    const name = `${ledgerPath} ${attempt.headers.Authorization ?? ""}`;
     const queue = this.#queues.get(name) ?? new Queue(this, ledgerPath, () => this.#queues.delete(name));
     this.#queues.set(name, queue);
     return queue;
   }
+
+  /** Wait to leave with an earlier write. Undefined: nothing was written, and the caller must send it. */
+  follow(attempt: Attempt, turn: Turn): Promise<Reply | undefined> {
+    if (!turn.blockers.size || !batchPathOf(attempt)) return Promise.resolve(undefined);
+    return awaitReply(
+      attempt,
+      (held) => {
+        this.following.set(turn, held);
+        turn.onReady = () => this.following.delete(turn) && held.resolve(undefined);
+      },
+      () => this.following.delete(turn),
+    );
+  }
+
+  /** Yield a write, then take each write that waits only for those yielded before. */
+  *series(first: Held): Generator<Held> {
+    yield first;
+    const { turn, headers } = first.attempt;
+    if (!turn?.followers.length || performance.now() < this.seriesPausedUntilMs) return;
+    const taken = new Set([turn]);
+    for (const { followers } of taken) {
+      for (const follower of followers) {
+        const held = this.following.get(follower);
+        if (!held || held.attempt.headers.Authorization !== headers.Authorization) continue;
+        if (![...follower.blockers].every((blocker) => taken.has(blocker))) continue;
+        taken.add(follower);
+        this.following.delete(follower);
+        held.follows = true;
+        yield held;
+      }
+    }
+  }
+}
+
+/** The path of the ledger, if the attempt may be part of a batch. */
+function batchPathOf({ method, path, body = "" }: Attempt): string | undefined {
+  const [ledgerPath] = LEDGER_PATH.exec(path) ?? [];
+  const isWrite = ledgerPath && WRITE.test(`${method} ${path.slice(ledgerPath.length)}`);
+  return isWrite && !isLarge(body) ? ledgerPath : undefined;
 }
 
 /** A code unit of UTF-16 takes one to three bytes. */
@@ -90,6 +136,26 @@ interface Held {
   readonly resolve: (reply: Reply | undefined) => void;
   readonly reject: (error: unknown) => void;
   batch?: Batch;
+  follows?: true;
+}
+
+/** Hold a write with `add` until it has a reply. An abort calls `remove`. */
+function awaitReply(
+  attempt: Attempt,
+  add: (held: Held) => void,
+  remove: (held: Held) => void,
+): Promise<Reply | undefined> {
+  const { signal } = attempt;
+  let unfollow: (() => void) | undefined;
+  return new Promise<Reply | undefined>((resolve, reject) => {
+    const held: Held = { attempt, resolve, reject };
+    add(held);
+    unfollow = onAbort(signal, () => {
+      remove(held);
+      held.batch?.abandon(held);
+      reject(signal.reason);
+    });
+  }).finally(unfollow);
 }
 
 /** Decides when the writes to one ledger with the same credentials leave. */
@@ -116,20 +182,15 @@ class Queue {
 
   /** Wait for a batch and its response. Undefined: nothing was written, and the caller must send it alone. */
   hold(attempt: Attempt): Promise<Reply | undefined> {
-    const { signal } = attempt;
-    let unfollow: (() => void) | undefined;
-    return new Promise<Reply | undefined>((resolve, reject) => {
-      const held: Held = { attempt, resolve, reject };
-      this.#held.add(held);
-      unfollow = onAbort(signal, () => {
-        this.#held.delete(held);
-        held.batch?.abandon(held);
-        reject(signal.reason);
-      });
-      const waitMs = this.#heldUntilMs - performance.now();
-      if (waitMs <= 0 || this.#held.size >= WRITES_PER_BATCH_MAX) this.flushSoon();
-      else if (!this.#flushesSoon) this.#timer ??= setTimeout(() => this.flushSoon(), waitMs);
-    }).finally(unfollow);
+    const reply = awaitReply(
+      attempt,
+      (held) => this.#held.add(held),
+      (held) => this.#held.delete(held),
+    );
+    const waitMs = this.#heldUntilMs - performance.now();
+    if (waitMs <= 0 || this.#held.size >= WRITES_PER_BATCH_MAX) this.flushSoon();
+    else if (!this.#flushesSoon) this.#timer ??= setTimeout(() => this.flushSoon(), waitMs);
+    return reply;
   }
 
   departed(request: object): void {
@@ -166,26 +227,34 @@ class Queue {
 
   #flush(): void {
     this.#flushesSoon = false;
-    if (this.#held.size === 1 || this.batches.isPaused) {
+    if (this.batches.isPaused) {
       for (const held of this.#held) held.resolve(undefined);
       this.#held.clear();
     }
-    while (this.#held.size) void new Batch(this, this.#take()).run();
+    const isLone = this.#held.size === 1;
+    while (this.#held.size) {
+      const writes = this.#take();
+      if (isLone && writes.size === 1) for (const held of writes.keys()) held.resolve(undefined);
+      else void new Batch(this, writes).run();
+    }
     if (this.isIdle) this.#remove();
   }
 
-  /** Remove the writes of one batch, and return them with their JSON. */
+  /** Remove the writes of one batch, and return them with their JSON. A series ends with its batch. */
   #take(): Map<Held, string> {
     const writes = new Map<Held, string>();
     let sizeBytes = 0;
-    for (const held of this.#held) {
-      const { method, path, body } = held.attempt;
-      const { Authorization: _, "Content-Type": __, ...headers } = held.attempt.headers;
-      const text = JSON.stringify({ method, target: path.slice(this.ledgerPath.length), headers, body });
-      this.#held.delete(held);
-      writes.set(held, text);
-      sizeBytes += utf8(text).length;
-      if (writes.size === WRITES_PER_BATCH_MAX || sizeBytes >= BATCH_SIZE_BYTES_MAX) break;
+    for (const first of this.#held) {
+      this.#held.delete(first);
+      for (const held of this.batches.series(first)) {
+        const { method, path, body } = held.attempt;
+        const { Authorization: _, "Content-Type": __, ...headers } = held.attempt.headers;
+        const target = path.slice(this.ledgerPath.length);
+        const text = JSON.stringify({ method, target, headers, body, follows: held.follows });
+        writes.set(held, text);
+        sizeBytes += utf8(text).length;
+        if (writes.size === WRITES_PER_BATCH_MAX || sizeBytes >= BATCH_SIZE_BYTES_MAX) return writes;
+      }
     }
     return writes;
   }
@@ -268,8 +337,11 @@ class Batch {
     const body = () => problemOf(headers, text);
     const error = errorOf(body(), status);
     const goAlone = hasCode(error, "upgrade-incomplete") || (status < 500 && status !== 429);
-    if (goAlone && !hasCode(error, "unauthenticated", "forbidden", "ledger-unknown"))
-      this.#queue.batches.pausedUntilMs = performance.now() + PAUSE_MS;
+    if (goAlone && !hasCode(error, "unauthenticated", "forbidden", "ledger-unknown")) {
+      // An older node may take batches without series.
+      const pause = this.#writes.some((held) => held.follows) ? "seriesPausedUntilMs" : "pausedUntilMs";
+      this.#queue.batches[pause] = performance.now() + PAUSE_MS;
+    }
     for (const held of this.#waiting) {
       if (goAlone) held.attempt.endpoint = undefined;
       held.resolve(goAlone ? undefined : { status, headers, body });

@@ -15,6 +15,7 @@ import {
 } from "./encoding.js";
 import { Gone, invalid } from "./errors.js";
 import type { Guard } from "./guard.js";
+import { withMajority } from "./majority.js";
 import type {
   CallOptions,
   ChangesOptions,
@@ -51,7 +52,7 @@ import type {
   Written,
 } from "./results.js";
 import { type Transaction, transact } from "./transaction.js";
-import type { Request } from "./transport.js";
+import type { Query, Request } from "./transport.js";
 
 const READ_OPTIONS = ["asOf", "asOfSeq", "consistency", "minSeq"] as const;
 
@@ -157,7 +158,10 @@ export class Ledger {
   /** A verified receipt of a document or its absence, as JSON text for `verifyReceipt` and `stele verify`. */
   async receipt(table: string, key: string, options: ReceiptOptions = {}): Promise<string> {
     checkOptions(options, "version", "asOf", "asOfSeq", "history");
-    return receipt(this.#prover(), table, key, options, this.#channel.binding.warn);
+    const make = (awaited?: Query) =>
+      receipt(this.#prover(awaited), table, key, options, this.#channel.binding.warn);
+    const namesNoCosigners = this.#guard?.keys.given.cosigners() === "";
+    return namesNoCosigners ? withMajority(this.#channel, options, make) : make();
   }
 
   async put(table: string, key: string, data: object, options: PutOptions = {}): Promise<Written> {
@@ -165,6 +169,7 @@ export class Ledger {
     return this.#write(
       { method: "PUT", path: documentPath(table, key), body: encode(data, "data") },
       options,
+      [{ table, key }],
     );
   }
 
@@ -188,20 +193,24 @@ export class Ledger {
     return this.#write(
       { method: "PATCH", path: documentPath(table, key), body: encodeBody(update) },
       options,
+      [{ table, key }],
     );
   }
 
   /** Delete a document. Its history stays. */
   async delete(table: string, key: string, options: ConditionalOptions = {}): Promise<Written> {
     checkOptions(options, "idempotencyKey", "ifVersion");
-    return this.#write({ method: "DELETE", path: documentPath(table, key) }, options);
+    return this.#write({ method: "DELETE", path: documentPath(table, key) }, options, [{ table, key }]);
   }
 
   /** Commit several operations in one block, with one request. */
   async write(operations: readonly Operation[], options: TransactionOptions = {}): Promise<Committed> {
     checkOptions(options, "idempotencyKey", "conditions", "readSeq");
     const body = encodeBody({ operations, conditions: options.conditions, read_seq: options.readSeq });
-    const committed = await this.#write<Committed>({ method: "POST", path: "/transactions", body }, options);
+    const request: Request = { method: "POST", path: "/transactions", body };
+    // The node refuses malformed operations.
+    const written = Array.isArray(operations) ? operations.filter(Boolean) : [];
+    const committed = await this.#write<Committed>(request, options, written);
     return { ...committed, revisions: listOf(committed.revisions).map((each) => resultOf(each)) };
   }
 
@@ -260,16 +269,24 @@ export class Ledger {
     return changes(this.#channel, options);
   }
 
-  async #write<T>(request: Request, options: PutOptions): Promise<T> {
+  async #write<T>(
+    request: Request,
+    options: PutOptions,
+    written: readonly { table: string; key: string }[] = [],
+  ): Promise<T> {
     const idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
+    const documents = written.map(({ table, key }) => `${this.name}/${table}/${key}`);
     return resultOf(
-      await this.#channel.write({ ...request, headers: precondition(options), idempotencyKey }, options),
+      await this.#channel.write(
+        { ...request, headers: precondition(options), idempotencyKey, documents },
+        options,
+      ),
     );
   }
 
-  #prover(): Prover {
+  #prover(awaited?: Query): Prover {
     if (!this.#guard) throw invalid("proofs and receipts need a client with the option trust");
-    return new Prover(this.#channel, this.#guard);
+    return new Prover(this.#channel, this.#guard, awaited);
   }
 }
 

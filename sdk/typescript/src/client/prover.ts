@@ -14,7 +14,7 @@ import type { Channel } from "./channel.js";
 import { errorOf, hasCode, NotFound, NotProvable, SteleError, VerificationFailed } from "./errors.js";
 import { contradiction, type Guard, type Remembered } from "./guard.js";
 import type { ReadOptions } from "./options.js";
-import type { Request, Stream } from "./transport.js";
+import type { Query, Request, Stream } from "./transport.js";
 import { sleep } from "./waiting.js";
 
 const FOLLOW_KEYS_PAUSE_MS = 1_000;
@@ -27,8 +27,11 @@ type Verify<T> = (response: Json | NotFound, verifier: ProofVerifier) => Promise
 export class Prover {
   readonly #channel: Channel;
   readonly #guard: Guard;
+  readonly #awaited: Query | undefined;
 
-  constructor(channel: Channel, guard: Guard) {
+  /** `awaited` names cosignatures that the policy does not demand. Their absence is not retried. */
+  constructor(channel: Channel, guard: Guard, awaited?: Query) {
+    this.#awaited = awaited;
     this.#channel = channel;
     this.#guard = guard;
   }
@@ -112,6 +115,7 @@ export class Prover {
       try {
         return await read(policy);
       } catch (error) {
+        if (this.#awaited && error instanceof SteleError) throw error;
         const isUnknown = hasCode(error, "cosigners-unknown");
         const isUnsigned = error instanceof VerificationError && error.code === "unsigned";
         if (!(isUnknown || hasCode(error, "not-cosigned") || (isUnsigned && isFirst))) throw error;
@@ -158,6 +162,7 @@ export class Prover {
     const query = {
       ...request.query,
       cosigners: policy.cosigners() || undefined,
+      ...this.#awaited,
       min_seq: minSeq < 0 ? undefined : minSeq,
     };
     const repeats = (error: SteleError) => !hasCode(error, "not-cosigned");

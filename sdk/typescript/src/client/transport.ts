@@ -19,6 +19,7 @@ import {
 } from "./errors.js";
 import type { CallOptions, ClientOptions } from "./options.js";
 import { abortable, backoffMs, Deadline, Semaphore, sleep } from "./waiting.js";
+import { type Turn, WriteOrder } from "./write-order.js";
 
 const TIMEOUT_MS_DEFAULT = 45_000;
 const TIMEOUT_MS_MAX = 2 ** 31 - 1;
@@ -45,6 +46,8 @@ export interface Request {
   /** Whether a lost response leaves the ledger's state unknown. */
   writes?: boolean;
   idempotencyKey?: string | undefined;
+  /** Names of the documents that it writes. It commits after this client's earlier writes of them. */
+  documents?: readonly string[];
   /** Whether to repeat after a temporary error; by default, always. */
   repeats?: (error: SteleError, mayHaveHappened: boolean) => boolean;
   attemptTimeoutMs?: number;
@@ -69,6 +72,7 @@ interface Call {
   readonly signal: AbortSignal | undefined;
   readonly deadline: Deadline;
   readonly untilMs: number;
+  readonly turn: Turn | undefined;
   mayHaveHappened: boolean;
   retryAfterMs: number;
 }
@@ -77,6 +81,7 @@ export class Transport {
   /** Without this limit, requests that begin transactions would delay the open ones until they expire. */
   readonly transactions = new Semaphore(TRANSACTIONS_AT_ONCE);
   readonly #requests = new Semaphore(REQUESTS_AT_ONCE);
+  readonly #order = new WriteOrder();
   /** Best first. A follower forwards to the leader. */
   readonly #endpoints: Set<string>;
   readonly #options: ClientOptions;
@@ -124,11 +129,36 @@ export class Transport {
     const timeoutMs = this.timeoutMs(options);
     const deadline = new Deadline(timeoutMs, signal);
     const untilMs = performance.now() + timeoutMs;
-    const call = { request, signal, deadline, untilMs, mayHaveHappened: false, retryAfterMs: 0 };
+    const turn = request.documents && this.#order.join(request.documents);
+    const call = { request, signal, deadline, untilMs, turn, mayHaveHappened: false, retryAfterMs: 0 };
     try {
+      if (turn?.blockers.size) {
+        const result = await this.#inSeries<T>(call, turn);
+        if (result !== undefined) return result;
+        await abortable(turn.ready(), deadline.signal);
+      }
       return await this.#requests.run(() => this.#retry(call, read), deadline.signal);
     } catch (error) {
       throw finalError(error, call);
+    } finally {
+      deadline.close();
+      if (turn) this.#order.leave(turn);
+    }
+  }
+
+  /** The result of a write that has left with its predecessor; undefined if it must be sent by itself. */
+  async #inSeries<T>(call: Call, turn: Turn): Promise<T | undefined> {
+    if (!this.#batches) return undefined;
+    const [attempt, deadline] = await this.#begin(call, Infinity);
+    try {
+      const reply = await this.#batches.follow(attempt, turn);
+      return reply && resultIn<T>(reply, call, deadline);
+    } catch (error) {
+      this.#failed(call, attempt, error);
+      call.signal?.throwIfAborted();
+      if (!mayRepeat(error, call) || performance.now() + call.retryAfterMs >= call.untilMs) throw error;
+      if (call.retryAfterMs) await sleep(call.retryAfterMs, call.deadline.signal);
+      return undefined;
     } finally {
       deadline.close();
     }
@@ -147,21 +177,24 @@ export class Transport {
     }
   }
 
-  async #attempt<T>(call: Call, read: Reader<T>): Promise<T> {
-    const { request } = call;
+  /** The next attempt of a call, and its deadline, which the caller must close. */
+  async #begin(call: Call, timeoutMs: number): Promise<[Attempt, Deadline]> {
+    const { request, turn } = call;
     const headers = await abortable(this.#headers(request), call.deadline.signal);
     const path = request.path + queryText(request.query ?? {});
     const leftMs = Math.max(0, call.untilMs - performance.now());
-    const deadline = new Deadline(
-      Math.min(request.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs),
-      call.signal,
-    );
+    const deadline = new Deadline(Math.min(timeoutMs, leftMs), call.signal);
     const { method = "GET", body } = request;
-    const attempt: Attempt = { method, path, headers, body, signal: deadline.signal };
     call.retryAfterMs = 0;
+    return [{ method, path, headers, body, turn, signal: deadline.signal }, deadline];
+  }
+
+  async #attempt<T>(call: Call, read: Reader<T>): Promise<T> {
+    const { request } = call;
+    const [attempt, deadline] = await this.#begin(call, request.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS);
     let queue = this.#batches?.queue(attempt);
     try {
-      if (queue && !queue.isIdle) {
+      if (queue && (!queue.isIdle || call.turn?.followers.length)) {
         const reply = await queue.hold(attempt);
         if (reply) return resultIn(reply, call, deadline);
         queue = this.#batches?.queue(attempt);
@@ -175,13 +208,18 @@ export class Transport {
       throw refusal(call, response.status, response.headers, problemOf(response.headers, text));
     } catch (error) {
       deadline.close();
-      if (attempt.endpoint === undefined) throw error;
-      call.mayHaveHappened ||= !isRefusal(error);
-      if (isTemporary(error) && !call.retryAfterMs) this.#demote(attempt.endpoint);
+      this.#failed(call, attempt, error);
       throw error;
     } finally {
       queue?.ended(attempt);
     }
+  }
+
+  #failed(call: Call, { endpoint }: Attempt, error: unknown): void {
+    if (endpoint === undefined) return;
+    call.mayHaveHappened ||= !isRefusal(error);
+    // After stream-gap, the failure of the earlier write decides.
+    if (isTemporary(error) && !call.retryAfterMs && error.code !== "stream-gap") this.#demote(endpoint);
   }
 
   async #fetch(attempt: Attempt): Promise<Response> {

@@ -36,6 +36,10 @@ export function parseTreeHead(text: string): TreeHead {
   return treeHead({ origin, size: Number(size), root }, "checkpoint");
 }
 
+const TOO_FEW_COSIGNERS =
+  "A receipt or export may have been made without a policy, before enough cosigners had signed: ask for a new one, made with this policy";
+const OTHER_COSIGNERS = `${TOO_FEW_COSIGNERS}. Other keys have signed it, too. ${OTHER_KEYS}`;
+
 /** Verifies a signed checkpoint of the log `origin`, "<cluster>/<ledger>". */
 export async function verifyCheckpoint(
   note: string,
@@ -54,7 +58,9 @@ export async function verifyCheckpoint(
     "unsigned",
     `the trusted log key ${logs.map(labelOf).join(", ")} did not sign the checkpoint. ${OTHER_KEYS}`,
   );
-  return Object.freeze({ ...head, note, log: labelOf(log), cosigners: policy.checkQuorum(signers) });
+  const likelyCause = lines.length > signers.length ? OTHER_COSIGNERS : TOO_FEW_COSIGNERS;
+  const cosigners = policy.checkQuorum(signers, "checkpoint", likelyCause);
+  return Object.freeze({ ...head, note, log: labelOf(log), cosigners });
 }
 
 /** Verifies that `newer` is an append-only extension of `older`. `path` is the consistency proof, in hex. */

@@ -130,7 +130,7 @@ export class TrustPolicy {
   }
 
   /** The names of the witnesses among these verified signers. Throws unless they meet the quorum. */
-  checkQuorum(signers: readonly VerifierKey[], what = "checkpoint"): string[] {
+  checkQuorum(signers: readonly VerifierKey[], what = "checkpoint", likelyCause = OTHER_KEYS): string[] {
     const names = [...this.witnesses].filter(([, key]) => includesKey(signers, key)).map(([name]) => name);
     const met = new Set([NO_QUORUM, ...names]);
     // Groups name only earlier lines, so one pass evaluates all of them.
@@ -140,7 +140,7 @@ export class TrustPolicy {
     ensure(
       met.has(this.quorum),
       "unsigned",
-      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${OTHER_KEYS}`,
+      `the ${what} is cosigned by ${names.join(", ") || "nobody"}; the policy needs ${this.describeQuorum()}. ${likelyCause}`,
     );
     return names;
   }
