@@ -198,7 +198,7 @@ def lifecycle(
     commit: str | None = None,
     out: Path | None = None,
 ) -> int:
-    """Mix writes, files, holds, erasures, restores and moves on real nodes, and compare them with a model.
+    """Mix writes, holds, erasures, expiry, restores and moves on real nodes, and compare them with a model.
 
     Exits with status 1 if a promise was broken, and lists each kind of violation with its seeds.
 

@@ -9,10 +9,9 @@ from typing import Any
 from chaos.lifecycle import steps
 from chaos.lifecycle.field_types import TYPES, value_of
 from chaos.lifecycle.state import Answers, has_content
-from chaos.lifecycle.world import KEYS, OPEN_TABLE, Copy, World
+from chaos.lifecycle.world import IS_0_3_OR_LATER, KEYS, OPEN_TABLE, REFERENCED_TABLE, Copy, Impossible, World
 from chaos.model.ledgers import Table
 from stele.client import ConstraintViolation, Invalid, QueryWarning
-from stele.rules.declaration import Declaration
 
 _KIND = "the past keeps its types"
 _QUESTIONS = (
@@ -46,20 +45,26 @@ def alter(world: World) -> None:
 def undeclare(world: World) -> None:
     """Removes the whole declaration of a table, and adds it again."""
     table, ledger = world.active_table(), world.live.ledger
+    if table.name == REFERENCED_TABLE:
+        raise Impossible
     declaration = ledger.table(table.name).declaration
     checks, fields = (declaration.checks, declaration.fields) if declaration else ((), ())
     drops = [f"DROP CONSTRAINT {each.name}" for each in checks] + [f"DROP {each.name}" for each in fields]
+    if IS_0_3_OR_LATER and table.name == OPEN_TABLE:
+        drops.insert(0, "DROP CONSTRAINT account_fkey")
     ledger.drop_index(table.name, "by_owner")  # A provable index needs the types of its fields.
     _alter(world, table, ", ".join([*drops, "SET (closed = FALSE)"]))
-    additions = [f"ADD {each}" for each in steps.definitions(world.live.state.types[table.id])]
+    additions = [f"ADD {each}" for each in steps.definitions(table.name, world.live.state.types[table.id])]
     _alter(world, table, ", ".join(additions))
+    if table.name == OPEN_TABLE:
+        steps.add_reference(world)
     steps.create_indexes(world, table.name, is_provable=True)
 
 
 def refer(world: World) -> None:
     """Adds a reference to a table with a past. The table then refuses deletes."""
     table, ledger = world.live.state.ledger.table(OPEN_TABLE), world.live.ledger
-    if table is None or not hasattr(Declaration(), "references"):  # A release may be under test.
+    if table is None or not IS_0_3_OR_LATER:
         return
     _alter(world, table, f"ADD parent STRING REFERENCES {table.name}")
     rule = None

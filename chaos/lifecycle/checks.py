@@ -122,8 +122,9 @@ def rules(world: World, copy: Copy) -> None:
         wanted = {
             (each["reason"], each.get("key"), each.get("prefix")) for each in table.rules.holds.values()
         }
+        retention = {"keep_days": found.keep_days, "erase_after_days": found.erase_after_days}
         world.expect(
-            "a table keeps its rules", table.id, (found.keep_days, holds), (table.rules.keep_days, wanted)
+            "a table keeps its rules", table.id, (retention, holds), (table.rules.described(), wanted)
         )
 
 
@@ -198,7 +199,8 @@ def _marks_of(copy: Copy, revisions: Iterable[Revision]) -> set[str]:
 def stream(world: World, copy: Copy) -> None:
     """A reader who follows one table, and obeys its erasures, has exactly its contents and contexts."""
     table, consumer = copy.state.ledger.tables[0], world.consumer
-    steps.commit(world, [(table, KEYS[-1], steps.document(world, table))], None)  # The consumer stops here.
+    # The consumer stops at this write.
+    steps.commit(world, [(table, KEYS[-1], steps.document(world, table, KEYS[-1]))], None)
     for change in copy.restricted("reader").changes(table.name, from_seq=0, after=consumer.position):
         consumer.take(change)
         if change.seq >= copy.state.ledger.last:
@@ -221,9 +223,15 @@ def receipts(world: World, copy: Copy) -> None:
         text = ledger.receipt(table.name, key, **(world.pick(kinds) if revisions else {}))
         verify_receipt(text, TrustPolicy.parse(copy.policy).offline())
         others = _marks_in(world, text) - _marks_of(copy, revisions)
-        others |= {each for each in KEYS if each != key and each.encode() in text}
+        others |= _other_keys_in(text, key, revisions)
         world.expect("a receipt shows only its document", f"{table.id} {key}", others, set())
         world.receipts.append(Proof(text, copy.policy))
+
+
+def _other_keys_in(text: bytes, key: str, revisions: Iterable[Revision]) -> set[str]:
+    """The keys in a receipt, except the document's own key and the keys that its revisions reference."""
+    own = {key, *(each.data.get("account") for each in revisions if has_content(each))}
+    return {each for each in KEYS if each not in own and each.encode() in text}
 
 
 def cosigned_receipts(world: World, copy: Copy) -> None:
@@ -235,7 +243,7 @@ def cosigned_receipts(world: World, copy: Copy) -> None:
     ledger = copy.restricted("reader") if table.name == OPEN_TABLE else copy.ledger
     text = ledger.query_receipt(statement, key, cosigned=True)
     others = _marks_in(world, text) - _marks_of(copy, table.documents.get(key, [])[-1:])
-    others |= {each for each in KEYS if each != key and each.encode() in text}
+    others |= _other_keys_in(text, key, table.documents.get(key, [])[-1:])
     world.expect("a cosigned answer shows only its rows", f"{table.id} {key}", others, set())
 
 

@@ -19,7 +19,10 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, redirect_stderr, redirect_stdout
 from functools import partial
 from http.client import HTTPConnection
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
+from typing import NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -34,9 +37,20 @@ from stele.private_keys import encode_private_key
 TIMEOUT_S = 30.0
 _POLL_S = 0.05
 _HOST = "127.0.0.1"
+_EXPIRY_MODULE = "node.upkeep.retention_expiry"
+_EXPIRY_INTERVAL_S = 0.1
+"""Setting the wall clock does not shorten the pause between two searches for expired contents."""
 
 _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([__name__, "node.app", "node.cli.serve_command"])
+
+
+class Finished(NamedTuple):
+    """A command that has ended."""
+
+    code: int
+    output: str
+    errors: str
 
 
 def wait_until(is_done: Callable[[], object], what: str) -> None:
@@ -53,15 +67,20 @@ def stele(*arguments: object) -> str:
     return _output(command_line.run, arguments)
 
 
-def _output(run: Callable[[list[str]], object], arguments: Sequence[object]) -> str:
+def _output(run: Callable[[list[str]], int | None], arguments: Sequence[object]) -> str:
+    code, output, errors = _finish(run, arguments)
+    if code:
+        raise Wrong(f"`{arguments[0]} {arguments[1]}` exits with {code}: {errors}")
+    return output
+
+
+def _finish(run: Callable[[list[str]], int | None], arguments: Sequence[object]) -> Finished:
     out, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2))
     with redirect_stdout(out), redirect_stderr(errors):
         code = run([*map(str, arguments)])
     out.seek(0)
     errors.seek(0)
-    if code:
-        raise Wrong(f"`{arguments[0]} {arguments[1]}` exits with {code}: {errors.read()}")
-    return out.read()
+    return Finished(code or 0, out.read(), errors.read())
 
 
 class Node:
@@ -74,6 +93,7 @@ class Node:
         self._sockets = [_reserved_port(), _reserved_port()]
         self._port, raft_port = (each.getsockname()[1] for each in self._sockets)
         self._url = f"http://{_HOST}:{self._port}"
+        self._options = ("--endpoints", self._url, "--token-file", folder / "token")
         settings = {
             "node_id": folder.name,
             "cluster": cluster,
@@ -135,7 +155,11 @@ class Node:
             return Answer(response.status, {}, response.read())
 
     def stele(self, *arguments: object) -> str:
-        return stele(*arguments, "--endpoints", self._url, "--token-file", self.folder / "token")
+        return stele(*arguments, *self._options)
+
+    def try_stele(self, *arguments: object) -> Finished:
+        """Runs a command that may fail."""
+        return _finish(command_line.run, (*arguments, *self._options))
 
     def steled(self, *arguments: object) -> str:
         run = partial(server.app, exit_on_error=False)
@@ -156,6 +180,11 @@ def _serve(folder: Path) -> None:
         os.dup2(log.fileno(), 2)
     gc.freeze()  # A collection would copy all inherited pages.
     threading.Thread(target=_end_with_parent, daemon=True).start()
+    # Each node starts a query worker, which would otherwise compile its modules again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")
+    if find_spec(_EXPIRY_MODULE):  # A release may be under test.
+        vars(import_module(_EXPIRY_MODULE))["EXPIRY_INTERVAL_S"] = _EXPIRY_INTERVAL_S
     server.main(["serve", "--config", str(folder / "steled.toml")])
 
 

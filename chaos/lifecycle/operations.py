@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from chaos.checkers.traces import search_bytes
-from chaos.lifecycle import checks, steps
+from chaos.lifecycle import checks, expiry, steps
 from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
 from stele.client import TrustPolicy
@@ -29,6 +29,7 @@ def crash(world: World) -> None:
     node.kill()
     if recovers:
         node.steled("recover", "--reason", "a test")
+        world.live.is_expiry_paused = True
     node.start()
     world.live.connect()
 
@@ -52,6 +53,8 @@ def back_up(world: World) -> None:
 def restore(world: World) -> None:
     if (backup := world.backup) is None:
         raise Impossible
+    with suppress(Impossible):
+        expiry.pass_day(world)  # A backup is rarely from the day on which it is needed.
     world.say("restore the latest backup")
     copy = Copy(world.new_node(backup.cluster, backup.log_key), backup.past)
     copy.policies += backup.policies
@@ -73,7 +76,7 @@ def import_journal(world: World) -> None:
     if steps_lost:
         # If the first lost step is a write, end at any block before its commit, such as within its upload.
         last = copy.state.ledger.last
-        commit = max([last + 1, *live.state_at(-steps_lost).transactions])
+        commit = min((seq for seq in live.state_at(-steps_lost).transactions if seq > last), default=last + 1)
         until = Until(last + int(world.rng.random() * (commit - last)))
     world.say(f"import into {copy.node.cluster}, without the last {steps_lost} steps")
     if world.attempt("an import", set(), lambda: import_export(copy.client, export, until)):
@@ -97,7 +100,9 @@ def _verified_export(world: World) -> VerifiedExport:
 def _replace_live(world: World, copy: Copy) -> None:
     _list_erasures(world)
     world.live.node.kill()
+    copy.is_expiry_paused, copy.lost_holds = True, expiry.lost_holds(world.live, copy)
     world.live, world.consumer, world.pending = copy, Consumer(), {}
+    expiry.follow(world, copy)
     _repeat_erasures(world, copy)
 
 
@@ -138,6 +143,7 @@ def move(world: World) -> None:
     world.say(f"moved from {source.node.cluster}")
     world.expect("a move copies while users write", "steps left", meanwhile, [])
     target.past, target.state = [*source.past], source.state_at(-1)
+    target.is_expiry_paused, target.lost_holds = source.is_expiry_paused, [*source.lost_holds]
     if world.source is not None:
         world.source.node.kill()
     world.live, world.source, world.pending = target, source, {}
@@ -151,6 +157,7 @@ def clear_source(world: World) -> None:
     if world.chance(0.6):
         with suppress(Impossible):
             steps.release(world, world.source)
+        expiry.follow(world, world.source)
     _list_erasures(world)
     _repeat_erasures(world, world.source)
     checks.run(

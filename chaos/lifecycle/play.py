@@ -7,22 +7,28 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from chaos.lifecycle import checks
+from chaos.lab.clock import Clock
+from chaos.lifecycle import checks, expiry
 from chaos.lifecycle.alterations import ALTERATIONS, refer
 from chaos.lifecycle.operations import CHORES, OPERATIONS
 from chaos.lifecycle.outcome import Outcome
-from chaos.lifecycle.steps import STEPS, create_table
-from chaos.lifecycle.world import LEDGER, TABLES, Impossible, World
+from chaos.lifecycle.primary_keys import CREATIONS
+from chaos.lifecycle.reverts import REVERTS
+from chaos.lifecycle.steps import STEPS, add_reference, create_table
+from chaos.lifecycle.world import IS_0_3_OR_LATER, LEDGER, REFERENCED_TABLE, TABLES, Impossible, World
 
 ROUNDS = 3
 STEPS_PER_ROUND = 24
 
+ROUND_STEPS = STEPS | ALTERATIONS | CHORES | (expiry.STEPS | CREATIONS | REVERTS if IS_0_3_OR_LATER else {})
+"""The steps within a round, with their weights."""
 
-def play(seed: int, folder: Path) -> Outcome:
+
+def play(seed: int, folder: Path, clock: Clock) -> Outcome:
     outcome = Outcome(seed)
     with ExitStack() as stack:
         try:
-            _play(World(folder, outcome, stack))
+            _play(World(folder, outcome, stack, clock))
         except Exception as error:  # The model may no longer match the ledger, so the seed ends.
             outcome.violations[f"no step fails with {type(error).__name__}"] = str(error)
             outcome.lines.append(traceback.format_exc())
@@ -33,14 +39,23 @@ def _play(world: World) -> None:
     world.live.client.create_ledger(LEDGER)
     for name in TABLES:
         create_table(world, name)
+    if IS_0_3_OR_LATER:
+        create_table(world, REFERENCED_TABLE)
+        add_reference(world)
+        expiry.set_expiry(world)
+        expiry.set_expiry(world)
     world.live.remember()
     for _ in range(ROUNDS):
         for _ in range(STEPS_PER_ROUND):
-            _take_one(world, STEPS | ALTERATIONS | CHORES)
+            _take_one(world, ROUND_STEPS)
         _take_one(world, OPERATIONS)
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
         world.live.remember()
+    with suppress(Impossible):
+        expiry.resume_expiry(world)
+        expiry.follow(world, world.live)
+        checks.run(world, world.live, [checks.records])
     refer(world)
     world.live.remember()
     checks.run(world, world.live, checks.FINAL_CHECKS)
@@ -51,6 +66,7 @@ def _take_one(world: World, weights: Mapping[Callable[[World], None], float]) ->
     for step in sorted(weights, key=lambda each: world.rng.expovariate(weights[each])):
         with suppress(Impossible):
             step(world)
+            expiry.follow(world, world.live)
             world.outcome.steps[step.__name__] += 1
             world.live.remember()
             return

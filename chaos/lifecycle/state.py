@@ -47,6 +47,8 @@ class Transaction:
     """The tables and keys at which it put a document where there was none, or an erased one."""
     types: dict[str, FieldTypes]
     """`State.types` at its block."""
+    day: int
+    """`World.day` at its block."""
 
     def name_of(self, revision: Revision) -> str:
         return f"{self.id}/{revision.table.id}/{revision.key}"
@@ -106,7 +108,9 @@ class State:
     def documents(self) -> list[tuple[Table, str]]:
         return [(table, key) for table in self.ledger.tables for key in table.documents]
 
-    def write(self, seq: int, tx: str, changes: list[Change], context: Any, file: File | None = None) -> None:
+    def write(
+        self, seq: int, tx: str, day: int, changes: list[Change], context: Any, file: File | None = None
+    ) -> None:
         self.ledger.block(seq)
         revisions, created = [], set()
         for table, key, data in changes:
@@ -115,7 +119,7 @@ class State:
             self.ledger.write(table, key, data, seq)
             revisions.append(table.documents[key][-1])
             revisions[-1].context = context
-        self.transactions[seq] = Transaction(tx, revisions, file, created, dict(self.types))
+        self.transactions[seq] = Transaction(tx, revisions, file, created, dict(self.types), day)
         self.uploads = [each for each in self.uploads if each != file]
 
     def erase(self, revisions: Iterable[Revision], *, ends_contexts: bool = True) -> None:
@@ -164,13 +168,18 @@ class State:
         found = dict.fromkeys(self.ended, True)
         for tx in self.transactions.values():
             for each in tx.revisions:
-                found |= self.marks_of(each)
+                # A revert copies a content, and the copy is erased on its own.
+                for mark, is_erased in self.marks_of(each).items():
+                    found[mark] = is_erased and found.get(mark, True)
         return {mark for mark, is_erased in found.items() if is_erased == erased}
 
-    def files(self, table: Table, key: str) -> dict[str, File | None]:
-        """A document's current files by name; None if erased. A key that is created again has none."""
+    def files(self, table: Table, key: str, versions: int | None = None) -> dict[str, File | None]:
+        """A document's current files by name; None if erased. A key that is created again has none.
+
+        With `versions`, the files after so many of its revisions.
+        """
         found: dict[str, File | None] = {}
-        for each in table.documents[key]:
+        for each in table.documents[key][:versions]:
             if (table.id, key) in self.transactions[each.seq].created:
                 found = {}
             if file := self.transactions[each.seq].file:

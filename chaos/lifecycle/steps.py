@@ -13,10 +13,13 @@ from chaos.lifecycle.nodes import wait_until
 from chaos.lifecycle.state import Change, File, context_of, erasable, forbid_erasing, has_content
 from chaos.lifecycle.world import (
     FILE_NAMES,
+    IS_0_3_OR_LATER,
+    KEEP_DAYS,
     KEYS,
     LEDGER,
     OPEN_TABLE,
     OWNERS,
+    REFERENCED_TABLE,
     WRITE_ONCE_TABLE,
     Copy,
     Impossible,
@@ -31,19 +34,26 @@ from stele.client import Delete, Put
 _MEDIA_TYPE = "application/pdf"
 
 
-def definitions(types: FieldTypes) -> list[str]:
+def definitions(table_name: str, types: FieldTypes) -> list[str]:
     fixed = [*FIELDS, "owner STRING", "note STRING", "paid DECIMAL(38, 2)", "CHECK (paid <= amount)"]
+    if table_name == REFERENCED_TABLE:
+        fixed.append("login STRING PRIMARY KEY")
     return fixed + [f"{name} {kind}" for name, kind in types.items()]
 
 
 def create_table(world: World, name: str) -> None:
     ledger, declared = world.live.ledger, Declared(has_fields=True, write_once=name == WRITE_ONCE_TABLE)
     world.say(f"create table {name}")
-    created = ledger.create_table(name, definitions(FIRST_TYPES), write_once=declared.write_once)
+    created = ledger.create_table(name, definitions(name, FIRST_TYPES), write_once=declared.write_once)
     table = Table(name, created.created_seq, declared=declared)
     world.live.state.ledger.tables.append(table)
     world.live.state.types[table.id] = FIRST_TYPES
     create_indexes(world, name, is_provable=True)
+
+
+def add_reference(world: World) -> None:
+    if IS_0_3_OR_LATER:
+        world.live.ledger.query(f"ALTER TABLE {OPEN_TABLE} ADD account STRING REFERENCES {REFERENCED_TABLE}")
 
 
 def create_indexes(world: World, name: str, *, is_provable: bool) -> None:
@@ -58,7 +68,7 @@ def create_indexes(world: World, name: str, *, is_provable: bool) -> None:
 
 def drop(world: World) -> None:
     table, ledger = world.active_table(), world.live.ledger
-    if table.name == OPEN_TABLE:
+    if table.name in (OPEN_TABLE, REFERENCED_TABLE):
         raise Impossible
     world.say(f"drop {table.id}")
     if world.attempt(
@@ -80,11 +90,20 @@ def undrop_or_replace(world: World) -> None:
         create_indexes(world, table.name, is_provable=False)
 
 
-def document(world: World, table: Table) -> dict[str, str]:
+def document(world: World, table: Table, key: str) -> dict[str, str]:
     amount, types = f"{world.rng.randrange(100)}.50", world.live.state.types[table.id]
     fitting = {name: [each for each in TEXTS[name] if value_of(types.get(name), each)] for name in TEXTS}
     data = {name: world.pick(texts) for name, texts in fitting.items()}
+    if table.name == REFERENCED_TABLE:
+        data["login"] = key
+    if table.name == OPEN_TABLE and (accounts := _accounts(world)) and world.chance(0.6):
+        data["account"] = world.pick(accounts)
     return data | {"owner": world.pick(OWNERS), "amount": amount, "note": world.mark("content")}
+
+
+def _accounts(world: World) -> list[str]:
+    """The keys that a reference may name. They include the keys of erased documents."""
+    return [key for table, key in world.live.state.documents() if table.name == REFERENCED_TABLE]
 
 
 def _context(world: World) -> Any:
@@ -104,7 +123,7 @@ def write(world: World) -> None:
     for _ in range(world.pick([1, 1, 2])):
         table, key = _place(world)
         deletes = table.live(key, world.live.state.ledger.last) and world.chance(0.35)
-        changes[table.id, key] = table, key, None if deletes else document(world, table)
+        changes[table.id, key] = table, key, None if deletes else document(world, table, key)
     commit(world, [*changes.values()], _context(world))
 
 
@@ -112,9 +131,11 @@ def commit(world: World, changes: list[Change], context: Any) -> None:
     world.say(f"write {[(table.id, key, data) for table, key, data in changes]}, context {context}")
     operations = [Put(t.name, key, data) if data else Delete(t.name, key) for t, key, data in changes]
     problems = {each for table, key, data in changes for each in table.forbids({key: data})}
+    if any(table.name == REFERENCED_TABLE and data is None for table, _, data in changes):
+        problems.add("constraint-violation")
     ledger = world.live.ledger.with_context(context)
     if done := world.attempt("a write", problems, lambda: ledger.write(operations)):
-        world.live.state.write(done.seq, done.tx, changes, context)
+        world.live.state.write(done.seq, done.tx, world.day, changes, context)
 
 
 def _new_file(world: World, table: Table, key: str) -> File:
@@ -150,14 +171,21 @@ def finish_upload(world: World) -> None:
 
 
 def _attach(world: World, table: Table, file: File) -> None:
-    ledger, data, context = world.live.ledger, document(world, table), _context(world)
+    ledger, data, context = world.live.ledger, document(world, table, file.key), _context(world)
     world.say(f"attach {file} with {data}, context {context}")
     send = partial(ledger.attach, table.name, file.key, file.content, name=file.name, media_type=_MEDIA_TYPE)
     if done := world.attempt(
         "a file", table.forbids({file.key: data}), lambda: send(data=data, context=context)
     ):
-        tx = ledger.block(done.seq, verify=False)["header"]["tx"]
-        world.live.state.write(done.seq, tx, [(table, file.key, data)], context, file)
+        record(world, done.seq, [(table, file.key, data)], context, file)
+
+
+def record(
+    world: World, seq: int, changes: list[Change], context: Any = None, file: File | None = None
+) -> None:
+    """Adds a block to the model, if the response does not name its transaction."""
+    tx = world.live.ledger.block(seq, verify=False)["header"]["tx"]
+    world.live.state.write(seq, tx, world.day, changes, context, file)
 
 
 def hold(world: World) -> None:
@@ -182,8 +210,8 @@ def release(world: World, copy: Copy | None = None) -> None:
 def retain(world: World) -> None:
     table = world.active_table()
     world.say(f"retain {table.id}")
-    table.rules.keep_days = 30
-    world.live.ledger.set_retention(table.name, keep_days=table.rules.keep_days)
+    table.rules.keep_days, table.rules.erase_after_days = KEEP_DAYS, None
+    world.live.ledger.set_retention(table.name, keep_days=KEEP_DAYS, erase_after_days=None)
 
 
 def erase(world: World) -> None:

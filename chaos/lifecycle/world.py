@@ -9,25 +9,34 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
+from chaos.lab.clock import Clock
 from chaos.lifecycle.age_key import key_of
 from chaos.lifecycle.nodes import Node
 from chaos.lifecycle.outcome import Outcome
 from chaos.lifecycle.state import File, State
 from chaos.model.ledgers import Ledger, Table
-from stele.client import BlockingLedger, Change, Conflict, ErasurePlan, NotFound
+from stele.client import BlockingLedger, Change, Conflict, ConstraintViolation, ErasurePlan, NotFound
+from stele.rules.declaration import Declaration
 from stele.wire.access import Role
 
 T = TypeVar("T")
+
+IS_0_3_OR_LATER = hasattr(Declaration(), "references")
+"""An earlier release is tested without references, reverts and expiry."""
 
 LEDGER = "shop"
 OPEN_TABLE, WRITE_ONCE_TABLE = "people", "invoices"
 """Restricted roles have only OPEN_TABLE. It is never dropped, because that would end its stream."""
 TABLES = (OPEN_TABLE, "orders", WRITE_ONCE_TABLE)
+REFERENCED_TABLE = "accounts"
+"""Its field `login` is its primary key, and the field `account` of OPEN_TABLE references it."""
 OWNERS = ("ada", "bob", "cyd")
 KEYS = ("ada.1", "ada.2", "bob.1")
 FILE_NAMES = ("a.pdf", "ab.pdf")
+KEEP_DAYS = 30
+"""Of retentions and tokens. Fewer days pass in a seed."""
 
 
 class Impossible(Exception):
@@ -44,6 +53,9 @@ class Copy:
         """The cluster's trust policies, oldest first."""
         self.cleared_size = 0
         """The number of blocks whose erasures have been waited for."""
+        self.is_expiry_paused = False
+        self.lost_holds: list[tuple[str, dict[str, Any]]] = []
+        """The holds of former copies that nobody has released or placed again, with their table ids."""
 
     def connect(self) -> None:
         """Makes a policy of the cluster's present keys, and a client with it."""
@@ -56,7 +68,7 @@ class Copy:
     def restricted(self, role: Role) -> BlockingLedger:
         """The ledger for a principal who has only this role on OPEN_TABLE."""
         if role not in self._restricted:
-            token = self.client.create_token(role, datetime.now(UTC) + timedelta(days=1))
+            token = self.client.create_token(role, datetime.now(UTC) + timedelta(days=KEEP_DAYS))
             self.client.add_grant(role, role, ledger=LEDGER, table=OPEN_TABLE)
             self._restricted[role] = self.node.client(self.policy, token).ledger(LEDGER)
         return self._restricted[role]
@@ -104,8 +116,10 @@ class Consumer:
 
 
 class World:
-    def __init__(self, folder: Path, outcome: Outcome, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, outcome: Outcome, stack: ExitStack, clock: Clock) -> None:
         self.folder, self.outcome, self._stack = folder, outcome, stack
+        self._clock = clock
+        self.begin_day(0)
         self.rng = random.Random(outcome.seed)
         self.marks: list[str] = []
         self.files: list[File] = []
@@ -122,6 +136,11 @@ class World:
         """The source of the latest move."""
         self._nodes = 0
         self.live = self.new_cluster([])
+
+    def begin_day(self, day: int) -> None:
+        """Sets the wall clock of all nodes, clients and commands so many days ahead."""
+        self.day = day
+        self._clock.set(timedelta(days=day).total_seconds())
 
     def new_node(self, cluster: str | None = None, log_key: bytes | None = None) -> Node:
         self._nodes += 1
@@ -166,7 +185,7 @@ class World:
         """Makes a request that must fail exactly if there are `problems`. Returns None if it is refused."""
         try:
             result = call()
-        except (Conflict, NotFound) as error:
+        except (Conflict, ConstraintViolation, NotFound) as error:
             self.say(f"  refused: {error.slug}")
             if error.slug not in problems:
                 self.violated(f"{what} is accepted when the rules allow it", str(error))

@@ -3,29 +3,30 @@
 import pytest
 
 from chaos.lifecycle import seeds
-from chaos.lifecycle.alterations import ALTERATIONS
-from chaos.lifecycle.operations import CHORES, OPERATIONS
-from chaos.lifecycle.steps import STEPS
+from chaos.lifecycle.operations import OPERATIONS
+from chaos.lifecycle.play import ROUND_STEPS
 from tests.required import lacking
 
 pytestmark = pytest.mark.system
 
 
+def played(numbers, commit=None):
+    try:
+        return list(seeds.run(numbers, jobs=len(numbers), commit=commit))
+    except FileNotFoundError as error:
+        lacking(f"it needs gcc and the git history: {error}")
+
+
 def test_the_features_hold_together():
-    outcomes = list(seeds.run([0, 4, 5], jobs=3))
+    outcomes = played([4, 5, 7])
     for each in outcomes:
         assert not each.violations, "\n".join([f"seed {each.seed}", *each.lines])
     taken = {name for each in outcomes for name in each.steps}
-    assert taken >= {each.__name__ for each in (*STEPS, *ALTERATIONS, *CHORES, *OPERATIONS)}, (
-        "choose other seeds"
-    )
+    assert taken >= {each.__name__ for each in (*ROUND_STEPS, *OPERATIONS)}, "choose other seeds"
 
 
 def test_it_finds_the_faults_of_version_0_2_0():
-    try:
-        outcomes = list(seeds.run([0, 6], jobs=2, commit="4deb6e8f"))
-    except FileNotFoundError as error:
-        lacking(f"it needs the git history: {error}")
+    outcomes = played([0, 6], commit="4deb6e8f")
     assert {kind for each in outcomes for kind in each.violations} >= {
         "the past keeps its types",
         "a revision keeps its types",
@@ -35,3 +36,14 @@ def test_it_finds_the_faults_of_version_0_2_0():
         "an upsert discloses nothing",
         "a genuine list fails only with its likely cause",
     }
+
+
+def test_it_finds_the_faults_of_version_0_3_0():
+    (outcome,) = played([0], commit="23afcceb")
+    assert outcome.violations.keys() == {
+        "expiry waits until it is resumed",
+        "a hold outlasts a restore",
+        "a referenced key is given only once",
+        "a successful revert undoes all its blocks",
+        "a successful revert restores the files",
+    }, "\n".join(outcome.lines)
