@@ -102,6 +102,7 @@ class _Region:
             await self._take_over()
             tasks.create_task(self._load(session, [self._standby], self._new, ended))
             await self._stele([self._standby], "cluster", "status", "--wait")
+            await self._resume_expiry()
             await self._make_policy([self._standby], "new")
             self._progress("the voters return, cut off from the new cluster")
             for node in self._voters:
@@ -123,6 +124,9 @@ class _Region:
         await self._stele(voters, "cluster", "add", standby.id, *options, "--standby")
         for path in (LEDGER, f"{LEDGER}/tables/{TABLE}", f"{LEDGER}/tables/{_SEEN[1]}"):
             await self._ask(voters[0], "PUT", path)
+        await self._stele(
+            voters, "retention", "set", *_SEEN[:2], "--keep-days=0", "--erase-after-days=9", "--yes"
+        )
         self._verifier_key = str((await self._ask(voters[0], "GET", LEDGER))["verifier_key"])
         await self._make_policy(voters, "old")
         await self._cluster.until_following(standby)
@@ -171,6 +175,20 @@ class _Region:
         recover.append(f"--config={standby.place.config_file}")
         self._progress((await commands.run(*self._cluster.network.command(standby.id, recover))).strip())
         await standby.start()
+
+    async def _resume_expiry(self) -> None:
+        """Expiry waits after the takeover, also after a crash. It is resumed while clients write."""
+        standby = self._standby
+        await standby.kill()
+        await standby.start()
+        await self._stele([standby], "cluster", "status", "--wait")
+        if not (await self._ask(standby, "GET", LEDGER)).get("expiry_paused"):
+            self._found.append(Anomaly("expiry waits after a takeover", "it was not paused"))
+        await self._stele([standby], "retention", "resume")
+        if (await self._ask(standby, "GET", LEDGER)).get("expiry_paused"):
+            self._found.append(
+                Anomaly("expiry waits after a takeover", "it was still paused after its resumption")
+            )
 
     async def _see_lost_block(self) -> None:
         """The old cluster continues from its disks. A client verifies a block that the new one lacks."""
