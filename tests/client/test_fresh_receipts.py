@@ -23,6 +23,7 @@ KINDS = {
     "history": lambda ledger, _: ledger.receipt("fresh", "k", history=True),
     "absence": lambda ledger, _: ledger.receipt("fresh", "none"),
     "block": lambda ledger, written: ledger.block_receipt(written.seq),
+    "attachment": lambda ledger, _: ledger.attachment_receipt("fresh", "k", "a.txt"),
     "statement": lambda ledger, _: ledger.query_receipt(TOTAL),
 }
 
@@ -31,6 +32,8 @@ KINDS = {
 def reader(cluster):
     cluster.books.query("CREATE TABLE fresh (n INT)")
     cluster.books.query("CREATE PROVABLE INDEX ON fresh (n) SUM (n)")
+    write(cluster)
+    cluster.books.attach("fresh", "k", b"text", name="a.txt")
     token = cluster.client.create_token("reader", datetime.now(UTC) + timedelta(days=1))
     cluster.client.add_grant("reader", "reader", ledger="books")
     return token

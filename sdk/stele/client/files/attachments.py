@@ -115,7 +115,8 @@ class Attachments:
         It proves name, size and SHA-256, and the table, key and version of the document, without its
         content. Raises as `attachments`.
         """
-        return await self._proved(table, key, await self._find(table, key, file))
+        found = await self._find(table, key, file)
+        return await self._session.for_others(lambda: self._proved(table, key, found))
 
     async def download(
         self,
