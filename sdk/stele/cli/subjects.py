@@ -19,8 +19,7 @@ from stele.cli.progress import TERMINAL
 from stele.cli.queries import value_of
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.verification import policy_of
-from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, Ledger, PlanApproval, PlannedDocument
-from stele.client.bridge import blocking
+from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
 from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
@@ -142,8 +141,6 @@ def erase_subject(
 
         resumed = _read(pending, ErasurePlan.decode) if pending is not None and pending.exists() else None
         first = plan(resumed)
-        if resumed is not None:
-            blocking(Ledger._check_resumed)(reached, resumed.documents, first.documents)
         if not first.documents and (list_file is None or not list_file.exists()):
             show_warnings(first)
             complain("no document matches: nothing was erased")

@@ -205,7 +205,6 @@ class Ledger:
     _next_run = delegate(Transactions.next_run)
     _bulk_target = delegate(Transactions.bulk_target)
     _inventory = delegate(Inventories.inventory)
-    _check_resumed = delegate(LostHolds.check_resumed)
 
     def __init__(
         self,
@@ -245,7 +244,7 @@ class Ledger:
             holds := LostHolds(session, inventories, retention),
             lists := ErasureLists(session, receipts, inventories, holds),
             search := ErasureSearch(session, tables, retention, approvals, documents, files, inventories),
-            Subjects(session, journal, tables, signing, inventories, erasures, lists, search),
+            Subjects(session, journal, tables, signing, inventories, erasures, lists, search, holds),
         )
         return {type(each).__name__: each for each in parts}
 

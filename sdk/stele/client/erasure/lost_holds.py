@@ -89,7 +89,7 @@ class LostHolds:
         if lost:
             raise Conflict(
                 f"nothing was erased: {'; '.join(lost)}, and the restored ledger lacks that hold. Place it "
-                "again. If it was released, begin a new erasure with another --list-file"
+                "again, or begin a new erasure if it was released"
             )
 
     async def _present(self, table: str) -> list[Hold]:

@@ -19,6 +19,7 @@ from stele.client.encoding import encode_json
 from stele.client.erasure.contexts import Contexts
 from stele.client.erasure.inventory import Inventories, check_condition, concurrently
 from stele.client.erasure.lists import ErasureLists
+from stele.client.erasure.lost_holds import LostHolds
 from stele.client.erasure.plans import (
     REASON_LENGTH_MAX,
     ApprovedPart,
@@ -85,6 +86,7 @@ class Subjects:
     _erasures: Erasures
     _lists: ErasureLists
     _search: ErasureSearch
+    _holds: LostHolds
 
     async def plan_erasure(
         self,
@@ -236,6 +238,8 @@ class Subjects:
         documents = await survey.documents(() if resume is None else resume.documents)
         judge = Contexts(survey, documents)
         documents, contexts = await survey.with_effects(await judge.among(documents)), await judge.following()
+        if resume is not None:
+            await self._holds.check_resumed(resume.documents, documents)
         last_block = await self._last_block(survey.last_seq) if selection.only is None else None
         warnings = [*warnings, *survey.warnings]
         if denied := _denied([*documents, *contexts], survey):
