@@ -42,8 +42,8 @@ def names(clinic):
     return list(clinic.query("SELECT VALUE name FROM patient"))
 
 
-@pytest.mark.parametrize(("signer", "clauses"), [(None, CONFLICTS), (SIGNER, [""])])
-def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer, clauses):
+@pytest.mark.parametrize("signer", [None, SIGNER])
+def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer):
     writer = client.ledger(clinic.name, signer=signer)
 
     def in_transaction():
@@ -51,7 +51,7 @@ def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer, claus
             transaction.query(INSERT)
 
     for write in (
-        *(lambda each=each: writer.query(INSERT + each) for each in clauses),
+        *(lambda each=each: writer.query(INSERT + each) for each in CONFLICTS),
         in_transaction,
         lambda: writer.add("patient", EVE),
         lambda: writer.put("patient", "2", EVE, if_absent=True),
@@ -60,7 +60,7 @@ def test_no_write_takes_an_erased_key_as_a_new_one(client, clinic, signer, claus
             write()
     assert names(clinic) == []
     writer.put("patient", "2", BOB)
-    writer.query("UPDATE patient SET name = 'Robert'")
+    writer.query("INSERT INTO patient (id, name) VALUES (2, 'Robert') ON CONFLICT (id) DO UPDATE EXCLUDED")
     assert names(clinic) == ["Robert"]
 
 

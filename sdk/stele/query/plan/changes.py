@@ -171,11 +171,12 @@ class ChangeCompiler:
             )
             raise self.binder.wrong(message, node.table)
         declaration = self.binder.declarations.get(table)
-        if node.on_conflict and node.key is None and not (declaration and declaration.primary_key):
+        may_have_key = self.binder.is_draft or (declaration and declaration.primary_key)
+        if node.on_conflict and node.key is None and not may_have_key:
             message = f"ON CONFLICT needs AT 'key' before it, or a table with a PRIMARY KEY: {UPSERT}"
             raise self.binder.wrong(message, node)
         own = {folded(each) for each in declaration.primary_key} if declaration else set()
-        if node.conflicting and {*map(folded, node.conflicting)} != own:
+        if node.conflicting and not self.binder.is_draft and {*map(folded, node.conflicting)} != own:
             message = (
                 "a conflict is always one of keys: write it without names of fields, or with the PRIMARY KEY"
             )
