@@ -335,8 +335,11 @@ def store_readings(store: Store, cosigning: Cosigning) -> list[Measurement]:
 
 def expiry_reading(waiting: Sized) -> Measurement:
     """A gauge of the ledgers whose expiry is paused."""
-    text = "Ledgers with contents that can expire, in which expiry waits for stele retention resume."
-    return _single("stele_expiry_paused_ledgers", text, len(waiting))
+    return _single(
+        "stele_expiry_paused_ledgers",
+        "Ledgers with contents that can expire, in which expiry waits for stele retention resume.",
+        len(waiting),
+    )
 
 
 def health_readings(alarms: Sized, expiry: CertificateExpiry) -> list[Measurement]:

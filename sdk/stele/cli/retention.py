@@ -14,6 +14,7 @@ from msgspec import UNSET
 from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
+from stele.cli.key_hints import hinting_at_key
 from stele.cli.ledgers import warn_if_importing
 from stele.client import BlockingLedger, LedgerInfo, NotFound, SteleError
 from stele.format.names import table_name
@@ -171,7 +172,10 @@ def explain_retention(
         Its name or id. The id, such as payslips@2, also reaches a dropped table whose name is in use again.
     """
     name = table_name(table)
-    with session.open_unproved("the retention of a table", unverified=unverified) as client:
+    with (
+        session.open_unproved("the retention of a table", unverified=unverified) as client,
+        hinting_at_key(client, ledger, table, key),
+    ):
         reached = client.ledger(ledger)
         rules = reached.retention(table, verify=False)
         info = reached.info()
