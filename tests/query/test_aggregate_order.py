@@ -23,6 +23,7 @@ SUM = str(0.1 + 0.2 + 0.3)
         (f"SELECT sum(x), avg(x) FROM m WHERE {RANGE}", [SUM, str((0.1 + 0.2 + 0.3) / 3)]),
         (f"SELECT string_agg(s, ''), array_agg(g) FROM m WHERE {RANGE} GROUP BY g > 0", ["cab", "{3,2,1}"]),
         (f"SELECT string_agg(s, '' ORDER BY g > 1) FROM m WHERE {RANGE}", ["bca"]),
+        (f"SELECT string_agg(s, '') FILTER (WHERE g <> 2) FROM m WHERE {RANGE}", ["cb"]),
         (f"SELECT sum(x) OVER () FROM m WHERE {RANGE} ORDER BY g LIMIT 1", [SUM]),
         (f"WITH q AS (SELECT x FROM m WHERE {RANGE}) SELECT sum(x) FROM q", [SUM]),
         (f"SELECT array_agg(g) FROM (SELECT g FROM m WHERE {RANGE} GROUP BY g) q", ["{3,2,1}"]),

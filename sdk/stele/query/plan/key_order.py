@@ -11,7 +11,7 @@ from operator import itemgetter
 from stele.query.bind.scope import Scope
 from stele.query.execute.run import Evaluate, Row, Rows
 from stele.query.syntax.tree import Aggregate, Window
-from stele.query.values.model import Value
+from stele.query.values.model import Value, is_known
 from stele.query.values.routines import Routine
 
 Place = Callable[[Row], tuple[str, ...]]
@@ -43,4 +43,4 @@ def aggregated_in_key_order(compute: Compute, argument: Evaluate, place: Place) 
     def computed(placed: list[Value], row: Row) -> Value:
         return compute([value for _, value in sorted(placed, key=itemgetter(0))], row)
 
-    return computed, lambda row: (place(row), argument(row))
+    return computed, lambda row: (place(row), value) if is_known(value := argument(row)) else None
