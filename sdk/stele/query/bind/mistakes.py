@@ -71,7 +71,7 @@ class Mistakes:
                     error = EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
                     if is_ordering(node):
                         raise error
-                    (doubts if is_compared else warnings).append(str(error))
+                    warnings.append(str(error))
                     break
                 if is_compared and (fact := _mismatch(declared, each)):
                     doubts.append(self._placed(fact, node))
@@ -106,7 +106,7 @@ class Mistakes:
         elif fact := _impossible(declared, other):
             if is_ordering(node):
                 raise LiteralInvalid(fact, self._text, node.at)
-            (self._doubts if is_compared else self._warnings)[self._placed(fact, node)] = None
+            self.warn(fact, node)
         elif is_compared and (fact := _mismatch(declared, other)):
             self._doubts[self._placed(fact, node)] = None
 
