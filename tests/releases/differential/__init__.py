@@ -1,0 +1,1 @@
+"""Run generated statements on two releases and on this code, and account for every difference."""

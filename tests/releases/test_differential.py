@@ -1,0 +1,86 @@
+"""Generated statements have the same outcomes as in 0.2.0 and 0.3.0, unless the upgrade page says otherwise."""
+
+import pytest
+
+from tests.house.tree import ROOT
+from tests.releases import V0_2, V0_3
+from tests.releases.differential import aspects
+from tests.releases.differential.comparison import differences
+from tests.releases.differential.engines import outcomes_of, script_of
+from tests.releases.differential.entries import EXPLAINING, FROM_0_2, SECTIONS
+
+SEEDS = range(10)
+
+REGRESSIONS = {
+    "a name with two meanings": ({"name of two levels"}, aspects.VALUES),
+    "a decimal stored as a text": ({"choice of numbers", "write"}, aspects.TYPES),
+    "days beside a timestamp": ({"choice of times", "days"}, aspects.FAILS),
+    "the columns of a history": ({"history", "star"}, aspects.ORDER),
+    "the type of an array": ({"array"}, aspects.COLUMNS),
+    "a placeholder for no date": ({"impossible date"}, aspects.FAILS),
+}
+"""What 0.3.0 changed without need, by the traits of a statement and the aspect that differs."""
+
+
+@pytest.fixture(scope="module")
+def between(tmp_path_factory):
+    """The differences between two engines."""
+    scripts, scratch = [*map(script_of, SEEDS)], tmp_path_factory.mktemp("engines")
+    outcomes = {each: outcomes_of(each, scripts, scratch) for each in (V0_2, V0_3, None)}
+    return lambda old, new: differences(scripts, outcomes[old], outcomes[new])
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("release", EXPLAINING)
+def test_each_difference_from_a_release_has_an_entry(between, release):
+    lacking = [each for each in between(release, None) if each.unexplained(EXPLAINING[release])]
+    assert not lacking, "\n".join(map(str, lacking[:5]))
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("regression", REGRESSIONS)
+def test_the_regressions_between_the_releases_are_found(between, regression):
+    traits, aspect = REGRESSIONS[regression]
+    assert any(traits <= {*each.statement.traits} and aspect in each.aspects for each in between(V0_2, V0_3))
+
+
+@pytest.mark.system
+def test_a_difference_without_an_entry_is_reported(between):
+    assert {aspects.FAILS, aspects.VALUES} <= {
+        a for each in between(V0_2, V0_3) for a in each.unexplained(FROM_0_2)
+    }
+
+
+@pytest.mark.parametrize("heading", SECTIONS)
+def test_each_entry_names_a_line_of_the_upgrade_page(heading):
+    page = (ROOT / "docs/operate/upgrade.md").read_text()
+    section = " ".join(page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0].split())
+    assert [each.line for each in SECTIONS[heading] if each.line not in section] == []
+
+
+OLD = {
+    "rows": [{"a": "int:1", "b": "float:0.6"}, {}],
+    "columns": [["a", "INT"], ["b", "FLOAT"]],
+    "warnings": 0,
+}
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"rows": OLD["rows"][::-1]}, None),
+        ({"rows": [{"a": "int:2", "b": "float:0.6"}, {}]}, aspects.VALUES),
+        ({"rows": [OLD["rows"][0], {"a": "NoneType:None"}]}, aspects.VALUES),
+        ({"rows": [{"a": "int:1", "b": "float:0.6000000000000001"}, {}]}, aspects.DIGITS),
+        ({"rows": [{"a": "Decimal:1.00", "b": "float:0.6"}, {}]}, aspects.TYPES),
+        ({"rows": [{"b": "float:0.6", "a": "int:1"}, {}]}, aspects.ORDER),
+        ({"columns": OLD["columns"][::-1]}, aspects.ORDER),
+        ({"columns": [["a", "FLOAT"], ["b", "FLOAT"]]}, aspects.COLUMNS),
+        ({"stored": [["str:k", "NoneType:None"]]}, aspects.VALUES),
+        ({"warnings": 1}, aspects.MORE_WARNINGS),
+        ({"error": "query-invalid"}, aspects.FAILS),
+    ],
+)
+def test_each_aspect_is_compared(change, expected):
+    assert aspects.aspects_of(OLD, OLD | change, is_ordered=False) == {expected} - {None}
+    assert aspects.aspects_of(OLD, OLD | change, is_ordered=True)
