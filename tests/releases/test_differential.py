@@ -1,4 +1,4 @@
-"""Generated statements have the same outcomes as in 0.2.0 and 0.3.0, unless the upgrade page says otherwise."""
+"""Generated statements have the outcomes of 0.2.0 and 0.3.0, unless the upgrade page says otherwise."""
 
 import pytest
 
@@ -9,7 +9,8 @@ from tests.releases.differential.comparison import differences
 from tests.releases.differential.engines import outcomes_of, script_of
 from tests.releases.differential.entries import EXPLAINING, FROM_0_2, SECTIONS
 
-SEEDS = range(10)
+SEEDS = (*range(8), 14, 15)
+"""They show each of the REGRESSIONS. Choose them again after a change of the generator."""
 
 REGRESSIONS = {
     "a name with two meanings": ({"name of two levels"}, aspects.VALUES),

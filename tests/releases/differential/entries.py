@@ -35,11 +35,15 @@ def _entries(line, aspects, *kinds):
 _OTHER_ROWS = (VALUES, TYPES, COLUMNS, ORDER, MORE_WARNINGS, FEWER_WARNINGS)
 
 _AS_IN_0_2 = [
-    *_entries("means the subquery's field in all documents", (*_OTHER_ROWS, FAILS), "name of two levels"),
+    *_entries(
+        "means the subquery's field in all documents",
+        (*_OTHER_ROWS, FAILS, OTHER_ERROR),
+        "name of two levels",
+    ),
     *_entries("An impossible date is an error only in", [SUCCEEDS, OTHER_ERROR, COLUMNS], "impossible date"),
     *_entries(
         "A date beside a timestamp",
-        [SUCCEEDS],
+        [SUCCEEDS, OTHER_ERROR],
         "choice of times, days",
         "choice of times, declared TIMESTAMP, write",
     ),
@@ -74,6 +78,7 @@ FROM_0_2 = [
         "inner name",
     ),
     *_entries("it comes before an undeclared field", (*_OTHER_ROWS, SUCCEEDS), "declared name in a join"),
+    *_entries("strict mode can fail at a document", [FAILS], "strict, declared name in a join"),
     *_entries("sorts by its characters without a warning", [FEWER_WARNINGS, SUCCEEDS], "declared STRING"),
     *_entries("take the columns of a result from the statement", [COLUMNS], "default", "strict"),
     *_entries("gives `data, metadata, blockAddress, hash`", [ORDER], "history, star"),

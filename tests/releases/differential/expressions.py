@@ -69,9 +69,9 @@ class Expressions:
         if field.is_declared_late:
             self.traits.add("declared late")
 
-    def column(self, kind, scope):
+    def column(self, kind, scope, *, is_own=False):
         """A field of this kind, or a constant if the scope has none."""
-        columns = scope.outer if scope.outer and self.chance(0.25) else scope.own
+        columns = scope.outer if scope.outer and not is_own and self.chance(0.25) else scope.own
         found = [each for each in columns if each.field.kind == kind]
         return self.name(self.pick(*found), scope) if found else self.constant(kind)
 

@@ -110,7 +110,7 @@ class _Statements:
             terms.append(f"{self.x.name(column, scope)} = {self.x.constant(column.field.kind)}")
         elif self.chance(0.5):
             terms.append(self.x.condition(scope, 0))
-        value = self.x.column(kind, scope._replace(outer=()) if is_scalar else scope)
+        value = self.x.column(kind, scope, is_own=is_scalar)
         if is_scalar and self.chance(0.8):
             value = f"{self.pick('MIN', 'MAX')}({value})"
         return f"SELECT {value} FROM {text}{' WHERE ' * bool(terms)}{' AND '.join(terms)}"
