@@ -1,6 +1,5 @@
 """A name that an outer query declares has one meaning for all documents of a subquery."""
 
-
 import pytest
 
 from stele.query.errors import EvaluationFailed

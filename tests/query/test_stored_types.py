@@ -1,6 +1,5 @@
 """Values that take the type of a neighbour: dates stay usable, and a stored decimal gets a warning."""
 
-
 import json
 
 import pytest
