@@ -30,7 +30,7 @@ from typing import Any, Protocol, cast
 
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
-from node.ledger.series import CURRENT_LINK
+from node.ledger.series import CURRENT_LINK, Link
 from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
@@ -149,7 +149,7 @@ class OwnClock:
 class _Pending:
     """A command that waits to be proposed or committed."""
 
-    __slots__ = ("after", "command", "deadline_s", "encoded", "future", "key", "streamed", "tx")
+    __slots__ = ("command", "deadline_s", "encoded", "future", "key", "link", "streamed", "tx")
 
     def __init__(
         self,
@@ -163,8 +163,8 @@ class _Pending:
     ) -> None:
         self.command: Command | None = None
         """Kept while it waits for a lock."""
-        self.after: asyncio.Future[Outcome] | None = None
-        """The outcome of its predecessor in a series."""
+        self.link: Link | None = None
+        """Its place in a series."""
         self.key = key
         self.encoded = encoded
         self.tx = tx
@@ -250,21 +250,17 @@ class Committer:
         """Queue a command; the future gives its Outcome.
 
         Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or what `admit` raises at once; the future
-        fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a series, both may be
-        StreamInterrupted.
+        fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a series, it may also
+        fail with StreamInterrupted.
         """
         queue = self._blocked if self._is_blocked(command) else self._single
         link = CURRENT_LINK.get()
         if link is None or not isinstance(command, Transact):
             return self._submit(command, queue)
-        if _has_failed(link.after):
-            raise StreamInterrupted(SERIES_INTERRUPTED)
-        link.outcome = self._submit(command, queue)
-        queue[-1].after = link.after
-        # The next write could overtake a blocked command, and a signed one that replicas refuse as overload.
-        if queue is self._single and not command.signed:
-            link.release()
-        return link.outcome
+        outcome = self._submit(command, queue)
+        queue[-1].link = link
+        link.note_queued(command, outcome, is_delayed=queue is self._blocked)
+        return outcome
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
@@ -330,7 +326,7 @@ class Committer:
         try:
             if waited and self._is_blocked(command):
                 await self._unlocked.wait()
-            if _has_failed(after):
+            if after is not None and after.done() and after.exception() is not None:
                 raise StreamInterrupted("the lines before these were not committed")
             check()
             return self._submit(command, self._streamed)
@@ -488,6 +484,8 @@ class Committer:
             return
         while self.pending_commands and self._may_propose():
             group, size_bytes = self._gather()
+            if not group:
+                break
             encoded = [item.encoded for item in group if item.encoded]
             try:
                 at = self._clock.entry_time_us() if encoded else 0
@@ -509,9 +507,10 @@ class Committer:
         """Take the commands for one entry.
 
         The entry gets at least one command of each queue that is not empty, unless two commands do not fit
-        together.
+        together, or a series must wait for an earlier entry.
         """
         group: list[_Pending] = []
+        linked: set[asyncio.Future[Outcome] | None] = {None}
         size_bytes = others_size_bytes = 0
         for queue in self._queues:
             taken, others_size_bytes = 0, size_bytes
@@ -522,6 +521,14 @@ class Committer:
                 following = len(queue[0].encoded)
                 if group and size_bytes + following > size_bytes_max:
                     break
+                if (link := queue[0].link) is not None:
+                    if link.after not in linked and link.awaits_update:
+                        break
+                    if link.after not in linked and link.has_gap:
+                        self._pending_size_bytes -= following
+                        self._fail([queue.popleft()], StreamInterrupted(SERIES_INTERRUPTED))
+                        continue
+                    linked.add(link.outcome)
                 size_bytes += following
                 group.append(queue.popleft())
                 taken += 1
@@ -602,8 +609,6 @@ class Committer:
             self._streamed_size_bytes = 0
         self._pending_size_bytes -= sum(len(item.encoded) for item in expired)
         self._fail(expired, Overloaded("the command waited too long to be proposed; nothing was written"))
-        if expired:
-            self._interrupt_series()
         for group in self._in_flight.values():
             for item in group:
                 if stalled if item.streamed else item.deadline_s <= now_s:
@@ -611,18 +616,3 @@ class Committer:
         self._wake_next_stream()
         busy = self.pending_commands or self._in_flight or self._waiting_for_room
         self._sweep = self._loop.call_later(SWEEP_S, self._expire) if busy else None
-
-    def _interrupt_series(self) -> None:
-        """Fail waiting commands whose predecessor has failed, so that no series continues after a gap."""
-        for queue in (self._single, self._blocked):
-            for _ in range(len(queue)):
-                item = queue.popleft()
-                if _has_failed(item.after):
-                    self._pending_size_bytes -= len(item.encoded)
-                    self._fail([item], StreamInterrupted(SERIES_INTERRUPTED))
-                else:
-                    queue.append(item)
-
-
-def _has_failed(outcome: asyncio.Future[Outcome] | None) -> bool:
-    return outcome is not None and outcome.done() and (outcome.cancelled() or outcome.exception() is not None)

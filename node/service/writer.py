@@ -18,6 +18,7 @@ from consensus.errors import ConsensusError
 from node.access.roles import NODE, Principal, require, require_for_condition
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
 from node.ledger.reads import Reads
+from node.ledger.series import CURRENT_LINK
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
@@ -154,6 +155,8 @@ class Writer:
         The holder of a table lock passes its own `submit`. Raises what Committer.submit raises.
         """
         submit, turns = submit or self.committer.submit, self.sessions.turns
+        if (link := CURRENT_LINK.get()) is not None:
+            await link.wait_to_queue(command)
         if isinstance(turn, Transaction):  # It took its turns when it read.
             if turn.waiter is not None:
                 turn.waiter.is_committing = True

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from node.ledger import committer
 from tests.node.guarded import Guarded
 
 
@@ -130,3 +131,17 @@ def test_a_series_ends_at_a_temporary_failure(limited):
     found = outcomes(limited.send(token, "POST", "/v1/ledgers/shop/writes", body))
     committed = found.index("rate-limited")
     assert found == [201, *[200] * (committed - 1), "rate-limited", *["stream-gap"] * (59 - committed)]
+
+
+@pytest.mark.parametrize("last", ["put", "update"])
+def test_a_series_ends_at_an_update_that_its_entry_refuses(node, ledger, monkeypatch, last):
+    path = f"/v1/ledgers/{ledger}"
+    node.ask("PUT", f"{path}/tables/cars/documents/a", {"pad": "x" * 500_000})
+    monkeypatch.setattr(committer, "GROUP_COMMANDS_MAX", 25)
+    updates = [{**put("a", json.dumps({"set": {"n": n}})), "method": "PATCH"} for n in range(60)]
+    writes = updates if last == "update" else [*updates[:20], put("a", '{"n": 20}')]
+    found = outcomes(node.ask("POST", f"{path}/writes", series(*writes)))
+    committed = [n for n, each in enumerate(found) if each == 200]
+    assert committed == [*range(len(committed))]
+    assert {*found[len(committed) :]} == {"overloaded", "stream-gap"}
+    assert node.ask("GET", f"{path}/tables/cars/documents/a").json["data"]["n"] == committed[-1]
