@@ -189,11 +189,13 @@ class Transaction:
         after: str = "",
         limit: int = 100,
         size_bytes_max: int = SCAN_SIZE_BYTES_MAX,
+        *,
+        remembers: bool = True,
     ) -> DocumentPage:
         """Read up to `limit` documents with `prefix` after a key, in key order.
 
-        All keys on the page are added to the read set, including missing ones. A page ends before
-        `size_bytes_max` is exceeded, but has at least one document if there is one within the rows scanned.
+        If it `remembers`, all keys on the page are added to the read set, including missing ones. A page ends
+        before `size_bytes_max` is exceeded, but has at least one document if the rows scanned have one.
         """
         is_new = table in self._created
         page = Page([], None) if is_new else self._view.scan(table, prefix, after, limit, size_bytes_max)
@@ -213,7 +215,7 @@ class Transaction:
         count, end = _fitting(documents, limit, size_bytes_max), page.after
         if count < len(documents):
             end = documents[count - 1].key
-        if not is_new:
+        if remembers and not is_new:
             self.remember_keys(table, prefix, after, end)
         return DocumentPage(documents[:count], end)
 

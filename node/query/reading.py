@@ -22,6 +22,7 @@ from stele.query.plan.index_entries import declared_in, entries_in
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.past import History, Past, Snapshot
 from stele.query.syntax.schema import Table
+from stele.query.syntax.tree import Name
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
 from stele.query.values.model import Value
@@ -52,7 +53,8 @@ class Wanted(msgspec.Struct, frozen=True):
     `group_fields`, for each value of so many first fields, in pages that continue if `place` is not empty.
 
     `is_declaration` asks only for the declaration of `past` (`declaration_of`). `is_target` asks only
-    whether a reference may name `key`.
+    whether a reference may name `key`. A scan with `field` leaves out documents that cannot have a field of
+    that name, and they do not count as read: the scan only decides what a name in the statement means.
     """
 
     table: str
@@ -73,6 +75,7 @@ class Wanted(msgspec.Struct, frozen=True):
     is_declaration: bool = False
     group_fields: int = 0
     is_target: bool = False
+    field: str | None = None
 
 
 def history_after(key: str, seq: int = INTEGER_MAX, leaf_index: int = 0) -> str:
@@ -192,6 +195,7 @@ class Tables(dict[str | Past, Documents]):
         )
         found.indexes = indexes
         found.has_key = lambda key: self._ask([replace(wanted, key=key, is_target=True)])[0].has_key
+        found.has_field = reader.has_field
         return found
 
 
@@ -288,6 +292,9 @@ class _Reader:
 
     def all(self) -> Iterator[tuple[str, Value]]:
         return self._pages([self._wanted])
+
+    def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
+        return any(is_in(each) for _, each in self._pages([replace(self._wanted, field=name.text)]))
 
     def one(self, key: str) -> Iterator[tuple[str, Value]]:
         return self._pages(self._with_key(key))

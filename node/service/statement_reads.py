@@ -125,6 +125,14 @@ class StatementReads:
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
+        page = await self._page(wanted)
+        if wanted.field is None:
+            return page
+        member = msgspec.json.encode(wanted.field).lower() + b":"
+        candidates = [each for each in page.documents if member in each[1].lower()]
+        return msgspec.structs.replace(page, documents=candidates)
+
+    async def _page(self, wanted: Wanted) -> Page:
         past = wanted.past
         if wanted.is_declaration and past is not None:
             return Page([], declarations=[await self._declaration(wanted.table, past)])
@@ -199,7 +207,12 @@ class StatementReads:
             return Page(documents, after)
         async with self.views.reads.turn():
             page = self.transaction.scan(
-                wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+                wanted.table,
+                wanted.prefix,
+                wanted.after,
+                wanted.rows,
+                limits.QUERY_PAGE_SIZE_BYTES,
+                remembers=wanted.field is None,
             )
         return Page([(each.key, each.payload) for each in page.documents], page.after)
 

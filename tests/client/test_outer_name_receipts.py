@@ -5,7 +5,8 @@ from itertools import count
 
 import pytest
 
-from stele.client import BlockingClient, NotProvable, TrustPolicy, verify_query_receipt
+from node import limits
+from stele.client import BlockingClient, NotProvable, Put, TrustPolicy, verify_query_receipt
 from stele.verify.errors import InvalidProof
 from tests.client.conftest import url_of
 
@@ -58,3 +59,21 @@ def test_a_receipt_with_both_meanings_fails_with_its_likely_cause(shop, policy):
     former = json.dumps(json.loads(receipt) | {"receipt": 2, "rows": [1]}).encode()
     with pytest.raises(InvalidProof, match=r"0\.3\.0"):
         verify_query_receipt(former, policy)
+
+
+BY_KEY = QUERY.replace("FROM orders WHERE buyer = no", "FROM orders BY k WHERE k = 'own'")
+
+
+@pytest.mark.parametrize(("stray", "expected"), [({}, [1]), ({"to": {"city": 1}}, [1]), ({"CITY": 1}, [])])
+def test_the_search_for_the_field_adds_no_proofs_and_no_conflicts(shop, monkeypatch, stray, expected):
+    monkeypatch.setattr(limits, "QUERY_READS_MAX", 5)
+    shop.write([Put("orders", f"n{n:03}", {"buyer": 5}) for n in range(300)])
+    seq = shop.put("orders", "z", stray).seq
+    assert shop.query(BY_KEY, verify=True, as_of_seq=seq) == expected
+    assert shop.query(BY_KEY.replace("orders BY", f"orders AS OF SEQ {seq} BY")) == expected
+    with shop.begin() as transaction:
+        assert transaction.query(BY_KEY) == expected
+        shop.put("orders", "unrelated", {"buyer": 6})
+        transaction.put("orders", "new", {"city": "Chur"})
+        assert transaction.query(BY_KEY) == []
+    assert shop.get("orders", "new").data == {"city": "Chur"}

@@ -104,7 +104,6 @@ def inner_or_outer(
     `sources` are by the origins and slots of their variables.
     """
     node, is_in = field.name, has_field(field.name, in_any_case=True)
-    written = '"' + node.text.replace('"', '""') + '"' if node.is_quoted else node.text
     own = FieldName(binder, field._replace(outer=None, if_absent=""), None).evaluate()
 
     def is_in_source(holder: Variable, row: Row) -> bool:
@@ -114,7 +113,7 @@ def inner_or_outer(
         if before is None or any(map(is_not, before, given)):
             whole = value(row[: holder.slot])
             if isinstance(whole, Table):
-                found = whole.has_field(written, is_in)
+                found = whole.has_field(node, is_in)
             else:
                 found = any(map(is_in, each_element(whole, row)))
             row[0].built[compute, holder.slot] = given, found

@@ -8,6 +8,7 @@ from time import time_ns
 from typing import Any, Final
 
 from stele.format import index_keys
+from stele.query.syntax.tree import Name
 from stele.query.values.model import Bag, Value
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
@@ -72,14 +73,14 @@ class Table:
         self.subtotals = subtotals
         self.has_key: Callable[[str], bool] = lambda key: any(get(key))
         """Whether a reference may name a key. In a node, it may also name an erased document."""
-        self.has_field: Callable[[str, Callable[[Value], bool]], bool] = self._has_field
-        """Whether any document has a field, given its name in a statement and the test of one document."""
+        self.has_field: Callable[[Name, Callable[[Value], bool]], bool] = self._has_field
+        """Whether any document has a field, given its name and the test of one document."""
         self._kept: list[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:
         return self._get(key) if type(key) is str else ()
 
-    def _has_field(self, name: str, is_in: Callable[[Value], bool]) -> bool:
+    def _has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
         return any(is_in(document) for _, document in self.documents(keep=False))
 
     def within(self, index: str | None, ranges: Sequence[Range], *, descending: bool) -> Documents:

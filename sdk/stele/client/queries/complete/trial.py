@@ -17,6 +17,7 @@ from stele.format.names import check_document_key
 from stele.query.errors import QueryError
 from stele.query.execute.run import Documents, RunContext, Table
 from stele.query.plan.provable_table import IndexRead, ProvableTable
+from stele.query.syntax.tree import Name
 from stele.query.values.documents import read
 from stele.query.values.model import Value
 from stele.query.values.timestamps import Timestamp
@@ -69,7 +70,7 @@ class Trial:
         self.exhausted: dict[IndexName, int] = {}
         """The numbers of first rows that were too few."""
         self.assumed_absent: set[tuple[str, str]] = set()
-        """Tables, each with a field that only their unproved documents may have."""
+        """Tables, each with the spelling of a field that only their unproved documents may have."""
         self.has_inner_field = False
         """Whether the documents of a subquery have a field that an outer query declares."""
         self._for_receipt = for_receipt
@@ -111,12 +112,13 @@ class Trial:
             table.has_field = partial(self._has_field, name)
         return table
 
-    def _has_field(self, table: str, name: str, is_in: Callable[[Value], bool]) -> bool:
+    def _has_field(self, table: str, field: Name, is_in: Callable[[Value], bool]) -> bool:
         parts = [each for each in self._proved.parts if each.table == table]
         if any(is_in(document) for each in parts for _, document in self._documents(table, each.entries)):
             self.has_inner_field = True
             return True
         if all(each.within([EVERYTHING], descending=False) is None for each in parts):
+            name = '"' + field.text.replace('"', '""') + '"' if field.is_quoted else field.text
             self.assumed_absent.add((table, name))
             self.context.warn(
                 f"{name} means a field of the outer query unless a document of table {table!r} has "
