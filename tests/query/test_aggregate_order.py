@@ -24,6 +24,9 @@ SUM = str(0.1 + 0.2 + 0.3)
         (f"SELECT string_agg(s, ''), array_agg(g) FROM m WHERE {RANGE} GROUP BY g > 0", ["cab", "{3,2,1}"]),
         (f"SELECT string_agg(s, '' ORDER BY g > 1) FROM m WHERE {RANGE}", ["bca"]),
         (f"SELECT string_agg(s, '') FILTER (WHERE g <> 2) FROM m WHERE {RANGE}", ["cb"]),
+        (f"SELECT sum(x) FROM generate_series(1, 1) q, m WHERE {RANGE}", [SUM]),
+        (f"SELECT string_agg(s || n, '') FROM unnest(ARRAY[2, 1]) n JOIN m ON {RANGE}", ["c2a2b2c1a1b1"]),
+        (f"SELECT ARRAY(SELECT g FROM m WHERE {RANGE})", ["{3,2,1}"]),
         (f"SELECT sum(x) OVER () FROM m WHERE {RANGE} ORDER BY g LIMIT 1", [SUM]),
         (f"WITH q AS (SELECT x FROM m WHERE {RANGE}) SELECT sum(x) FROM q", [SUM]),
         (f"SELECT array_agg(g) FROM (SELECT g FROM m WHERE {RANGE} GROUP BY g) q", ["{3,2,1}"]),
@@ -37,3 +40,10 @@ def test_an_index_does_not_change_the_result(text, expected, indexes):
     tables = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED).tables
     made = plan(text, ["m"], indexes=indexes, declarations={"m": DECLARED})
     assert [*made.rows(tables)] == [expected]
+
+
+@pytest.mark.parametrize("indexes", [{}, {"m": [Index("by_g", ("g",))]}])
+def test_the_matches_of_one_row_of_a_join_are_in_key_order(indexes):
+    text = f"SELECT string_agg(b.s, '') FROM m a JOIN m b ON b.{RANGE} WHERE a.g = 9"
+    tables = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED).tables
+    assert [*plan(text, ["m"], indexes=indexes, declarations={"m": DECLARED}).rows(tables)] == [["cab"]]

@@ -136,6 +136,9 @@ class Compiler:
         self.sources: dict[tuple[int | None, int], Ranged] = {}
         """The planned sources, by the origins and slots of their variables."""
 
+        self.feeds_order = False
+        """Whether a result depends on the order of the rows of the query that is being planned."""
+
         self.strict = Strict(binder) if self.dialect.refuses_missing else None
         """The checks of strict mode; None in permissive mode."""
 

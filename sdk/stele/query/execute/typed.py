@@ -46,5 +46,8 @@ class TypedCompiler(Compiler):
 
     def call(self, node: Call, scope: Scope) -> Evaluate:
         if node.function == ARRAY_OF_QUERY:
-            return self.candidates(node.arguments[0], scope)
+            before, self.feeds_order = self.feeds_order, True
+            found = self.candidates(node.arguments[0], scope)
+            self.feeds_order = before
+            return found
         return super().call(node, scope)

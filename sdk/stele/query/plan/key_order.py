@@ -14,8 +14,8 @@ from stele.query.syntax.tree import Aggregate, Window
 from stele.query.values.model import Value, is_known
 from stele.query.values.routines import Routine
 
-Place = Callable[[Row], tuple[str, ...]]
-"""The keys of a row's documents, in the order of FROM."""
+Place = Callable[[Row], tuple[int | str, ...]]
+"""The keys of a row's documents, in the order of FROM. Call it for the rows in the order of their arrival."""
 
 Compute = Callable[[list[Value], Row], Value]
 
@@ -25,12 +25,21 @@ def depends_on_order(calls: Iterable[Aggregate | Window]) -> bool:
 
 
 def place_of(scope: Scope) -> Place | None:
-    """For the scope after a FROM that binds its keys. None if a source that is not a table leads."""
+    """For the scope after a FROM that binds its keys. None if it has no table."""
     own = scope.levels[0]
-    if not own or own[0].key_slot is None:
-        return None
     slots = [each.key_slot for each in own if each.key_slot is not None]
-    return lambda row: tuple([key if type(key := row[slot]) is str else "" for slot in slots])
+
+    def keys(row: Row) -> tuple[str, ...]:
+        return tuple([key if type(key := row[slot]) is str else "" for slot in slots])
+
+    def after_first(row: Row) -> tuple[int | str, ...]:
+        """A first source that is not a table has an order of its own, in which its rows arrive."""
+        before, number = row[0].built.get(after_first, (None, 0))
+        number += row[own[0].slot] is not before
+        row[0].built[after_first] = row[own[0].slot], number
+        return number, *keys(row)
+
+    return None if not slots else after_first if own[0].key_slot is None else keys
 
 
 def in_key_order(rows: Rows, place: Place) -> Rows:

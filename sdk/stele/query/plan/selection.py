@@ -106,8 +106,6 @@ class QueryPlanner:
             binder, lambda *query: QueryPlanner(binder, Steps(), present, past_tables).query(*query).values
         )
         self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
-        self._feeds_order = False
-        """Whether the query that is being planned is in the FROM of one that depends on the order of rows."""
 
     def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
         """Compile a subquery only once, because conditions are also examined for terms."""
@@ -197,10 +195,10 @@ class QueryPlanner:
             )
             extreme = _extreme(node, found)
             may_stop = bool(extreme) or (node.limit is not None and not windows)
-            feeds_order = self._feeds_order
-            self._feeds_order = depends_on_order((*found, *windows)) or (feeds_order and not may_stop)
+            feeds_order = self.compiler.feeds_order
+            self.compiler.feeds_order = depends_on_order((*found, *windows)) or (feeds_order and not may_stop)
             ranged, inner = self.sources.ordered_source(
-                self.sources.keyed(node.source, inner) if self._feeds_order else node.source,
+                self.sources.keyed(node.source, inner) if self.compiler.feeds_order else node.source,
                 inner,
                 terms,
                 extreme if is_grouped else () if uses_let(order, node.let) else order,
@@ -208,14 +206,14 @@ class QueryPlanner:
                 needs=None if windows else self._needs(node, scope, found),
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
-            place = self._place(node.source, inner) if self._feeds_order else None
-            self._feeds_order = feeds_order
+            place = self._place(node.source, inner) if self.compiler.feeds_order else None
+            self.compiler.feeds_order = feeds_order
         if node.let:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
             rows = _filtered(rows, self.compiler.condition(node.where, inner))
         rows = clearing_suspects(self.binder, rows, inner)
-        if place is not None and (self._feeds_order or depends_on_order(windows)):
+        if place is not None and (self.compiler.feeds_order or depends_on_order(windows)):
             rows, is_ordered, place = in_key_order(rows, place), False, None
         # After GROUP BY, a name that is not grouped is refused anyway.
         sort_keys = tuple([each for each in numbered if with_column_name(each, node.columns) is each])
