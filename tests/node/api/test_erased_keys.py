@@ -115,3 +115,11 @@ def test_conditions_stay_as_released_until_the_log_requires_the_new_protocol(nod
     monkeypatch.setattr(node.node.services.store.machine, "required_version", 13)
     clinic.put("patient", "2", EVE, if_absent=True)
     assert names(clinic) == ["Eve"]
+
+
+def test_a_put_of_the_same_key_in_another_table_does_not_take_the_erased_key(node, clinic):
+    body = {
+        "operations": [{"op": "put", "table": "rx", "key": "2", "data": {}}],
+        "conditions": [{"table": "patient", "key": "2", "version": None}],
+    }
+    assert node.ask("POST", f"/v1/ledgers/{clinic.name}/transactions", body).status < 300

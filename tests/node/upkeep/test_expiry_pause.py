@@ -228,3 +228,18 @@ def test_an_administrator_of_the_cluster_resumes_and_is_recorded(site):
     system = admin.ledger("$system")
     resumed = next(iter(system.history("expiry_pauses", "cluster")))
     assert (resumed.op, system.block(resumed.seq)["info"]["by"]) == ("delete", "ada")
+
+
+def test_resuming_leaves_the_pause_of_an_import_that_is_about_to_finish(site):
+    source, target, export = site.node("n0"), site.node("m0", cluster="target"), site.folder / "l.ndjson"
+    expiring_ledger(site.start(source))
+    assert stele("export", "l", "-o", export, "--endpoints", source.url).code == 0
+    site.stop()
+    client = site.start(target)
+    blocks = [line for line in export.read_bytes().splitlines(keepends=True) if b'"header"' in line]
+    client.ledger("l").import_blocks(b"".join(blocks))
+    # A request with `finish` records the pause, and then commits the end of the import.
+    target.run(target.node.services.expiry_pause.pause_import("l", "root"))
+    assert client.resume_expiry() == []
+    client.ledger("l").import_blocks(blocks[-1], finish=True, moved=True)
+    assert client.ledger("l").info().expiry_paused
