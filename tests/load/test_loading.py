@@ -22,7 +22,8 @@ async def test_a_file_is_loaded_and_repeated(tmp_path):
             report = client.ledger(name).bulk(records, table="cars")
             assert client.ledger(name).get("cars", "a").data == {"vin": "a", "price": 3.1}
         (refusal,) = records.refusals(report)
-        assert (report.accepted, refusal.line, len(notices)) == (2, 2, 0)
+        assert (report.accepted, refusal.line, len(notices)) == (2, 2, 1)
+        assert "may be totals or balances: line 3" in notices[0]
         assert "'vin'" in refusal.problem.detail
         async with Client(node.url) as client:
             again = await client.ledger(name).bulk(

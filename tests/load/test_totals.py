@@ -66,6 +66,7 @@ def load(request, tmp_path, monkeypatch):
         (RENT + ",11.35/Food,1.00", [4]),
         (RENT + "Sub-total,11.35/VAT,2.00/TOTAL:,13.35", [4, 6]),
         (DAYS + "Account Total,,11.35", [4]),
+        ("day,text,amount/2026-01-01,Tea,10/2026-01-02,Ink,20/Account Total,,30", [4]),
         (DAYS + ",Total January,11.35", [4]),
         (DAYS + ",,11.35", [4]),
         (DAYS + "Kokku,,11.35", [4]),
@@ -107,18 +108,53 @@ def test_totals_are_left_out(load, lines, totals):
         ("text,amount/,11.35/a,5.10/b,6.25", [2]),
         ("text,amount/a,1/b,1/c,2", []),
         ("text,amount/a,1/b,1/c,2/d,7", []),
-        ("text,amount/a,100/b,200/c,300/Kokku,600", [5]),
+        ("text,amount/a,100/b,200/c,300/Kokku,600", [4, 5]),
         ("text,amount/Rent,100/Rent,200/Rent kokku,300/Food,7", [4]),
         ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
-        ("text,amount/a,3.10/,4/b,5", []),
+        ("text,amount/a,3.10/,4/b,5", [3]),
         ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),
         ("text,amount/a,50/b,-50/c,12.35/d,12.35", []),
         ("id,text/1,a/2,b/3,Balance", [4]),
+        (
+            "item,amount/Sales,100.50/Services,20.25/Total revenue,120.76/"
+            "Rent,30.10/Wages,40.20/Total expenses,70.30/Tax,1.10",
+            [4, 7],
+        ),
+        (
+            DAYS + ",Net,11.30/2026-01-03,Pen,2.20/2026-01-04,Pad,3.30/,Net,5.50/2026-01-04,Pad,3.30",
+            [4, 7],
+        ),
+        ("item,amount/Rent,1000/Rent,2000/Alles,3000", [4]),
+        ("item,amount/Rent,1000/Rent,2000/Alles,3000/Food,7", [4]),
+        ("item,amount/Rent,10/Rent,20/Rent kokku,30/Food,7", [4]),
+        ("item,amount/a,10/b,20/c,5/Alles,35", [5]),
+        (RENT + "Kokku,11.36/Food,1.10/Food,2.15/Kokku,3.25/Tax,9", [4, 7]),
+        (DAYS + "2026-01-04 as of 2026-01-03,Pad,9/2026-01-05,Pen,2.20", []),
+        (DAYS + "Net,,9/2026-01-03,Pen,2.20", [4]),
+        ("text,amount/Brought forward,9.15/a,9.15/b,1", [2]),
+        (RENT + "Total costs,99/Food,1.00", [4]),
+        (DAYS + "2026-01-02,Total costs,99/2026-01-03,a,1.10/2026-01-03,b,2.15/2026-01-03,c,3.25", [7]),
+        (DAYS + "2026-01-02,Total Energies,40/2026-01-03,Kokku,51.35/2026-01-04,Pen,1", [5]),
+        ("text,fee,amount/Shell,0.50,30/Total,0.50,45/Aral,0.50,7", [3]),
+        ("id,text,price/17,Bell,3.10/42,Balance bike,80/5,Pump,9", []),
+        ("text,price/a,10.00/b,10.01/c,10.02", []),
+        ("text,rate/a,0.01/b,0.03/c,0.05/d,0.02", []),
     ],
 )
 def test_records_and_rows_in_doubt_are_loaded(load, lines, doubted):
     found, left_out, named = load(lines)
     assert (len(found), left_out, named) == (lines.count("/"), [], doubted)
+
+
+@pytest.mark.parametrize("first", ["Rent Total,11.36", "Rent Total,99", ",11.36"])
+def test_a_wrong_subtotal_does_not_hide_the_next(load, first):
+    _, left_out, doubted = load(RENT + first + "/Food,1.10/Food,2.15/,3.25/Tax,9")
+    assert (left_out, doubted) == ([7], [4])
+
+
+def test_a_column_that_several_records_lack_is_no_key(load):
+    _, left_out, doubted = load(DAYS + ",Pen,70/2026-01-03,Pad,3/" * 8 + "2026-01-04,Ink,1")
+    assert (left_out, doubted) == ([], [4, 6, 8, 10, 12])
 
 
 @pytest.mark.parametrize("last", ["Balance,915", "/Colgate Total,3", "Total Energies,40"])

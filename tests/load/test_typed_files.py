@@ -55,7 +55,7 @@ def test_parquet_keeps_its_types(tmp_path):
     first |= {"at": "1970-01-01T00:00:01.000000001Z", "tags": {"1": 2.5}}
     first |= {"legs": [{"n": 1.1, "at": "2026-07-01T12:00:00.000000Z"}, None]}
     second = {"code": "", "amount": 1e-8, "at": "1969-12-31T23:59:59.999999Z", "legs": []}
-    assert loaded(path) == ([first, second], "")
+    assert loaded(path, keep_total=True) == ([first, second], "")  # The second row lacks its date.
     assert loaded(saved(tmp_path, gzip.compress(path.read_bytes()), "x.json"))[0] == [first, second]
     assert loaded(path, proposed(path))[0][0]["legs"][0]["n"] == "1.10"
 

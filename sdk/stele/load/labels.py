@@ -87,14 +87,16 @@ def remarks_among(rows: Sequence[Sequence[str]], width: int, totals: Collection[
             continue
         first, best = label_of(cells[0]), max(map(label_of, cells))
         is_phrase = " " in cells[0] and not is_value(cells[0])
-        is_text, looks = is_phrase and width > 1 and len(cells) == 1, first + ("" in row[:width])
+        is_text = is_phrase and width > 1 and len(cells) == 1
+        is_label = first is Label.PLAIN or (first is Label.LIKELY and "" in row[:width])
+        is_note = is_text or best is Label.PLAIN or index in totals
         if len(row) > width and is_phrase and all(cell.startswith(" ") for cell in row[1:]):
             is_remark = True
         elif len(row) < width:  # It may also be a damaged record.
             is_remark = is_text or best > Label.NAME or bool((best or is_apart) and not is_value(cells[0]))
-        elif is_text or looks > Label.NAME or best == Label.PLAIN or index in totals:
-            is_remark = is_apart and (is_text or looks >= Label.PLAIN)
-            has_record = has_record or not (is_text or best == Label.PLAIN or index in totals)
+        elif is_note or is_label:
+            is_remark = is_apart and (is_text or is_label)
+            has_record = has_record or not is_note
         else:
             break
         notes.append(index)

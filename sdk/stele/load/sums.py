@@ -7,19 +7,18 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from math import isfinite
-from typing import NamedTuple
 
 from stele.load.cells import DecimalMark, digits_of
 from stele.load.inference import meaning_of
 
-_COLUMNS_MAX = 8
 _GROUPS_KEPT = 64
 _SAMPLE_CELLS = 100
 _ERROR_MAX, _ERROR_SHARE_MAX = 1e-4, 1e-13
 """Floats are several times faster than decimals, and the sums are never stored."""
 
-_CHANCE_DIGITS_MAX = 2
-"""A sum with so few digits, such as 1 + 1 = 2 or 10 + 20 = 30, is often met by chance."""
+_ROUNDING_MAX, _ROUNDING_SHARE_MAX = 0.025, 0.005
+_ROUND_DIGITS_MAX, _SMALL_MAX = 2, 99
+"""Records may meet a round sum (100 + 200 = 300) by chance, and often meet a small sum (1 + 1 = 2)."""
 
 
 class Sums:
@@ -34,8 +33,9 @@ class Sums:
         """The last loaded number that was not zero."""
         self._added = 0
         self._records = self._doubted = 0.0
-        self._starts = deque([0.0], maxlen=_GROUPS_KEPT)
-        self._starts_with_doubted = self._starts.copy()
+        self._starts = deque([(0.0, 0.0)], maxlen=_GROUPS_KEPT)
+        """The sums of the records and of the rows in doubt, where each group began."""
+        self._after_total = 0.0
 
     def begin(self, cells: Sequence[str]) -> None:
         """Go on to the next portion of rows."""
@@ -53,61 +53,66 @@ class Sums:
         self._records += sum(values)
         self.last = next(filter(None, reversed(values)), self.last)
 
-    def end_group(self, index: int, is_loaded: bool) -> None:
-        """Pass a total. If it is loaded in doubt, later totals may include it or not."""
-        self._added = index + 1
-        if is_loaded:
+    def end_group(self, index: int, is_total: bool | None) -> None:
+        """Start a group after a total (True), a row in doubt (False) or a record (None)."""
+        self.add_before(index + 1 if is_total is None else index)
+        if is_total is False:
             self._doubted += self.values[index]
             self.last = self.values[index] or self.last
-        self._starts.append(self._records)
-        self._starts_with_doubted.append(self._records + self._doubted)
+        if is_total:
+            self._after_total = self._records + self._doubted
+        self._added = index + 1
+        self._starts.append((self._records, self._doubted))
 
-    def is_sum(self, value: float) -> bool:
-        """Whether it is the sum of all records so far, or of those after an earlier total."""
-        rest, error = self._records - value, self._error()
-        for start, starts in ((rest, self._starts), (rest + self._doubted, self._starts_with_doubted)):
-            if abs(start) < error or min(map(abs, map(start.__sub__, starts))) < error:
-                return abs(value) > 10 * error
-        return False
+    def miss(self, value: float) -> float:
+        """How far a number is from the nearest sum, with or without the rows in doubt."""
+        miss = min(
+            abs(self._records - records + extra - value)
+            for records, doubted in ((0.0, 0.0), *self._starts)
+            for extra in (0.0, self._doubted - doubted)
+        )
+        error = min(_ERROR_MAX + abs(self._records) * _ERROR_SHARE_MAX, abs(value) * _ERROR_MAX)
+        return 0.0 if miss < error else miss
 
     def stops(self, marked: set[int]) -> Iterator[int]:
-        """The `marked` indexes, and those that may have the sum of their group or of all records."""
-        whole, start, error = self._records, self._starts[-1], self._error()
+        """The `marked` indexes, and those near the sum of their group or of all records."""
+        whole, limit = self._records, _ROUNDING_MAX
+        group, section = self._starts[-1][0], self._after_total - self._doubted
         for index, value in enumerate(self.values):
+            rest = whole - value
             if index in marked or (
-                value and (abs(whole - start - value) < error or abs(whole - value) < error)
+                value and (abs(rest) < limit or abs(rest - group) < limit or abs(rest - section) < limit)
             ):
                 yield index
                 self.add_before(index + 1)
-                whole, start = self._records, self._starts[-1]
+                whole, group, section = self._records, self._starts[-1][0], self._after_total - self._doubted
             else:
                 whole += value
 
-    def _error(self) -> float:
-        return _ERROR_MAX + abs(self._records) * _ERROR_SHARE_MAX
+
+class Agreement:
+    """How a row compares with the sums above it. Counts matter only in a row that has no amounts."""
+
+    def __init__(self, columns: Sequence[Sums], index: int) -> None:
+        for each in columns:
+            each.add_before(index)
+        filled = {each: each.values[index] for each in columns if each.values[index]}
+        filled = {each: value for each, value in filled.items() if each.is_amount} or filled
+        close = {each: miss for each, value in filled.items() if _is_near(miss := each.miss(value), value)}
+        sums = [filled[each] for each in close if not _is_near(filled[each] - each.last, filled[each])]
+        digits = sum(len(f"{abs(each):.4f}".replace(".", "").strip("0")) for each in sums)
+        is_round = digits <= _ROUND_DIGITS_MAX
+        # A total may repeat a year or a running balance.
+        is_complete = all(each in close or value == each.last for each, value in filled.items())
+        self.is_close = bool(close) and (is_complete or not is_round)
+        self.is_exact = self.is_close and not any(close.values())
+        self.is_certain = self.is_exact and is_complete and not is_round
+        self.is_repetition = not sums
+        self.is_small = all(each.is_integer() and abs(each) <= _SMALL_MAX for each in sums)
 
 
-class Agreement(NamedTuple):
-    """How well a row adds up."""
-
-    points: int
-    """0 if it does not, 1 if it may do so by chance, otherwise 2."""
-    is_repetition: bool
-    """The sums only repeat the record above."""
-
-
-def agreement(columns: Sequence[Sums], index: int) -> Agreement:
-    """Compare a row with the records above it. Counts matter only in a row that has no amounts."""
-    for each in columns:
-        each.add_before(index)
-    filled = [(each, each.values[index]) for each in columns if each.values[index]]
-    filled = [pair for pair in filled if pair[0].is_amount] or filled
-    sums = {each: value for each, value in filled if each.is_sum(value)}
-    digits = sum(len(f"{abs(v):.4f}".replace(".", "").strip("0")) for c, v in sums.items() if v != c.last)
-    # A total may repeat a year or a running balance, and may have the next row number.
-    differs = any(each not in sums and value - each.last not in (0, 1) for each, value in filled)
-    points = max(bool(sums) + (digits > _CHANCE_DIGITS_MAX) - differs, 0)
-    return Agreement(points, bool(sums) and not digits)
+def _is_near(difference: float, value: float) -> bool:
+    return abs(difference) <= min(_ROUNDING_MAX, abs(value) * _ROUNDING_SHARE_MAX)
 
 
 def summed_columns(names: Sequence[str], sample: Sequence[Sequence[str]], has_comma: bool) -> list[Sums]:
@@ -121,7 +126,7 @@ def summed_columns(names: Sequence[str], sample: Sequence[Sequence[str]], has_co
         is_id = meaning_of(name) == "code" or steps == [1, 1]
         if numbers and len(numbers) * 2 >= len(cells[:_SAMPLE_CELLS]) and not is_id:
             found.append((is_amount, len(cells), place))
-    return [Sums(place, is_amount, has_comma) for is_amount, _, place in sorted(found)[::-1][:_COLUMNS_MAX]]
+    return [Sums(place, is_amount, has_comma) for is_amount, _, place in sorted(found, reverse=True)]
 
 
 def _number(cell: str, marks: Sequence[DecimalMark]) -> float | None:

@@ -1,32 +1,43 @@
-"""Leave the totals out of a table's rows, and name the rows that are in doubt. Pure.
-
-A row gets points for its label (up to 3), for lacking the date or id of a record (up to 2), and for adding up
-(up to 2). It is a total if it adds up and has 4 points, and is in doubt if it has 2.
-"""
+"""Leave the totals out of a table's rows, and name the rows that are in doubt. Pure."""
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
 from stele.load.cells import EMPTY_TEXT, is_value
 from stele.load.labels import Label, label_of, maybe_labelled, remarks_among
 from stele.load.options import LoadOptions
-from stele.load.sums import agreement, summed_columns
+from stele.load.sums import Agreement, summed_columns
 from stele.load.tables import Row
 
-_TOTAL_POINTS_MIN = 4
-_DOUBT_POINTS_MIN = 2
 _CHANCE_ROWS = 3
 """The last record seldom equals the sum of so many."""
 
+_COLUMNS_MAX = 8
+_KEYLESS_RECORDS_MAX = 5
 _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
 _NAMES_KEPT_MAX = 1_000
 _BLANK = frozenset({"", EMPTY_TEXT})
+
+
+def _key_column(rows: Sequence[list[str]], summed: set[int]) -> tuple[int | None, bool]:
+    """The column that identifies records, and whether it has dates or ids."""
+    labelled = maybe_labelled(rows)
+    records = [row for index, row in enumerate(rows) if index not in labelled] or rows
+    first_text = None
+    for place, column in enumerate(zip(*records, strict=True)):
+        values = [is_value(cell) for cell in column if cell not in _BLANK]
+        if len(values) * 2 >= len(column) and place not in summed:
+            if sum(values) * 2 > len(values):
+                return place, True
+            first_text = place if first_text is None else first_text
+    return first_text, False
 
 
 class _Judge:
@@ -35,36 +46,21 @@ class _Judge:
     def __init__(self, names: Sequence[str], sample: Sequence[list[str]], has_comma: bool) -> None:
         self._width = len(names)
         rows = self._even([row for row in sample if row] or [[]])
-        columns = list(zip(*rows, strict=True))
-        self._sums = summed_columns(names, columns, has_comma)
-        amounts = [each for each in self._sums if each.is_amount] or self._sums
-        self._counts = {each.place for each in self._sums if each not in amounts}
-        labelled = maybe_labelled(rows)
-        records = [row for index, row in enumerate(rows) if index not in labelled] or rows
-        self._usual: dict[int, bool] = {}
-        """The other columns that all records fill so far, and whether they hold numbers or dates."""
-        for place, column in enumerate(zip(*records, strict=True)):
-            values = [is_value(cell) for cell in column if cell not in _BLANK]
-            if len(values) * 2 >= len(column) and all(each.place != place for each in amounts):
-                self._usual[place] = sum(values) * 2 > len(values)
-        texts = [place for place, kind in self._usual.items() if not kind]
-        self._keys = self._usual.keys() - {
-            place for place in texts if place != min(self._usual.keys() - self._counts)
-        }
-        """Those that identify a record: dates, numbers and a leading text."""
-        self._names: set[str] = set()
-        """Labels that have not added up, and so may be the names of records."""
+        sums = summed_columns(names, list(zip(*rows, strict=True)), has_comma)
+        self._sums = sums[:_COLUMNS_MAX]
+        self._key, self._has_id = _key_column(rows, {each.place for each in sums})
+        self._misses: Counter[str] = Counter()
+        """Rows far from any sum, by label or "". They show what records may be called, or may lack."""
         self._above: list[str] = []
-        self._count = 0
 
     def verdicts(self, portion: Sequence[list[str]], edges: set[int]) -> dict[int, bool]:
         """True for the index of each total, False for a row in doubt. `edges` begin or end the table."""
         rows = self._even(portion)
         columns = list(zip(*rows, strict=True))
         marked = maybe_labelled(rows) | edges
-        for place in self._usual:
-            if not _BLANK.isdisjoint(columns[place]):
-                marked |= {index for index, cell in enumerate(columns[place]) if cell in _BLANK}
+        if self._key is not None:
+            gaps = set(filter(self._is_gap, set(columns[self._key])))
+            marked |= {index for index, cell in enumerate(columns[self._key]) if cell in gaps}
         for each in self._sums:
             each.begin(columns[each.place])
         found: dict[int, bool] = {}
@@ -73,46 +69,41 @@ class _Judge:
                 self._above = rows[index - 1]
             if portion[index] and (verdict := self._verdict(rows[index], index, index in edges)) is not None:
                 found[index] = verdict
-                for each in self._sums:
-                    each.end_group(index, is_loaded=not verdict)
         if portion[-1] and len(rows) - 1 not in found:
             self._above = rows[-1]
-        self._count += len(rows)
         return found
 
     def _verdict(self, row: list[str], index: int, is_edge: bool) -> bool | None:
+        """Apply the rule of "Titles and totals" in docs/develop/bulk.md."""
         if not is_edge and not any(is_value(row[each.place]) for each in self._sums):
             return None
         label, text = max((label_of(cell, self._above), cell) for cell in row)
-        sums = agreement(self._sums, index)
-        lacking = {place for place in self._usual if self._lacks(row[place], place)}
-        lacks_key = not lacking.isdisjoint(self._keys)
-        looks = label + lacks_key + (lacks_key and lacking >= self._usual.keys() - self._counts)
-        if not sums.points or (sums.is_repetition and not label and not lacking):
-            self._note_record(label, text, lacking)
-            points = looks + is_edge if label else looks * is_edge
-        else:
-            is_name = text in self._names and not lacks_key
-            is_chance = sums.is_repetition and label < Label.PLAIN
-            points = looks + sums.points
-            if points >= _TOTAL_POINTS_MIN and not is_name and not is_chance:
-                return True
-            points += bool(lacking) or (not is_chance and self._ends_group(row, index, is_edge))
-        return False if points >= _DOUBT_POINTS_MIN else None
+        name = text if label else ""
+        lacks_key = self._key is not None and self._is_gap(row[self._key])
+        sums = Agreement(self._sums, index)
+        is_plain = label is Label.PLAIN or (bool(label) and lacks_key)
+        is_chance = sums.is_repetition or (sums.is_small and not self._ends_group(row, index, is_edge))
 
-    def _lacks(self, cell: str, place: int) -> bool:
-        return cell in _BLANK or (self._usual[place] and not is_value(cell))
+        adds_up = (sums.is_certain or (sums.is_exact and is_plain)) and name not in self._misses
+        looks_like_total = label >= Label.LIKELY or lacks_key
+        may_add_up = sums.is_close and (bool(label) or not is_chance)
+        may_look_like_total = looks_like_total or (bool(label) and (is_edge or not self._has_id))
+        verdict = (adds_up and looks_like_total) if may_add_up or may_look_like_total else None
 
-    def _note_record(self, label: Label, text: str, lacking: set[int]) -> None:
-        """A row that does not add up shows what records may be called, and what they may lack."""
-        if label and len(self._names) < _NAMES_KEPT_MAX:
-            self._names.add(text)
-        for place in lacking if label < Label.PLAIN and self._above else ():
-            del self._usual[place]
+        if looks_like_total and not sums.is_close and (not name or len(self._misses) < _NAMES_KEPT_MAX):
+            self._misses[name] += 1
+        if self._misses[""] == _KEYLESS_RECORDS_MAX:
+            self._key = None
+        for each in self._sums if label or verdict is not None else ():
+            each.end_group(index, is_total=verdict)
+        return verdict
+
+    def _is_gap(self, key: str) -> bool:
+        return not (key[:1].isdigit() or is_value(key)) if self._has_id else key in _BLANK
 
     def _ends_group(self, row: list[str], index: int, is_edge: bool) -> bool:
         """Whether a row ends the table or extends the name above it, as totals do in any language."""
-        if is_edge and self._count + index >= _CHANCE_ROWS:
+        if is_edge and index >= _CHANCE_ROWS:
             return True
         pairs = zip(self._above, row, strict=False)
         return any(old and old != new and old in new and not is_value(new) for old, new in pairs)
