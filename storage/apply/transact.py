@@ -339,7 +339,7 @@ def _check_condition(
     is_erased = current is not None and current.op == rows.CURRENT_ERASED
     erased_by = transition.erased_by(state, table.number, condition.key) if is_erased else None
     is_taken = (
-        is_erased and not transition.legacy.reuses_erased_keys and table.name in state.references.referrers
+        is_erased and not transition.legacy.reuses_erased_keys and table.name in state.references.keeping_keys
     )
     if is_taken and condition.kind == "absent" and _puts(command, table.name, condition.key):
         return Refused("version-mismatch", erased_key_taken(table.name, condition.key), index)

@@ -72,7 +72,10 @@ class References:
 
     def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
         """Unless `is_whole`, there may be other tables. References to those are not checked."""
+        entries = [*entries]
         self._entries = {each.name: each for each in entries if each.state == "active"}
+        self.keeping_keys = {each.table for entry in entries for each in references_of(entry.declaration)}
+        """The tables whose erased keys stay taken. A dropped table counts, because UNDROP restores it."""
         self._is_whole = is_whole
         self.referrers: dict[str, list[tuple[TableEntry, Reference]]] = {}
         """By the name of the referenced table."""

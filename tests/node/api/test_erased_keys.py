@@ -123,3 +123,13 @@ def test_a_put_of_the_same_key_in_another_table_does_not_take_the_erased_key(nod
         "conditions": [{"table": "patient", "key": "2", "version": None}],
     }
     assert node.ask("POST", f"/v1/ledgers/{clinic.name}/transactions", body).status < 300
+
+
+def test_an_erased_key_stays_taken_while_a_dropped_table_can_be_restored(clinic):
+    clinic.drop_table("rx")
+    for write in (lambda: clinic.query(INSERT), lambda: clinic.add("patient", EVE)):
+        with pytest.raises(SteleError, match="erased"):
+            write()
+    clinic.create_table("rx")
+    clinic.add("patient", EVE)
+    assert names(clinic) == ["Eve"]
