@@ -184,7 +184,7 @@ class _Region:
         await self._stele([standby], "cluster", "status", "--wait")
         if not (await self._ask(standby, "GET", LEDGER)).get("expiry_paused"):
             self._found.append(Anomaly("expiry waits after a takeover", "it was not paused"))
-        await self._stele([standby], "retention", "resume")
+        await self._stele([standby], "retention", "resume", "--yes")
         if (await self._ask(standby, "GET", LEDGER)).get("expiry_paused"):
             self._found.append(
                 Anomaly("expiry waits after a takeover", "it was still paused after its resumption")

@@ -57,7 +57,7 @@ def resume_expiry(world: World) -> None:
         tables[table_id].rules.holds[copy.ledger.place_hold(table_id, **hold).id] = hold
     world.say("resume expiry")
     if hasattr(copy.client, "resume_expiry"):  # A release may be under test.
-        copy.node.stele("retention", "resume")
+        copy.node.stele("retention", "resume", "--yes")
     copy.is_expiry_paused, copy.lost_holds = False, []
     world.expect("the alarm ends when expiry resumes", copy.node.cluster, _has_alarm(copy), False)
 

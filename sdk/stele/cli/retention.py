@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from itertools import chain
@@ -111,17 +112,28 @@ def _count_older(ledger: BlockingLedger, table: str, since: datetime) -> str:
 
 
 @retention_app.command(name="resume")
-def resume_expiry(*, session: Session = SESSION) -> None:
+def resume_expiry(*, yes: Flag = False, session: Session = SESSION) -> int:
     """Resume expiry in the whole cluster, after a restore, recovery or import has paused it.
 
     First place the holds that were lost: expired contents are then erased within minutes. Needs the role
     admin on the cluster. Prints the ledgers in which expiry was waiting.
+
+    Parameters
+    ----------
+    yes
+        Do not ask on the terminal.
     """
+    is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
+    effect = "In all ledgers, expired contents that no hold covers will be erased within minutes."
+    if is_asked and not is_agreed([effect], "Are all lost holds placed again?", otherwise="give --yes"):
+        complain("nothing was resumed")
+        return Exit.ERROR
     with session.open() as client:
         resumed = client.resume_expiry()
     session.printer().items([{"ledger": each, "expiry": "resumed"} for each in resumed], ("ledger", "expiry"))
     if not resumed:
         complain("expiry runs, and was not waiting in any ledger")
+    return Exit.OK
 
 
 def _warn_if_paused(info: LedgerInfo) -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
+from unittest.mock import patch
 
 import pytest
 
@@ -22,6 +24,11 @@ from tests.node.served import ServedNode
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
+
+
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
 
 
 class Site:
@@ -98,8 +105,14 @@ def check_waits(site, node, ledger="l"):
 
 
 def check_resumes(node, client):
-    client.ledger("l").place_hold("t", key="evidence", reason="lawsuit")
-    done = stele("retention", "resume", "--endpoints", node.url, "-o", "json")
+    ledger = client.ledger("l")
+    assert len(ledger.plan_erasure(prefix="evidence", reason="asked").warnings) == 1
+    ledger.place_hold("t", key="evidence", reason="lawsuit")
+    with patch("sys.stdin", Terminal("n\ny\n")):
+        assert stele("retention", "resume", "--endpoints", node.url).code == 1
+        assert ledger.info().expiry_paused
+        done = stele("retention", "resume", "--endpoints", node.url, "-o", "json")
+    assert ledger.plan_erasure(prefix="evidence", reason="asked").warnings == ()
     assert (done.code, '"l"' in done.out) == (0, True)
     eventually(lambda: is_erased(node, "other"), "it expires")
     assert not is_erased(node, "evidence")

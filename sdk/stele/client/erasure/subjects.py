@@ -134,6 +134,7 @@ class Subjects:
         await self._check_selection(selection, has_prefix=prefix is not None)
         is_named = any(isinstance(each, str) and len(each) > 2 and each in reason for each in parameters)
         warnings = ["the reason contains a parameter, and stays in the journal for ever"] if is_named else []
+        warnings += await self._restore_warnings()
         return await self._plan(selection, await self._inventories.inventory(), resume, warnings)
 
     async def _check_selection(self, selection: Selection, *, has_prefix: bool) -> None:
@@ -216,7 +217,16 @@ class Subjects:
             own = StoredTable(table, system=False, may_read=True, may_erase=True)
             files = StoredTable(ATTACHMENTS_TABLE, system=True, may_read=False, may_erase=False)
             inventory = Inventory([own, files], info.read_seq, datetime.now(UTC))
-        return await self._plan(Selection(only={(table, key): (wanted, reason)}), inventory, None, [])
+        selection = Selection(only={(table, key): (wanted, reason)})
+        return await self._plan(selection, inventory, None, await self._restore_warnings())
+
+    async def _restore_warnings(self) -> list[str]:
+        if not (await self._session.info()).expiry_paused:
+            return []
+        return [
+            "the ledger was restored, and may lack later holds: ask an administrator, who ends this warning "
+            "with stele retention resume"
+        ]
 
     async def _plan(
         self, selection: Selection, inventory: Inventory, resume: ErasurePlan | None, warnings: list[str]
