@@ -229,7 +229,8 @@ async def test_reads_are_logged_and_the_journal_has_no_literals(cluster, sql, ta
     journal = max(
         (answers(each).views.store.journal("books") for each in cluster.nodes), key=lambda each: each.size
     )
-    information = journal.block(journal.size - 1).information
+    blocks = (journal.block(seq).information for seq in reversed(range(journal.size)))  # A seal may follow.
+    information = next(each for each in blocks if table.encode() in each)
     assert b"SET mail" in information
     assert b"secret" not in information
 

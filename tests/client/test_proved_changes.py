@@ -120,7 +120,7 @@ def test_proofs_that_are_unavailable(here, monkeypatch, caplog):
         here.erase("cars", "b", "all", reason="x")
         assert "not be proved" in caplog.text
     with monkeypatch.context() as patch:
-        patch.setattr(Receipts, "block_receipt", unavailable)
+        patch.setattr(Receipts, "proved_block", unavailable)
         with pytest.raises(OutcomeUnknown) as unknown:
             here.erase("cars", "a", "all", reason="x")
     settled = here.erase("cars", "a", "all", reason="x", idempotency_key=unknown.value.idempotency_key)
