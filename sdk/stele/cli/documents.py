@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import deque
 from collections.abc import Iterable
 from itertools import chain, islice
 from typing import Annotated
@@ -15,7 +16,7 @@ from stele.cli.context import Context, assignments, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key, key_hint
 from stele.cli.output import Printer, item_of
-from stele.cli.queries import report_erased, value_of
+from stele.cli.queries import report_erased_count, value_of
 from stele.cli.reverts import revert
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import Revision
@@ -300,16 +301,15 @@ def list_documents(
         Maximum number of documents.
     """
     with session.open_unproved("a list of documents", unverified=unverified) as client:
-        reached, view = client.ledger(ledger), moment.options()
-        documents = reached.scan(table, prefix=prefix, after=after, limit=limit, **view)
+        counts = deque([0], maxlen=1)
+        documents = client.ledger(ledger).scan(
+            table, prefix=prefix, after=after, limit=limit, on_erased=counts.append, **moment.options()
+        )
         first = list(islice(documents, 1))
         session.printer().items(chain(first, documents), DOCUMENT_COLUMNS)
-        if first:
-            view |= {"as_of_seq": first[0].read_seq, "as_of": None}
-        elif prefix and (hint := key_hint(client, ledger, table, prefix, is_prefix=True)):
+        if not first and prefix and (hint := key_hint(client, ledger, table, prefix, is_prefix=True)):
             complain(hint)
-        # The scan has checked the table's name.
-        report_erased(reached.query(f'SELECT VALUE 1 FROM "{table}" LIMIT 0', **view))  # noqa: S608
+        report_erased_count(counts[0])
 
 
 def read_data(argument: str | None) -> msgspec.Raw:

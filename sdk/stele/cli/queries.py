@@ -167,11 +167,14 @@ def cosigned_words(answer: Rows) -> str:
 
 def report_erased(answer: Rows | ResultTable) -> None:
     """Print the node's count of erased documents on standard error. It omits a proved count."""
-    if answer.erased and not answer.erased_proved:
+    if not answer.erased_proved:
+        report_erased_count(answer.erased or 0)
+
+
+def report_erased_count(count: int) -> None:
+    if count:
         sys.stdout.flush()
-        complain(
-            f"the node reports {plural(answer.erased, 'erased document')} in the tables read, not included"
-        )
+        complain(f"the node reports {plural(count, 'erased document')} in the tables read, not included")
 
 
 def report_completeness(answer: Rows | ResultTable) -> None:

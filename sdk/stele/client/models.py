@@ -65,6 +65,7 @@ class DocumentPage(msgspec.Struct, frozen=True):
     read_seq: int = msgspec.field(name="seq")  # Nodes of the first release lack the member read_seq.
     next: str | None = None
     types: Any = None
+    erased: int = 0
 
 
 class RevisionPage(msgspec.Struct, frozen=True):

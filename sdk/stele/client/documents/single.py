@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from decimal import Decimal
@@ -224,10 +224,12 @@ class Documents:
         as_of: datetime | str | None = None,
         consistency: ReadConsistency = "strong",
         min_seq: int | None = None,
+        on_erased: Callable[[int], object] | None = None,
     ) -> AsyncGenerator[Document, None]:
         """The documents of a table in key order, all as of one block.
 
         `prefix` selects keys that begin with it, `after` is an exclusive start key, `limit` counts documents.
+        If the table has erased documents, `on_erased` gets their number with each page.
         """
         query = view_query(moment_of(as_of_seq, as_of), consistency, min_seq)
         if prefix:
@@ -239,6 +241,8 @@ class Documents:
             if after is not None:
                 query["after"] = after
             page = await self._session.fetch(Request("GET", path, query), DocumentPage)
+            if page.erased and on_erased is not None:
+                on_erased(page.erased)
             types = page.types if self._session.typed else None
             for document in page.documents:
                 yield typed_document(replace(document, read_seq=page.read_seq), types)
