@@ -117,5 +117,5 @@ async def test_a_browser_batches_concurrent_writes(site, tmp_path):
             page = await browser.new_page()
             await page.goto(site)
             page.on("request", lambda request: methods.append(request.method))
-            assert sorted(await page.evaluate(script, node.url)) == list(range(1, 21))
-    assert (methods.count("PATCH"), methods.count("POST")) == (1, 1)
+            assert await page.evaluate(script, node.url) == list(range(1, 21))
+    assert (methods.count("PATCH"), methods.count("POST")) == (0, 1)
