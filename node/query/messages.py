@@ -48,7 +48,7 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
     writes_size_bytes_max: int = 0
     codec: CodecName = "json"
     scanned_max: int | None = None
-    """Documents that it may scan in a table that lacks an index."""
+    """Documents that it may scan in a table that lacks an index. Beyond them, a query gets a warning."""
 
     ledger_id: bytes = b""
     """For the statistics; empty to omit them."""
@@ -83,6 +83,12 @@ class Ask(msgspec.Struct, frozen=True, tag=True):
 
     describes: bool = False
     """Whether to run nothing, and to answer with a stele.wire.postgres.Description in place of rows."""
+
+    refuses_scans: bool = False
+    """Whether a query is refused beyond `scanned_max`, as a statement that writes always is."""
+
+    timeout_s: float | None = None
+    """How long it may run; None for the default."""
 
 
 class Wants(msgspec.Struct, frozen=True, tag=True):

@@ -107,6 +107,15 @@ class Page(msgspec.Struct, frozen=True):
     """Addends of groups: encoded values, count and sum. None if the documents must be read after all."""
     has_key: bool = False
 
+    @property
+    def count(self) -> int:
+        """The number of documents."""
+        return len(self.documents)
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(document) for _, document in self.documents)
+
 
 ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
 """Returns the first requested pages, at least one."""
@@ -137,16 +146,18 @@ class Tables(dict[str | Past, Documents]):
         values: Codec,
         missing_indexes: Mapping[str, str] = {},
         scanned_max: int | None = None,
+        warn: Callable[[str], None] | None = None,
     ) -> None:
         """`missing_indexes` maps a table to the statement that creates its missing index.
 
-        Scanning more than `scanned_max` documents of such a table raises IndexMissing.
+        Scanning more than `scanned_max` documents of such a table calls `warn`, or else raises IndexMissing.
         """
         super().__init__()
         self._ask = read_pages
         self._values = values
         self._missing_indexes = missing_indexes
         self._scanned_max = scanned_max
+        self._warn = warn
         self._scanned: Counter[str] = Counter()
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
         """Documents read, by table and index."""
@@ -172,13 +183,22 @@ class Tables(dict[str | Past, Documents]):
         """Count documents that were read. Raises IndexMissing."""
         self.documents_read[wanted.table, wanted.index] += count
         is_scan = wanted.key is None and not (wanted.prefix or wanted.low or wanted.high or wanted.past)
-        if is_scan and wanted.table in self._missing_indexes:
-            self._scanned[wanted.table] += count
-            if self._scanned_max is not None and self._scanned[wanted.table] > self._scanned_max:
-                raise IndexMissing(
-                    f"table {wanted.table!r} has more than {self._scanned_max} documents, too many to scan "
-                    f"without an index: {self._missing_indexes[wanted.table]}"
-                )
+        if not is_scan or wanted.table not in self._missing_indexes or self._scanned_max is None:
+            return
+        before = self._scanned[wanted.table]
+        self._scanned[wanted.table] += count
+        if not before <= self._scanned_max < before + count:
+            return
+        table, index = wanted.table, self._missing_indexes[wanted.table]
+        if self._warn is None:
+            raise IndexMissing(
+                f"table {table!r} has more than {self._scanned_max} documents, too many to scan "
+                f"without an index: {index}"
+            )
+        self._warn(
+            f"the query scans more than {self._scanned_max} documents of table {table!r}, which an index "
+            f"would avoid: {index}"
+        )
 
     def _documents(self, wanted: Wanted, size: int = 0, *, is_counted: bool = False) -> Documents:
         schema = self._schemas.get(wanted.table) or Table(wanted.table)

@@ -270,8 +270,8 @@ class QueryWorkers:
             raise TypeError("the process has no pipes")
         message: Ask | Given = ask
         while True:
+            # No drain: a worker that reads ahead sends rows before it takes the pages, and would block.
             requests.write(framed(message))
-            await requests.drain()
             while isinstance(found := await _received(answers), (Lacks, Rows, Read)):
                 if isinstance(found, Lacks):
                     running.missing_indexes = found.indexes
@@ -291,7 +291,7 @@ async def _given(wants: Wants, read_page: ReadPage) -> Given:
     size_bytes = 0
     for wanted in wants.pages:
         pages.append(await read_page(wanted))
-        size_bytes += sum(len(document) for _, document in pages[-1].documents)
+        size_bytes += pages[-1].size_bytes
         if size_bytes > limits.QUERY_PAGE_SIZE_BYTES:
             break
     return Given(pages)
