@@ -161,6 +161,8 @@ class LedgerState:
     """Number of the next transaction to replay from another database's journal; None if the ledger has none
     from there."""
     content_size_bytes: int = 0
+    written_at: int = 0
+    """The time of the newest block that wrote contents (`storage.retention.writes_contents`), or 0."""
     sealed: rows.Sealed | None = None
     unsealed: dict[bytes, bytes] = field(default_factory=dict)
     unsealed_from: int = 0
@@ -307,6 +309,7 @@ class LedgerState:
                 self.corrections,
                 self.blocks_size_bytes,
                 self.replayed,
+                self.written_at,
             )
         )
 

@@ -23,6 +23,7 @@ OWN_STATEMENT_VERSION = 11
 SHARED_RULES_VERSION = 12
 WHOLE_RECORD_VERSION = 13
 TAKEN_KEY_VERSION = 14
+LAST_WRITE_VERSION = 14
 
 _IMPORTED_BEFORE = {
     Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
@@ -78,6 +79,8 @@ class Legacy:
         self.reserves_no_names = version < WHOLE_RECORD_VERSION
         self.reuses_erased_keys = version < TAKEN_KEY_VERSION
         """A put under the condition "absent" may take an erased key of a referenced table."""
+        self.keeps_ledgers_after_any_block = version < LAST_WRITE_VERSION
+        """Erasures and seals postpone the deletion of a ledger with a retention, too."""
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:

@@ -11,7 +11,10 @@ from stele.format.signed_write import Approvals
 from stele.rules.erasure import DAY_US
 from stele.rules.table import Retention
 from storage import limits
-from storage.rows import LedgerRow
+from storage.disk import Disk
+from storage.ledger_state import LedgerState, stored_block
+from storage.legacy import Legacy
+from storage.rows import LedgerRow, StoredBlock, table_member
 
 
 class TableRules(NamedTuple):
@@ -28,12 +31,33 @@ class TableRules(NamedTuple):
     """The salt of each concealed hold."""
 
 
+def writes_contents(state: LedgerState, block: StoredBlock) -> bool:
+    """Whether a block has revisions, other than roots of provable indexes, which each erasure changes."""
+    if (roots := state.roots_table) is None:
+        return bool(block.leaf_ends)
+    member = table_member(roots.id)
+    return any(member not in each for each in block.leaf_ends)
+
+
+def find_written_at_us(disk: Disk, state: LedgerState) -> int:
+    """Find `LedgerState.written_at` in the journal. Reads all later blocks."""
+    blocks = (stored_block(disk, state.number, seq) for seq in reversed(range(state.size)))
+    return next((each.commit().at for each in blocks if writes_contents(state, each)), 0)
+
+
+def deletable_at_us(state: LedgerState, legacy: Legacy) -> int:
+    """The time from which its retentions permit the deletion of a ledger; 0: it has none."""
+    # After a correction, `written_at` can be the later one. The ledger's row accounts for that.
+    since_us = state.last_at if legacy.keeps_ledgers_after_any_block else min(state.written_at, state.last_at)
+    return ledger_kept_until_us(state.row, since_us)
+
+
 def ledger_kept_until_us(row: LedgerRow, last_at_us: int) -> int:
-    """Until when a ledger cannot be deleted, given the time of its newest block; 0: it is not kept."""
+    """Until when a ledger cannot be deleted, if its retention counts from this time; 0: it is not kept."""
     if not row.keep_days:
         return 0
     if row.has_moved and row.shared_end is not None:
-        last_at_us = row.shared_end.at_us  # Later blocks add no contents.
+        last_at_us = min(last_at_us, row.shared_end.at_us)  # Later blocks add no contents.
     # An imported journal may have set its time back by thousands of years, and again.
     return min(max(last_at_us, row.corrected_from) + row.keep_days * DAY_US, limits.KEPT_UNTIL_US_MAX)
 

@@ -189,7 +189,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
 
     While it is `importing`, only imports add blocks. `awaits` is the newest block that erased contents which
     were imported without them. `quota_size_bytes` limits its contents and blocks; 0 means no limit.
-    The ledger cannot be deleted for `keep_days` after its latest block: the longest retention that one of its
+    The ledger cannot be deleted for `keep_days` after its latest write: the longest retention that one of its
     tables ever had. `corrected_from` is the latest time that a correction has set back, in microseconds since
     the epoch. Corrections before protocol version 9 have prolonged `keep_days` instead.
     The expired idempotency keys of its first `forgotten_size` blocks have no rows any more. The last of them
@@ -249,7 +249,8 @@ class JournalEnd(msgspec.Struct, array_like=True, frozen=True):
     `head` is the leaf hash of the last header. The ring has the refusals from `refusals_from` to
     `refusals_to` (exclusive). `sealed` is the newest seal. No later block gets a time at or below `closed_at`
     (microseconds since the epoch). `blocks_size_bytes` is the size of all blocks' rows. Quotas count it, so
-    another encoding of blocks needs a protocol version. `corrections` and `replayed` as in `LedgerState`.
+    another encoding of blocks needs a protocol version. `corrections`, `replayed` and `written_at` as in
+    `LedgerState`. Store formats before 15 lack `written_at`.
     """
 
     size: int
@@ -261,6 +262,7 @@ class JournalEnd(msgspec.Struct, array_like=True, frozen=True):
     corrections: tuple[tuple[int, int], ...]
     blocks_size_bytes: int
     replayed: int | None = None
+    written_at: int | None = None
 
 
 class Commit(NamedTuple):
@@ -383,6 +385,11 @@ class _BlockStart(msgspec.Struct, array_like=True, frozen=True):
 
     head: bytes
     information: bytes
+
+
+def table_member(table_id: str) -> bytes:
+    """The bytes by which the leaves of a table are found without decoding them, also in a block's row."""
+    return b'"table":"%b"' % table_id.encode()
 
 
 def information_of(row: bytes) -> bytes:

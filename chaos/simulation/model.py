@@ -59,7 +59,7 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.legacy import OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
+from storage.legacy import LAST_WRITE_VERSION, OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
 
 Place: TypeAlias = tuple[str, str, str]
 """Ledger, table and key of a document."""
@@ -75,6 +75,7 @@ class Model:
         self.is_strict = False
         self.erases_after_moves = False
         """Whether the log requires a version of the protocol with stricter checks."""
+        self.keeps_from_last_write = False
         self.expires_by_own_age = False
         self._at = 0
         self._to_seal: dict[bytes, Ledger] = {}
@@ -106,6 +107,7 @@ class Model:
             case RequireVersion():
                 self.is_strict |= command.version >= STRICT_VERSION
                 self.erases_after_moves |= command.version >= WHOLE_RECORD_VERSION
+                self.keeps_from_last_write |= command.version >= LAST_WRITE_VERSION
                 self.expires_by_own_age |= command.version >= OWN_AGE_VERSION
                 return Answer("unchanged")
             case CreateLedger():
@@ -202,10 +204,14 @@ class Model:
         ledger.size += 1
         return Answer("committed", ledger.size - 1, versions, at=ledger.last_at)
 
+    def _written_block(self, ledger: Ledger, versions: tuple[int, ...]) -> Answer:
+        ledger.written_at = ledger.next_at(self._at)
+        return self._next_block(ledger, versions)
+
     def _catalogue_block(self, ledger: Ledger, table: str) -> Answer:
         version = ledger.catalogue.get(table, -1) + 1
         ledger.catalogue[table] = version
-        return self._next_block(ledger, (version,))
+        return self._written_block(ledger, (version,))
 
     def _drop_ledger(self, ledger: Ledger, name: str) -> Answer:
         if ledger.protected:
@@ -215,7 +221,10 @@ class Model:
                 return Answer("approval-required")
             if any(each.rules.holds for each in ledger.named(table)):
                 return Answer("held")
-        if ledger.keep_days and self._at < (ledger.moved_at or ledger.last_at) + ledger.keep_days * DAY_US:
+        since = ledger.moved_at or ledger.last_at
+        if self.keeps_from_last_write:
+            since = min(since, ledger.written_at)
+        if ledger.keep_days and self._at < since + ledger.keep_days * DAY_US:
             return Answer("retained")
         for table in ledger.tables:
             self._hide(name, table, ledger)
@@ -456,7 +465,7 @@ class Model:
             shown = None if payload is None else Shown(version, payload)
             self._show((command.ledger, operation.table, operation.key), shown)
             versions.append(version)
-        return self._next_block(ledger, tuple(versions))
+        return self._written_block(ledger, tuple(versions))
 
     def _erase(self, ledger: Ledger, command: Erase, request: Request | None = None) -> Answer:
         table = ledger.table(command.table)

@@ -130,6 +130,8 @@ class Ledger:
     protected: bool
     last_at: int
     closed_at: int = 0
+    written_at: int = 0
+    """The time of the last block that wrote documents or changed a table."""
     size: int = 1
     sealed_size: int = 0
     move: str = "live"

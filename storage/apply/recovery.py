@@ -25,6 +25,7 @@ from storage.ledger_state import (
     replaced_table,
     stored_block,
 )
+from storage.retention import find_written_at_us
 from storage.statemap import saved_tree
 from storage.statemap.buckets import WriteBack
 from storage.statemap.state_map import StateMap
@@ -72,6 +73,7 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack) -> 
     state.unsealed_from = end.size
     load_map(disk, state)
     _load_tables(disk, state)
+    state.written_at = find_written_at_us(disk, state) if end.written_at is None else end.written_at
     _load_dropped_indexes(disk, state)
     _load_erasures(disk, state)
     _load_approval_requests(disk, state)

@@ -19,7 +19,7 @@ from storage.errors import InvariantBroken
 from storage.holds import opened_holds
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, last_change, table_changed
 from storage.outcomes import Refused
-from storage.retention import ledger_kept_until_us
+from storage.retention import deletable_at_us
 
 
 def contents_kept(
@@ -134,14 +134,15 @@ def ledger_kept(state: LedgerState, transition: Transition) -> Refused | None:
     refused = tables_kept(state)
     if refused is not None:
         return refused
-    kept_us = ledger_kept_until_us(state.row, state.last_at)
+    kept_us = deletable_at_us(state, transition.legacy)
     if not kept_us:
         return None
     if transition.at < kept_us:
+        start = "block" if transition.legacy.keeps_ledgers_after_any_block else "write"
         detail = (
             f"ledger {state.name!r} is kept until {format_time(kept_us)}: its longest retention, of "
-            f"{state.row.keep_days} days, counts from its latest block. Erase documents instead, once their "
-            "own retention has ended"
+            f"{state.row.keep_days} days, counts from its latest {start}. Erase documents instead, once "
+            "their own retention has ended"
         )
         return Refused("retained", detail)
     transition.check_time(transition.at)  # As for an erasure.

@@ -36,6 +36,7 @@ from storage.errors import BlockBackdated, InvariantBroken, TableDropped
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
 from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated
+from storage.retention import writes_contents
 from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
@@ -657,6 +658,8 @@ def extend_journal(
     state.blocks_size_bytes += len(row)
     state.head = leaf_hash(header)
     state.last_at = at
+    if writes_contents(state, block):
+        state.written_at = at
     for level, index, tile in state.tree.append(state.head):
         transition.put(keys.tile(number, level, index), tile)
     transition.changed(state)

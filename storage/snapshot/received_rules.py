@@ -50,8 +50,8 @@ from storage.ledger_state import (
     stored_block,
     stored_blocks,
 )
-from storage.legacy import legacy_at, legacy_of_missed
-from storage.retention import ledger_kept_until_us
+from storage.legacy import Legacy, legacy_at, legacy_of_missed
+from storage.retention import deletable_at_us, find_written_at_us, ledger_kept_until_us
 from storage.snapshot.received_journal import check_continued, check_index_roots, check_shared_rows
 from storage.snapshot.received_revisions import check_missed_revisions
 from storage.snapshot.received_signatures import check_signatures
@@ -81,7 +81,7 @@ def check_rules_kept(
     known = {name: own for name, own in store.machine.ledgers.items() if own.phase != "copying"}
     for name, each in known.items():
         if name not in ledgers or ledgers[name].row.id != each.row.id:
-            _check_deletable(store, each)
+            _check_deletable(store, each, legacy_at(required))
     ids = Counter(each.row.id for each in ledgers.values())
     for name, found in ledgers.items():
         _check_well_formed(received, found)
@@ -232,7 +232,7 @@ def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[TableEn
 def _check_ledger_retention(
     store: Store, received: Engine, own: LedgerState | None, found: LedgerState, *, is_foreign: bool
 ) -> None:
-    """Check the fields of `LedgerRow` that prevent the ledger's deletion against the journal."""
+    """Check the values that prevent the ledger's deletion against the journal."""
     row = msgspec.structs.replace(found.row, keep_days=0, corrected_from=0) if own is None else own.row
     last_at, since_seq = (0, 0) if own is None else (own.last_at, own.size)
     kept_us, corrected_from = ledger_kept_until_us(row, last_at), row.corrected_from
@@ -257,6 +257,8 @@ def _check_ledger_retention(
         raise _lacking("retention", f"the retention of {keep_days} days", found)
     if found.row.corrected_from < corrected_from:
         raise _lacking("retention", "the time before a correction, from which a retention counts", found)
+    if found.written_at != find_written_at_us(received, found):
+        raise _lacking("retention", "the time of the latest write, from which a retention counts", found)
 
 
 def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
@@ -268,7 +270,7 @@ def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.R
     return rows.decode_revision(row)
 
 
-def _check_deletable(store: Store, own: LedgerState) -> None:
+def _check_deletable(store: Store, own: LedgerState, legacy: Legacy) -> None:
     """Check that a ledger could be deleted since. Raises as `check_rules_kept`.
 
     Holds that need no signatures may have been released before.
@@ -285,7 +287,7 @@ def _check_deletable(store: Store, own: LedgerState) -> None:
             f"ledger {own.name!r}",
         )
     if own.row.keep_days:
-        store.machine.check_time(ledger_kept_until_us(own.row, own.last_at))
+        store.machine.check_time(deletable_at_us(own, legacy))
 
 
 def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:
