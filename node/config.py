@@ -21,6 +21,7 @@ from stele.format.api_token import HASH_PATTERN, KEY_ID_PATTERN
 from stele.format.errors import InvalidTime
 from stele.format.times import parse_time
 from stele.hardware import is_key_uri
+from stele.wire.query_time import TIMEOUT_S_DEFAULT, TIMEOUT_S_MAX
 
 CLOCK_OFFSET_S_MAX = 5.0
 """How far the leader's clock may be from the median of the voters' clocks."""
@@ -265,6 +266,11 @@ class Config:
         leader, and transfers the leadership if another node has room. Reads and deletions continue.
     scrub_rows_per_s
         Revisions, buckets and checkpoints that the background scrub checks a second. 0 turns it off.
+    query_timeout_max_s
+        The most seconds that a query outside a transaction can ask for. Set the same on every node.
+    strict_query_limits
+        Give all queries the limits of writes: 30 seconds at most, and an error instead of a warning for a
+        long scan that an index would avoid. Set the same on every node.
     read_log_tables
         Tables whose reads are logged, each as ledger/table, where * stands for any characters. Set the same
         on every node.
@@ -343,6 +349,8 @@ class Config:
     accept_blocks_from: str = ""
     disk_reserve_mib: int = limits.DISK_RESERVE_MIB
     scrub_rows_per_s: int = SCRUB_ROWS_PER_S
+    query_timeout_max_s: float = limits.QUERY_TIMEOUT_MAX_S
+    strict_query_limits: Annotated[bool, Parameter(negative="")] = False
     read_log_tables: Annotated[tuple[str, ...], Parameter(negative="")] = ()
     read_log_file: Path | None = None
     qldb_destinations: Annotated[tuple[str, ...], Parameter(negative="")] = ()
@@ -383,6 +391,7 @@ class Config:
         _check_time("accept_blocks_from", self.accept_blocks_from)
         _check_range("disk_reserve_mib", self.disk_reserve_mib, limits.DISK_RESERVE_MIB_MIN, 1 << 20)
         _check_range("scrub_rows_per_s", self.scrub_rows_per_s, 0, 1_000_000)
+        _check_range("query_timeout_max_s", self.query_timeout_max_s, TIMEOUT_S_DEFAULT, TIMEOUT_S_MAX)
         if not self.peers and not self.join:
             object.__setattr__(self, "peers", (self._alone(),))
         object.__setattr__(self, "cors_origins", tuple(map(_web_origin, self.cors_origins)))

@@ -181,6 +181,9 @@ QUERY_TURN_TIMEOUT_S = 5.0
 """Queries that run at the same time, each in its own process, and how long another one waits for its turn."""
 
 QUERY_TIMEOUT_S = 30.0
+QUERY_TIMEOUT_MAX_S = 3_600.0
+"""The time of a statement, and the default of the most that a query outside a transaction can ask for."""
+
 QUERY_MEMORY_SIZE_BYTES_MAX = 1 << 30
 QUERY_ROWS_MAX = 10_000
 QUERY_READS_MAX = 1_000

@@ -71,6 +71,7 @@ from node.qldb.strand import Strands
 from node.service.cosigned_answers import CosignedAnswers
 from node.service.declaring import Declaring
 from node.service.proofs import Proofs
+from node.service.query_limits import QueryLimits
 from node.service.query_workers import QueryWorkers
 from node.service.range_proofs import RangeProofs
 from node.service.statements import Statements
@@ -260,7 +261,9 @@ class Services:
         self.views = Views(store, self.reads, self.past, self.sealing)
         self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
         self.range_proofs = RangeProofs(self.proofs)
-        self.workers = QueryWorkers()
+        self.workers = QueryWorkers(
+            QueryLimits(self.config.query_timeout_max_s, self.config.strict_query_limits)
+        )
         self.uploads = Uploads(self.writer)
         self.declaring = Declaring(self.writer)
         self.statements = Statements(self.views, self.writer, self.workers, self.declaring)

@@ -45,7 +45,7 @@ LATE_REPLICA_S = 0.25
 """How long, besides the query's own time, a replica may take after another one has disagreed."""
 
 UNNEEDED_REPLICA_S = 2.0
-"""How long, besides the query's own time, an unneeded replica may go on. A cancellation ends its worker."""
+"""How long a replica may go on when its answer is no longer needed. A cancellation ends its worker."""
 
 
 class Question(NamedTuple):
@@ -214,7 +214,7 @@ class CosignedAnswers:
                         until_s = min(until_s, loop.time() + took_s + LATE_REPLICA_S)
         finally:
             for task in pending:
-                loop.call_later(loop.time() - began_s + UNNEEDED_REPLICA_S, task.cancel)
+                loop.call_later(UNNEEDED_REPLICA_S, task.cancel)
         votes.refusals |= dict.fromkeys(pending.values(), _Refusal(detail="no answer yet"))
         return own, votes
 

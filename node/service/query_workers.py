@@ -30,6 +30,7 @@ from node.query.messages import (
 )
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
+from node.service.query_limits import QueryLimits
 from stele.child_process import module_command, module_environment
 from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
@@ -43,7 +44,8 @@ QUERY_READER_WAIT_S = 1.0
 wait."""
 
 QUERY_STREAMED_S_MAX = 3_600.0
-"""Each part of a streamed result that the client accepts restarts the query's timeout, up to this time."""
+"""Each part of a streamed result that the client accepts restarts the query's timeout, up to this time. This
+does not apply to a query that names its time."""
 
 QUERY_SCANNED_MAX = 100_000
 """Documents that a statement may scan where an index could find them: about a second."""
@@ -59,7 +61,8 @@ _LONG_NICENESS = 10
 class _Running:
     """A running query, and how long it has waited for its client to read rows."""
 
-    deadline: asyncio.Timeout = field(default_factory=lambda: asyncio.timeout(limits.QUERY_TIMEOUT_S))
+    timeout_s: float
+    deadline: asyncio.Timeout = field(default_factory=lambda: asyncio.timeout(None))
     process: asyncio.subprocess.Process | None = None
     began_s: float = 0.0
     waited_s: float = 0.0
@@ -73,12 +76,21 @@ class _Running:
     missing_indexes: list[str] = field(default_factory=list)
     """The statements that create them."""
 
+    @property
+    def has_more_time(self) -> bool:
+        return self.timeout_s > limits.QUERY_TIMEOUT_S
+
     def waited_until(self, now_s: float) -> float:
         return self.waited_s + (0.0 if self.waits_since_s is None else now_s - self.waits_since_s)
 
     def restart_timeout(self, now_s: float) -> None:
         if not self.gave_way and not self.deadline.expired():
-            self.deadline.reschedule(min(now_s + limits.QUERY_TIMEOUT_S, self.began_s + QUERY_STREAMED_S_MAX))
+            next_s = min(now_s + limits.QUERY_TIMEOUT_S, self.began_s + QUERY_STREAMED_S_MAX)
+            self.deadline.reschedule(max(next_s, self.began_s + self.timeout_s))
+
+    def give_way(self, now_s: float, reason: str) -> None:
+        self.gave_way = reason
+        self.deadline.reschedule(now_s)
 
 
 @dataclass(eq=False)
@@ -87,9 +99,11 @@ class QueryWorkers:
 
     The number of concurrent queries is limited. When another one waits, a query whose client reads its rows
     slowly is ended. If there is none, the one that has run for long continues in addition, at a lower
-    priority; their number is limited, too. Cheap statements need neither a process nor a turn.
+    priority; their number is limited, too. Queries that have asked for more time are ended last. Cheap
+    statements need neither a process nor a turn.
     """
 
+    allowed: QueryLimits = field(default_factory=QueryLimits)
     statistics: QueryStatistics = field(default_factory=QueryStatistics, init=False)
     _in_node: InNode = field(default_factory=InNode, init=False)
     _turns: asyncio.Semaphore = field(
@@ -112,7 +126,7 @@ class QueryWorkers:
         makes. Raises Problem (overloaded, query-invalid, query-too-large), and what `read_page` and `take`
         raise.
         """
-        ask = replace(ask, scanned_max=QUERY_SCANNED_MAX)
+        ask = replace(ask, scanned_max=QUERY_SCANNED_MAX, refuses_scans=self.allowed.is_strict)
         attempt = self._in_node.attempt(ask, read_page)
         found = None if attempt is None else await attempt.run()
         if attempt is None or found is None:
@@ -143,7 +157,7 @@ class QueryWorkers:
 
     async def _in_worker(self, ask: Ask, read_page: ReadPage, take: TakeRows) -> Answer | Refusal:
         await self._begin()
-        running = _Running()
+        running = _Running(self.allowed.timeout_s(ask))
         try:
             found = await self._answer(running, ask, read_page, take)
         finally:
@@ -181,22 +195,26 @@ class QueryWorkers:
     def _make_room(self, now_s: float) -> bool:
         """Make a query give way. Return whether that frees a turn."""
         running = [each for each in self._running if not each.deadline.expired() and not each.gave_way]
-        slowest = max(running, key=lambda each: each.waited_until(now_s), default=None)
+        ordinary = [each for each in running if not each.has_more_time]
+        slowest = max(ordinary, key=lambda each: each.waited_until(now_s), default=None)
         if slowest is not None and slowest.waited_until(now_s) >= QUERY_READER_WAIT_S:
-            slowest.gave_way = (
+            slowest.give_way(
+                now_s,
                 "other queries wait, and this client reads its rows slowly: read faster, or page the "
-                "query with ORDER BY, LIMIT and OFFSET"
+                "query with ORDER BY, LIMIT and OFFSET",
             )
-            slowest.deadline.reschedule(now_s)
             return not slowest.is_long
         by_age = sorted(running, key=lambda each: each.began_s)
         oldest = next((each for each in by_age if not each.is_long), None)
         if oldest is None or oldest.process is None or oldest.began_s > now_s - QUERY_LONG_S:
             return False
-        long = [each for each in by_age if each.is_long]
-        if len(long) >= QUERIES_LONG_MAX:
-            long[0].gave_way = "too many long queries are running: narrow this one, or retry it later"
-            long[0].deadline.reschedule(now_s)
+        if sum(each.is_long for each in running) >= QUERIES_LONG_MAX:
+            old = [each for each in by_age if each.began_s <= now_s - QUERY_LONG_S]
+            # Among those that have asked for more time, the newest loses the least work.
+            ended = next((each for each in old if not each.has_more_time), old[-1])
+            ended.give_way(now_s, "too many long queries are running: narrow this one, or retry it later")
+            if not ended.is_long:
+                return True
         oldest.is_long = True
         self._turns.release()
         with suppress(ProcessLookupError):
@@ -217,19 +235,20 @@ class QueryWorkers:
     ) -> Answer | Refusal:
         process = running.process = await self._take_process()
         is_idle = False
-        is_streamed = ask.rows_max is None and ask.size_bytes_max is None
+        is_extended = ask.rows_max is None and ask.size_bytes_max is None and not ask.timeout_s
 
         async def take_in_time(lines: bytes) -> None:
             now_s = asyncio.get_running_loop().time
             running.waits_since_s = now_s()
             await take(lines)
             running.waited_s, running.waits_since_s = running.waited_until(now_s()), None
-            if is_streamed:
+            if is_extended:
                 running.restart_timeout(now_s())
 
         try:
             async with running.deadline:
                 running.began_s = asyncio.get_running_loop().time()
+                running.deadline.reschedule(running.began_s + running.timeout_s)
                 self._running.append(running)
                 try:
                     found = await self._exchange_messages(running, process, ask, read_page, take_in_time)
@@ -240,8 +259,10 @@ class QueryWorkers:
             if running.gave_way:
                 raise Problem("overloaded", running.gave_way) from None
             ways_out = " or ".join(["narrow it", *running.missing_indexes])
-            streamed = f" for its next rows, or {QUERY_STREAMED_S_MAX:g} s in all" if is_streamed else ""
-            detail = f"the query took longer than {limits.QUERY_TIMEOUT_S:g} s{streamed}: {ways_out}"
+            took = f"{running.timeout_s:g} s"
+            if is_extended and not running.has_more_time:
+                took += f" for its next rows, or {QUERY_STREAMED_S_MAX:g} s in all"
+            detail = f"the query took longer than {took}: {ways_out}{self.allowed.advice(ask)}"
             sqlstate = UNSET if ask.postgres is None else QUERY_CANCELED
             raise Problem("query-too-large", detail, sqlstate=sqlstate) from None
         except (asyncio.IncompleteReadError, ConnectionError):

@@ -20,6 +20,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.messages import Answer, Ask, Write
 from node.service.declaring import Declaring
+from node.service.query_progress import Report, reporting
 from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.sender import Sender
@@ -154,7 +155,13 @@ class Statements:
         return Done(found.lines, reads.view.seq, warnings=found.warnings, erased=erased)
 
     async def stream(
-        self, sender: Sender, view: View, ask: Ask, take: TakeRows, transaction: Transaction | None = None
+        self,
+        sender: Sender,
+        view: View,
+        ask: Ask,
+        take: TakeRows,
+        transaction: Transaction | None = None,
+        report: Report | None = None,
     ) -> Done:
         """As `query`, but pass any number of rows to `take` as they are found.
 
@@ -167,11 +174,18 @@ class Statements:
             await reads.check()
             await take(lines)
 
+        async def report_permitted(count: int) -> None:
+            await reads.check()
+            if report is not None:
+                await report(count)
+
         with reads.tables() as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id)
-            async with sender.unless_gone():
+            pages = reads.pages_for(ask)
+            reported = nullcontext(pages) if report is None else reporting(pages, report_permitted)
+            async with reported as read_page, sender.unless_gone():
                 run = self.workers.answer if ask.postgres is None else self.workers.run
-                found = await run(ask, reads.pages_for(ask), take_permitted)
+                found = await run(ask, read_page, take_permitted)
             erased, last = await reads.erased(found.sources), b""
             if ask.postgres is not None:
                 await reads.check()

@@ -4,7 +4,8 @@ A request is forwarded once at most. An API token goes with it, and the leader c
 certificates and signatures of Amazon's SDKs cannot be forwarded, so this node vouches for their principal.
 
 A leader that hangs keeps its connections open. So a forwarded request is given up once another node leads,
-instead of waiting until it times out.
+instead of waiting until it times out. A query that has asked for time continues while the former leader
+answers probes.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ FORWARD_LEADER_POLL_S = 0.5
 """How often a forwarded request checks whether its leader still leads."""
 
 WHOAMI_PATH = "/v1/access/whoami"
+_LIVENESS_PATH = "/livez"
 
 # Hop-by-hop headers (RFC 9110, section 7.6.1) and what aiohttp sets itself.
 _NOT_PASSED = frozenset(
@@ -147,7 +149,12 @@ class Forwarder:
     async def _forward(self, call: Call, leader_id: str | None, body: bytes | None) -> Response:
         loop = asyncio.get_running_loop()
         patience = asyncio.timeout(None)
-        timer: asyncio.TimerHandle
+        timer: asyncio.TimerHandle | asyncio.Task[None]
+
+        async def probe(node_id: str) -> None:
+            while await self.get(node_id, _LIVENESS_PATH, limits.READ_TIMEOUT_S) is not None:  # noqa: ASYNC110
+                await asyncio.sleep(FORWARD_LEADER_POLL_S)
+            patience.reschedule(loop.time())
 
         def look(replaced_before: bool) -> None:
             nonlocal timer
@@ -155,7 +162,9 @@ class Forwarder:
                 return  # A read that is being answered does not depend on the leader any more.
             replaced = self._replica.leader_id not in (None, leader_id)
             # A leader that stepped down still answers, and knows the outcome: allow it one more interval.
-            if replaced and replaced_before:
+            if replaced and call.extra_wait_s and leader_id is not None:
+                timer = loop.create_task(probe(leader_id))
+            elif replaced and replaced_before:
                 patience.reschedule(loop.time())
             else:
                 timer = loop.call_later(FORWARD_LEADER_POLL_S, look, replaced)  # noqa: F821
@@ -404,7 +413,7 @@ def _why_no_leader(node_id: str, membership: Membership) -> str:
 def _timeout(call: Call) -> aiohttp.ClientTimeout:
     # A bulk stream pauses as long as its sender does; the leader enforces the limit.
     silence_s = limits.BULK_IDLE_TIMEOUT_S if call.route.streams else limits.FORWARD_ANSWER_TIMEOUT_S
-    silence_s += call.route.work_timeout_s
+    silence_s += call.route.work_timeout_s + call.extra_wait_s
     return aiohttp.ClientTimeout(
         total=None,
         sock_connect=HANDSHAKE_TIMEOUT_S,

@@ -16,6 +16,7 @@ from msgspec import UNSET, Meta, UnsetType
 from node import limits
 from node.problems import Problem
 from stele.format.names import table_name
+from stele.wire.query_time import TIMEOUT_S_MAX
 from storage.errors import TableUnknown
 
 QUERY_PARAMETERS_MAX = 16
@@ -59,6 +60,15 @@ Witnesses = Annotated[
         max_length=COSIGNERS_LENGTH_MAX,
         description="Deprecated: use `cosigners`. Names of outside witnesses to wait for: `a,b`.",
         extra_json_schema={"deprecated": True},
+    ),
+]
+Timeout = Annotated[
+    float,
+    Meta(
+        ge=0,
+        le=TIMEOUT_S_MAX,
+        description="Seconds that the statement may take in all, instead of 30. Only a query can have "
+        "more, up to the node's setting `query_timeout_max_s`. 0 asks for as much as the node allows.",
     ),
 ]
 TableId = Annotated[str, Meta(pattern="^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}@(0|[1-9][0-9]{0,15})$")]
@@ -140,6 +150,14 @@ class ViewQuery(ReadQuery, kw_only=True, frozen=True):
     def as_of_time(self) -> str | None:
         # An unescaped plus sign in a query string is decoded as a space (WHATWG URL, section 5.1).
         return None if self.as_of is UNSET else _OFFSET.sub(r"\1+\2", self.as_of)
+
+
+class TimedQuery(ViewQuery, kw_only=True, frozen=True):
+    timeout_s: Timeout | UnsetType = UNSET
+
+    @property
+    def asked_timeout_s(self) -> float | None:
+        return None if self.timeout_s is UNSET else self.timeout_s
 
 
 def table_of(name: str, table_id: str | UnsetType) -> str:

@@ -15,9 +15,10 @@ from msgspec import UNSET
 from node import limits
 from node.access.read_notes import ReadNotes
 from node.access.roles import ANONYMOUS, Permission
-from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, ViewQuery
+from node.api.edge.parameters import LedgerQuery, Query, ReadQuery, TimedQuery, ViewQuery
 from node.problems import Problem
 from node.service.views import Reading
+from stele.wire.query_time import extra_wait_s
 
 JSON = "application/json"
 NDJSON = "application/x-ndjson"
@@ -155,6 +156,11 @@ class Call:
     def age_s(self) -> float:
         """The time since the request's head arrived."""
         return monotonic() - self._arrived_s
+
+    @property
+    def extra_wait_s(self) -> float:
+        """How much longer than usual the answer may take, because its statement has asked for time."""
+        return extra_wait_s(self.query.asked_timeout_s) if isinstance(self.query, TimedQuery) else 0.0
 
     @property
     def only_reads(self) -> bool:

@@ -173,6 +173,7 @@ class Dispatcher:
             deadline_s = deadline_s or now_s + limits.LEADER_WAIT_S
             is_final = call.streaming or call.route.streams or call.header(FORWARDED) is not None
             is_final |= CURRENT_LINK.get() is not None  # Writes of a series would be repeated in any order.
+            is_final |= call.extra_wait_s > 0 and call.age_s > limits.READ_TIMEOUT_S  # It may have run.
             if is_final or call.route.leader == "never" or now_s >= deadline_s:
                 if isinstance(outcome, Exception):
                     raise outcome

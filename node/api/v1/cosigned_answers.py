@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 from typing import Annotated
+from urllib.parse import urlencode
 
 import msgspec
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from node import limits
 from node.api.edge.answers import Response, WholeAnswer
@@ -21,19 +22,21 @@ from node.api.edge.parameters import (
     Seq,
     Size,
     Time,
-    ViewQuery,
+    TimedQuery,
+    Timeout,
     Witnesses,
 )
 from node.api.edge.route import JSON, Call, Content, Routes
 from node.api.edge.sender import HttpSender
 from node.api.v1.queries import ask_of, parse_statement
 from node.api.v1.schemas import QueryBody
-from node.problems import Problem
+from node.problems import TYPE_PREFIX, Problem
 from node.service.cosigned_answers import CosignedAnswers, Question
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time
 from stele.wire.documents import AnswerSignatures
+from stele.wire.query_time import TIMEOUT
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
 
@@ -51,7 +54,7 @@ _PROBLEMS = (
 )
 
 
-class CosignedQuery(ViewQuery, kw_only=True, frozen=True):
+class CosignedQuery(TimedQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
     witnesses: Witnesses = ""
@@ -63,6 +66,10 @@ class CosignedQuery(ViewQuery, kw_only=True, frozen=True):
             "default, a majority of the replicas.",
         ),
     ] = ""
+
+
+class QuestionQuery(ReadQuery, kw_only=True, frozen=True):
+    timeout_s: Timeout | UnsetType = UNSET
 
 
 class CosignedQueryBody(QueryBody, kw_only=True, frozen=True):
@@ -113,7 +120,9 @@ async def post_cosigned_query(
         raise Problem("invalid-parameter", str(error), field="signers") from error
     sender = HttpSender(call, answers.statements.writer, gate.check)
     ask_replica = partial(_ask_replica, call, forwarder)
-    receipt = await answers.receipt(sender, call.reading(query), query, quorum, ask_of(asked), ask_replica)
+    answers.statements.workers.allowed.check(query.asked_timeout_s)
+    ask = ask_of(asked, query.asked_timeout_s)
+    receipt = await answers.receipt(sender, call.reading(query), query, quorum, ask, ask_replica)
     return WholeAnswer(receipt, 200, {"Content-Type": JSON})
 
 
@@ -136,7 +145,13 @@ async def _ask_replica(
     members |= {} if ask.postgres is None else ask.postgres.members()
     path = call.raw_path.partition("?")[0].rpartition("/")[0]
     target = f"{path}/signatures?consistency=snapshot&ledger_id={ledger_id.hex()}&min_seq={min_seq}"
-    return await forwarder.post_as(call, node_id, target, msgspec.json.encode(members))
+    encoded = msgspec.json.encode(members)
+    if ask.timeout_s is not None:
+        timed = f"{target}&{urlencode({TIMEOUT: ask.timeout_s})}"
+        status, answer = await forwarder.post_as(call, node_id, timed, encoded)
+        if f"{TYPE_PREFIX}unknown-parameter".encode() not in answer:  # An older node may still be in time.
+            return status, answer
+    return await forwarder.post_as(call, node_id, target, encoded)
 
 
 @ROUTES(
@@ -153,7 +168,7 @@ async def _ask_replica(
     problems=(*_PROBLEMS, "as-of-in-future", "block-unknown", "not-found"),
 )
 async def post_query_signatures(
-    call: Call, query: ReadQuery, bodies: Bodies, answers: CosignedAnswers, gate: Gate
+    call: Call, query: QuestionQuery, bodies: Bodies, answers: CosignedAnswers, gate: Gate
 ) -> WholeAnswer[AnswerSignatures]:
     """Run a query on this node, and sign the answer without returning its rows.
 
@@ -166,7 +181,9 @@ async def post_query_signatures(
         as_of = None if asked.as_of is None else format_time(parse_time(asked.as_of))
     except InvalidTime as error:
         raise Problem("invalid-field", str(error), field="as_of") from error
-    ask = msgspec.structs.replace(ask_of(asked), scans=asked.scans)
+    timeout_s = None if query.timeout_s is UNSET else query.timeout_s
+    answers.statements.workers.allowed.check(timeout_s)
+    ask = msgspec.structs.replace(ask_of(asked, timeout_s), scans=asked.scans)
     sender = HttpSender(call, answers.statements.writer, gate.check)
     signed = await answers.sign(sender, call.reading(query), Question(ask, asked.size, asked.read_seq, as_of))
     return WholeAnswer(msgspec.json.encode(signed), 200, {"Content-Type": JSON})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import Annotated, TypeVar
 
@@ -11,23 +11,21 @@ from aiohttp import web
 from msgspec import Meta
 
 from node import limits
-from node.api.edge.answers import WholeAnswer, begin_stream, encode
+from node.api.edge.answers import WholeAnswer
 from node.api.edge.bodies import Bodies, document_problem
 from node.api.edge.context import CONTEXT, sent_context
-from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
-from node.api.edge.parameters import ViewQuery, field_problem
+from node.api.edge.parameters import TimedQuery, ViewQuery, field_problem
 from node.api.edge.preconditions import idempotency_key, request_digest
-from node.api.edge.route import IDEMPOTENCY_KEY, JSON, NDJSON, REPLAYED, Call, Content, Routes
+from node.api.edge.route import IDEMPOTENCY_KEY, JSON, NDJSON, Call, Content, Header, Routes
 from node.api.edge.sender import HttpSender
-from node.api.edge.tracebacks import drop_tracebacks
+from node.api.v1.query_answers import answer_rows, streamed
 from node.api.v1.schemas import QueryBody, SignedDocument, StatementBody
 from node.background import on_thread
 from node.config import Config
 from node.problems import Problem
 from node.query.messages import Ask, Postgres
-from node.service.query_workers import TakeRows
-from node.service.statements import Commit, Done, Statements
+from node.service.statements import Commit, Statements
 from node.service.views import Views
 from node.service.writer import Signatures
 from stele.format.deprecation import moved
@@ -38,6 +36,7 @@ from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
 from stele.wire.postgres import DIALECT, Description, TextRows
+from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
@@ -48,7 +47,15 @@ LONG_NUMBERS_SIZE_BYTES_MAX = 256 << 10
 Body = TypeVar("Body", bound=QueryBody)
 
 
-class StatementQuery(ViewQuery, kw_only=True, frozen=True):
+_PROGRESS = Header(
+    PROGRESS,
+    'In a streamed answer, add a line `{"documents_read": number}` each second.',
+    "^true$",
+    "true",
+)
+
+
+class StatementQuery(TimedQuery, kw_only=True, frozen=True):
     reads: Annotated[
         bool,
         Meta(
@@ -67,7 +74,7 @@ class StatementQuery(ViewQuery, kw_only=True, frozen=True):
     by_table=True,
     leader="asked",
     of_system_ledger=True,
-    headers=(IDEMPOTENCY_KEY, CONTEXT),
+    headers=(IDEMPOTENCY_KEY, CONTEXT, _PROGRESS),
     content=Content(NDJSON),
     body=StatementBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX + limits.COMMIT_SIZE_BYTES_MAX,
@@ -125,7 +132,9 @@ async def post_query(
     if query.reads and (changes or in_lines):
         detail = "only queries can list what they read, and only in an answer that is not streamed"
         raise Problem("invalid-parameter", detail, field="reads")
-    sender, ask = HttpSender(call, statements.writer, gate.check), ask_of(asked)
+    reports = call.has_flag(_PROGRESS)
+    statements.workers.allowed.check(query.asked_timeout_s, writes=changes)
+    sender, ask = HttpSender(call, statements.writer, gate.check), ask_of(asked, query.asked_timeout_s)
     if changes:
         _check_present(call, query)
         if asked.signed and ask.postgres is not None:
@@ -138,7 +147,8 @@ async def post_query(
         return answer_rows(await statements.commit(sender, ask, wanted), in_lines=in_lines)
     view = await views.view(call.reading(query))
     if in_lines:
-        return await streamed(call, config.node_id, partial(statements.stream, sender, view, ask))
+        run = partial(statements.stream, sender, view, ask)
+        return await streamed(call, config.node_id, run, reports=reports)
     return answer_rows(await statements.query(sender, view, ask, names_reads=query.reads))
 
 
@@ -207,7 +217,7 @@ def writes(body: QueryBody) -> bool:
     return (postgres_tokens.may_change if body.dialect == DIALECT else may_change)(body.statement)
 
 
-def ask_of(body: QueryBody) -> Ask:
+def ask_of(body: QueryBody, timeout_s: float | None = None) -> Ask:
     postgres = Postgres(body.parameter_types) if body.dialect == DIALECT else None
     return Ask(
         body.statement,
@@ -216,6 +226,7 @@ def ask_of(body: QueryBody) -> Ask:
         strict=body.strict,
         types=body.types or None,
         postgres=postgres,
+        timeout_s=timeout_s,
     )
 
 
@@ -226,60 +237,6 @@ def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:
     }
 
 
-def answer_rows(done: Done, *, in_lines: bool = False) -> WholeAnswer[QueryRows | TextRows]:
-    columns, lines = _columns_and_rows(done.lines) if done.tag else (b"", done.lines)
-    if in_lines:
-        body = (
-            (columns and b"{%b}\n" % columns) + _rows_in_lines(lines) + _last_line(lines.count(b"\n"), done)
-        )
-    else:
-        named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
-        body = b'{%b,"read_seq":%d%b}' % (
-            (columns and columns + b",") + _rows_at_once(lines),
-            done.seq,
-            named + _last_members(done),
-        )
-    headers = {"Content-Type": NDJSON if in_lines else JSON}
-    if done.repeated:
-        headers[REPLAYED] = "true"
-    return WholeAnswer(body, 200, headers)
-
-
-def _rows_at_once(lines: bytes) -> bytes:
-    """The members `rows` and `types`. The JSON of a row has neither tabs nor line feeds."""
-    first, *runs = lines.split(b"\t")
-    rows, types, place = [first], [], first.count(b"\n")
-    for run in runs:
-        tree, _, following = run.partition(b"\n")
-        types.append(b'"%d":%b' % (place, tree))
-        rows.append(following)
-        place += 1 + following.count(b"\n")
-    member = b',"types":{%b}' % b",".join(types) if types else b""
-    return b'"rows":[%b]%b' % (b"\n".join(rows)[:-1].replace(b"\n", b","), member)
-
-
-def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
-    """The member `columns` and the rows, from the first lines of an answer in PostgreSQL's dialect."""
-    columns, _, rows = lines.partition(b"\n")
-    return b'"columns":' + columns, rows
-
-
-def _last_members(done: Done) -> bytes:
-    """The members `tag`, `erased` and `warnings`."""
-    members = b',"tag":' + encode(done.tag) if done.tag else b""
-    members += b"" if done.erased is None else b',"erased":%d' % done.erased
-    return members + b',"warnings":' + encode(done.warnings) if done.warnings else members
-
-
-def _last_line(rows: int, done: Done) -> bytes:
-    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _last_members(done))
-
-
-def _rows_in_lines(lines: bytes) -> bytes:
-    lines = lines.replace(b"\t", b',"types":')
-    return b'{"row":' + lines[:-1].replace(b"\n", b'}\n{"row":') + b"}\n" if lines else b""
-
-
 def _check_present(call: Call, query: ViewQuery) -> None:
     """Raise Problem for a write to the past or to one of the cluster's own ledgers."""
     if call.names[0] in OWN_LEDGERS:
@@ -287,46 +244,6 @@ def _check_present(call: Call, query: ViewQuery) -> None:
     for name in ("as_of_seq", "as_of"):
         if getattr(query, name) is not msgspec.UNSET:
             raise Problem("invalid-parameter", "a statement cannot write to the past", field=name)
-
-
-async def streamed(
-    call: Call, node_id: str, run: Callable[[TakeRows], Awaitable[Done]]
-) -> WholeAnswer[QueryRows | TextRows] | web.StreamResponse:
-    """Stream the rows.
-
-    The answer begins with the first rows, so that most errors still get their own status.
-    """
-    response: web.StreamResponse | None = None
-    count = 0
-
-    async def take(lines: bytes) -> None:
-        nonlocal response, count
-        if response is None:
-            response = await begin_stream(call, node_id)
-            if call.is_postgres:
-                columns, lines = _columns_and_rows(lines)
-                await response.write(b"{%b}\n" % columns)
-        if lines:
-            count += lines.count(b"\n")
-            await response.write(_rows_in_lines(lines))
-
-    try:
-        done = await run(take)
-        if response is None and call.is_postgres:
-            return answer_rows(done, in_lines=True)
-        ending = _rows_in_lines(done.lines) + _last_line(count + done.lines.count(b"\n"), done)
-    except Exception as error:
-        problem = problem_of(error)
-        if response is None or problem is None:
-            raise
-        if call.is_postgres:
-            problem.add_sqlstate()
-        ending = b'{"problem":%b}\n' % problem.encoded()
-        drop_tracebacks(error)
-    response = response or await begin_stream(call, node_id)
-    await response.write(ending)
-    await response.write_eof()
-    return response
 
 
 moved(__name__, "node.service.statement_reads")

@@ -27,7 +27,8 @@ from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
-from node.api.v1.queries import answer_rows, ask_of, parse_statement, signatures_of, streamed, writes
+from node.api.v1.queries import ask_of, parse_statement, signatures_of, writes
+from node.api.v1.query_answers import answer_rows, streamed
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
