@@ -11,6 +11,7 @@ from aiohttp import web
 
 from node import limits
 from node.api.edge.answers import begin_stream
+from node.api.edge.connection import unless_client_leaves
 from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Content, Routes
 from node.background import on_thread
@@ -23,7 +24,6 @@ from stele.client.models import QueryRows
 from stele.client.results.rows import decode_exactly, rows_of
 from stele.rules.value_types import with_types
 
-CONSOLE_CSV_DOCUMENTS_MAX = 100_000
 CONSOLE_CSV_COLUMNS_MAX = 1_000
 
 ROUTES = Routes("console", ROOT)
@@ -67,12 +67,11 @@ async def get_table_csv(call: Call, query: CsvQuery, api: OwnApi, config: Config
     ledger, table = call.names
     # The header needs the names in all documents. Reading them twice keeps one page in memory.
     columns: dict[str, None] = {}
-    block, count = query.block.strip(), 0
-    async for found in _pages(call, api, query.prefix, block):
-        block, count = str(found.read_seq), count + len(found.documents)
-        if count > CONSOLE_CSV_DOCUMENTS_MAX:
-            raise _too_large(CONSOLE_CSV_DOCUMENTS_MAX, "documents")
-        _add_columns(columns, (each.data for each in found.documents))
+    block = query.block.strip()
+    async with unless_client_leaves(call):
+        async for found in _pages(call, api, query.prefix, block):
+            block = str(found.read_seq)
+            _add_columns(columns, (each.data for each in found.documents))
     headers = download_headers(f"{ledger}-{table}-block-{block}.csv")
     response = await begin_stream(call, config.node_id, _CSV, headers)
     await response.write(_header(["_key", "_version", "_written_at", *columns]).encode())
@@ -130,11 +129,5 @@ def _add_columns(columns: dict[str, None], rows: Iterable[dict[str, Any]]) -> No
     for row in rows:
         columns.update(dict.fromkeys(row))
         if len(columns) > CONSOLE_CSV_COLUMNS_MAX:
-            raise _too_large(CONSOLE_CSV_COLUMNS_MAX, "columns")
-
-
-def _too_large(limit: int, what: str) -> Problem:
-    detail = (
-        f"a CSV file of the console has at most {limit:,} {what}: select fewer, or use stele query -o csv"
-    )
-    return Problem("query-too-large", detail)
+            detail = f"a CSV file of the console has at most {CONSOLE_CSV_COLUMNS_MAX:,} columns"
+            raise Problem("query-too-large", f"{detail}: select fewer, or use stele query -o csv")

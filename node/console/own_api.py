@@ -21,6 +21,7 @@ from consensus.wire.credentials import read_certificate
 from node.access.http_tls import HttpTls
 from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY, Grant, Principal
+from node.api.edge.connection import unless_client_leaves
 from node.api.edge.gate import bearer_token
 from node.api.edge.route import Call
 from node.config import Config
@@ -29,6 +30,7 @@ from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.transport.route import is_downgrade
 from stele.wire.access import Whoami
+from stele.wire.query_time import extra_wait_s
 
 CONSOLE_CONNECTIONS_SHARE = 8
 """Bounds the console's pending requests to the API: the limit of connections, divided by this."""
@@ -37,7 +39,7 @@ CONSOLE_PAGES_PER_PRINCIPAL_MAX = 12
 """Pages of ledgers that one principal loads at once. Each may hold several answers of the API in memory."""
 
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
-"""How long a page waits for this node's API; a query takes half of it at most."""
+"""How long a page waits for this node's API; a query takes half of it, unless it asks for more."""
 
 CONSOLE_MEMBER_TIMEOUT_S = 2.0
 """How long a page waits for the status of another member."""
@@ -137,6 +139,15 @@ class OwnApi:
         if status >= 400:
             raise Refused(status, answered)
         return answered
+
+    async def run_statement(self, call: Call, target: str, body: bytes, timeout_s: float | None) -> bytes:
+        """As `ask`, for a statement with this time. It is cancelled when the browser leaves."""
+        timeout = aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S + extra_wait_s(timeout_s))
+        opened = self._opened(call, self._config.own_http_url, "POST", target, body, timeout=timeout)
+        async with unless_client_leaves(call), opened as answer:
+            if answer.status >= 400:
+                raise Refused(answer.status, await answer.read())
+            return await answer.read()
 
     async def ask_member(self, call: Call, url: str, target: str) -> tuple[int, bytes] | None:
         """GET a resource of another member: status and body, or None after a timeout."""

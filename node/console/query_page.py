@@ -30,6 +30,8 @@ CONSOLE_QUERY_COLUMNS_MAX = 30
 """Rows and columns of a query's answer that a page shows."""
 
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
+_NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
+_SECONDS = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
 _NOT_FACTS = ("rows", "types", "warnings", "erased")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
@@ -84,7 +86,11 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     statement, parameters = form.get("statement", ""), form.get("parameters", "").strip()
     (ledger,) = call.names
     typed = form.get("as_of", "").strip()
-    show = partial(_show, call, api, statement, parameters, typed)
+    seconds = form.get("timeout_s", "").strip()
+    show = partial(_show, call, api, statement, parameters, typed, seconds)
+    if seconds and not _SECONDS.fullmatch(seconds):
+        return await show(refused=_NO_SECONDS)
+    timeout_s = float(seconds) if seconds else None
     if "csv" in form and may_change(statement):
         return await show(refused=_NO_QUERY)
     try:
@@ -96,8 +102,8 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
         body = msgspec.json.encode({"statement": asked, "parameters": given})
-        target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq)
-        answered = await api.ask(call, "POST", target, body)
+        target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq, timeout_s=timeout_s)
+        answered = await api.run_statement(call, target, body, timeout_s)
     except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
         return await show(refused=failed)
@@ -119,6 +125,7 @@ async def _show(
     statement: str,
     parameters: str = "",
     typed: str = "",
+    seconds: str = "",
     *,
     answer: Any = None,
     as_of: AsOf | None = None,
@@ -136,6 +143,7 @@ async def _show(
         statement=statement,
         parameters=parameters,
         typed=typed,
+        seconds=seconds,
         as_of=as_of,
         answer=answer,
         refused=refused,

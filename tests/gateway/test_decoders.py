@@ -12,7 +12,7 @@ from stele.gateway.commands import command_of
 from stele.gateway.errors import Refusal
 from stele.gateway.messages import decode, startup_parameters
 from stele.gateway.scanning import parameter_count, split
-from stele.gateway.settings import Settings
+from stele.gateway.settings import HAS_TIMEOUT, Settings
 
 MESSAGES = [
     pg.Query("SELECT 'é'"),
@@ -143,7 +143,9 @@ def test_any_value_of_a_setting_is_taken_or_refused():
                 continue
             shown = settings.show(name)
             settings.set(name, shown)
-            assert settings.values.current == {**defaults, name: shown}
+            assert settings.values.current == {**defaults, name: shown} | (
+                {HAS_TIMEOUT: "on"} if name == "statement_timeout" else {}
+            )
             changed |= {name} if shown != default else set()
     # Other values of these would change how statements are read, or how their results are written.
     fixed = {"array_nulls", "bytea_output", "client_encoding", "DateStyle", "IntervalStyle", "lc_collate"}

@@ -54,6 +54,8 @@ async function checkCosigned(badge, result, { text, parameters }, { checker, cos
   const moment = asOf ? { at: asOf } : asOfSeq ? { seq: Number(asOfSeq) } : undefined;
   const floorSeq = Math.max(Number(readSeq), seenSize(name) - 1);
   const query = { cosigners, signers: checker.signers(), ...(asOf && { as_of: asOf }), ...(asOfSeq && { as_of_seq: asOfSeq }) };
+  const seconds = document.querySelector("#timeout").defaultValue;
+  if (seconds) query.timeout_s = Number(seconds);
   const answer = await checker.answer(parseJson(await post(send, cosignedPath, query, question)), { ...question, moment }, told);
   checkRecent(answer.checkpoint, floorSeq);
 

@@ -17,6 +17,7 @@ from stele.cli.connection import CONNECTION, NOW, Connection, Flag, InputArgumen
 from stele.cli.context import Context, context_of
 from stele.cli.exits import UsageError, complain
 from stele.cli.output import Format, Printer
+from stele.cli.query_progress import QueryProgress
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import QueryWarning, Rows
 from stele.client.results.table import ResultTable
@@ -26,6 +27,14 @@ from stele.query.syntax.tokens import first_word, may_change
 
 STATEMENT_SIZE_BYTES_MAX = 1 << 20
 
+
+QueryTimeout = Annotated[
+    float | None,
+    Parameter(
+        env_var="STELE_QUERY_TIMEOUT_S",
+        help="Seconds that a query may take, instead of 30. 0 asks for as much as the node allows.",
+    ),
+]
 RowFormat = Annotated[Literal[Format, "parquet"], Parameter(name=["--output", "-o"], env_var="STELE_OUTPUT")]
 
 
@@ -40,6 +49,7 @@ def query(
     complete: Flag = False,
     cosigned: Flag = False,
     unverified: Unverified = False,
+    query_timeout_s: QueryTimeout = None,
     context: Context = (),
     author: Author = AUTHOR,
     output: RowFormat = "table",
@@ -78,12 +88,14 @@ def query(
     verify = verify or complete
     text = statement_text(statement)
     view = {**moment.options(), "strict": strict, "complete": complete}
+    view["timeout_s"] = timeout_for(text, query_timeout_s)
     values = [*map(value_of, parameters)]
     signer = author.key() if may_change(text) else None
     with session.open(first_use=verify, typed=output == "parquet") as client, showing_warnings():
         found = client.ledger(ledger, signer=signer).with_context(context_of(context))
         if cosigned:
-            answer = found.query(text, *values, cosigned=True, **view)
+            with QueryProgress():
+                answer = found.query(text, *values, cosigned=True, **view)
             if output == "parquet":
                 from stele.client.results.arrow import write_parquet
 
@@ -106,18 +118,29 @@ def query(
         if output == "parquet":
             from stele.client.results.arrow import write_parquet
 
-            table = found.tabulate(text, *values, verify=proves, **view)
+            with QueryProgress() as progress:
+                table = found.tabulate(text, *values, verify=proves, on_progress=progress.on_progress, **view)
             write_parquet(table, sys.stdout.buffer)
             if proves:
                 report_completeness(table)
             report_erased(table)
         else:
-            parts = found.rows_together(text, *values, verify=proves, **view)
-            rows = VerifiedRows(parts) if proves else StreamedRows(parts)
-            Printer(output).rows(rows, columns_of(text))
+            with QueryProgress() as progress:
+                parts = progress.before(
+                    found.rows_together(
+                        text, *values, verify=proves, on_progress=progress.on_progress, **view
+                    )
+                )
+                rows = VerifiedRows(parts) if proves else StreamedRows(parts)
+                Printer(output).rows(rows, columns_of(text))
             if proves:
                 report_completeness(rows.last)
             report_erased(rows.last)
+
+
+def timeout_for(statement: str, query_timeout_s: float | None) -> float | None:
+    """The time to ask for. The option may be set for a whole script, whose writes keep their 30 seconds."""
+    return None if may_change(statement) else query_timeout_s
 
 
 def check_cosigned(connection: Connection, *, is_excluded: bool = False) -> None:

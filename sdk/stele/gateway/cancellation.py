@@ -1,12 +1,16 @@
-"""Interrupts a statement at a CancelRequest or at `statement_timeout`, but never a commit."""
+"""Interrupts a statement at a CancelRequest, at `statement_timeout` or when its client leaves, but never a
+commit."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 from stele.gateway.errors import Refusal
+
+CLIENT_CHECK_INTERVAL_S = 1.0
+"""As PostgreSQL's client_connection_check_interval. Nothing reads the connection during a statement."""
 
 
 class Cancellation:
@@ -14,20 +18,28 @@ class Cancellation:
 
     def __init__(self) -> None:
         self._timeout: asyncio.Timeout | None = None
+        self._check: asyncio.TimerHandle
         self._cause = ""
         self.is_committing = False
 
     @asynccontextmanager
-    async def statement(self, timeout_s: float | None) -> AsyncIterator[None]:
+    async def statement(self, timeout_s: float | None, has_left: Callable[[], bool]) -> AsyncIterator[None]:
         """Context manager: the work that can be interrupted. Raises Refusal."""
         self._cause = "statement timeout"
+        self._check_later(has_left)
         try:
             async with asyncio.timeout(timeout_s) as self._timeout:
                 yield
         except TimeoutError:
             raise Refusal("57014", f"canceling statement due to {self._cause}") from None
         finally:
+            self._check.cancel()
             self._timeout = None
+
+    def _check_later(self, has_left: Callable[[], bool]) -> None:
+        self._check = asyncio.get_running_loop().call_later(
+            CLIENT_CHECK_INTERVAL_S, lambda: self.cancel() if has_left() else self._check_later(has_left)
+        )
 
     def cancel(self) -> None:
         if self._timeout is not None and not self._timeout.expired():

@@ -108,6 +108,10 @@ class Channel:
     def is_closed(self) -> bool:
         return self._writer.transport.is_closing()
 
+    def has_left(self) -> bool:
+        """Whether the client has closed the connection, even if its last messages are unread."""
+        return self.is_closed or self._reader._eof  # type: ignore[attr-defined]
+
     @property
     def is_full(self) -> bool:
         return len(self._output) >= limits.SEND_SIZE_BYTES

@@ -125,7 +125,8 @@ class Conversation:
             await self._session.transactions.end(commit=True)
 
     def _interruptible(self) -> AbstractAsyncContextManager[None]:
-        return self._session.cancellation.statement(self._session.settings.duration_s("statement_timeout"))
+        timeout_s = self._session.settings.duration_s("statement_timeout")
+        return self._session.cancellation.statement(timeout_s, self._channel.has_left)
 
     async def _query(self, text: str) -> None:
         self._held.close_statement("")

@@ -98,15 +98,19 @@ class Executor:
         prepared, transactions = portal.statement, self._transactions
         statement = Statement(prepared.text, portal.parameters, _type_names(prepared))
         is_alone = is_last and not transactions.in_block and not transactions.has_begun
+        timeout_s = self._settings.query_timeout_s
         if statement.writes:
             yield self._batch(await self._write(portal, statement, is_alone=is_alone))
         elif self._settings[COSIGNED] == "on" and not transactions.in_block:
             if transactions.writes:
                 raise Refusal(NOT_SUPPORTED, "a read after an uncommitted write cannot be cosigned")
-            yield self._batch(await self._statements.cosigned(statement))
+            yield self._batch(await self._statements.cosigned(statement, timeout_s=timeout_s))
         else:
-            runner = self._statements if is_alone else transactions.of_ledger()
-            async with aclosing(runner.run(statement)) as parts:
+            if is_alone:
+                parts = self._statements.run(statement, timeout_s=timeout_s)
+            else:
+                parts = transactions.of_ledger().run(statement)
+            async with aclosing(parts):
                 async for part in parts:
                     yield self._batch(part)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -9,9 +10,13 @@ from typing import NamedTuple
 from stele import __version__
 from stele.gateway.errors import INVALID_VALUE, LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SETTING_SIZE_BYTES_MAX, SETTINGS_MAX
+from stele.wire.query_time import LONGEST, TIMEOUT_S_DEFAULT
 
 SERVER_VERSION = f"15.0 (Stele {__version__})"
 COSIGNED = "stele.cosigned"
+HAS_TIMEOUT = "stele.statement_timeout_is_set"
+"""Tells a statement_timeout of 0, which asks for all the time that nodes allow, from the default."""
+
 ISOLATION_LEVELS = ("serializable", "repeatable read", "read committed", "read uncommitted")
 OF_TRANSACTION = ("transaction_isolation", "transaction_read_only", "transaction_deferrable")
 """Each begins a transaction with the value of `default_` and its name."""
@@ -20,7 +25,8 @@ _Check = Callable[[str], str | None]
 """Returns the value as SHOW has it, or None to refuse it."""
 
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1}
-_DURATION = re.compile(r"([0-9]{1,10}(?:\.[0-9]+)?) *(d|h|min|s|ms)?")
+_DURATION = re.compile(r"\+?((?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?) *(d|h|min|s|ms|us)?")
+_DURATION_MS_MAX = (1 << 31) - 1
 _UTC = re.compile(r"(etc/)?(utc|uct|gmt|zulu|universal|greenwich|z|(utc|gmt)?[+-]?00?(:00)?)", re.IGNORECASE)
 _BOOLEANS = dict.fromkeys(("on", "true", "yes", "1", "t", "y"), "on")
 _BOOLEANS |= dict.fromkeys(("off", "false", "no", "0", "f", "n"), "off")
@@ -40,7 +46,14 @@ def _items(text: str) -> list[str]:
 
 def _duration_ms(text: str) -> int | None:
     found = _DURATION.fullmatch(text)
-    return None if found is None else round(float(found[1]) * _UNITS_MS[found[2] or "ms"])
+    if found is None:
+        return None
+    duration_ms = float(found[1]) * (0.001 if found[2] == "us" else _UNITS_MS[found[2] or "ms"])
+    if duration_ms >= _DURATION_MS_MAX + 0.5:
+        return None
+    # PostgreSQL rounds a fraction to the next smaller unit.
+    step_ms = {"d": _UNITS_MS["h"], "h": _UNITS_MS["min"], "min": _UNITS_MS["s"]}.get(found[2], 1)
+    return round(duration_ms / step_ms) * step_ms
 
 
 def _duration(text: str) -> str | None:
@@ -73,6 +86,7 @@ class _Setting(NamedTuple):
 
 _KNOWN = {
     COSIGNED: _Setting("off", boolean),
+    HAS_TIMEOUT: _Setting("off"),
     "application_name": _Setting("", str),
     "array_nulls": _Setting("on", _one_of("on")),
     "bytea_output": _Setting("hex", _one_of("hex")),
@@ -144,6 +158,15 @@ class Settings:
         text = self[name]
         return None if text == "0" else (_duration_ms(text) or 0) / 1000
 
+    @property
+    def query_timeout_s(self) -> float | None:
+        """The time to ask a node for. The gateway enforces statement_timeout itself."""
+        wants_more = (
+            self[HAS_TIMEOUT] == "on"
+            and (self.duration_s("statement_timeout") or math.inf) > TIMEOUT_S_DEFAULT
+        )
+        return LONGEST if wants_more else None
+
     def find(self, name: str) -> str | None:
         return self.values.current.get(spelling(name))
 
@@ -160,6 +183,8 @@ class Settings:
         if name not in current and len(current) >= len(_KNOWN) + SETTINGS_MAX:
             raise Refusal(LIMIT_EXCEEDED, f"a connection may have {SETTINGS_MAX} settings of its own")
         change = {name: value}
+        if name == "statement_timeout":
+            change[HAS_TIMEOUT] = self._initial[HAS_TIMEOUT] if text is None else "on"
         if not is_local and name not in OF_TRANSACTION:
             lasting = {**lasting, **change}
             if name.removeprefix("default_") in OF_TRANSACTION:

@@ -41,12 +41,16 @@ def connect(
     timeout_s: float = TIMEOUT_S_DEFAULT,
     only_these: bool = False,
     autocommit: bool = False,
+    query_timeout_s: float | None = None,
 ) -> Connection:
-    """Connect to a ledger. With `autocommit`, each statement is a transaction; see Client for the rest."""
+    """Connect to a ledger. With `autocommit`, each statement is a transaction; see Client for the rest.
+
+    `query_timeout_s` is the `timeout_s` of Ledger.query, for queries outside a node's transaction.
+    """
     with translated():
         client = BlockingClient(endpoints, token=token, tls=tls, timeout_s=timeout_s, only_these=only_these)
         try:
-            connection = Connection(client, ledger, autocommit=autocommit)
+            connection = Connection(client, ledger, autocommit=autocommit, query_timeout_s=query_timeout_s)
             connection.ledger.info()
         except BaseException:
             client.close()
@@ -58,13 +62,22 @@ class Connection:
     """A ledger, with a transaction from the first statement until `commit` or `rollback`.
 
     As a context manager, it commits unless there is an exception, and closes. `ledger` is the BlockingLedger.
+    `query_timeout_s` may be changed between statements.
     """
 
-    def __init__(self, client: BlockingClient, ledger: str, *, autocommit: bool = False) -> None:
+    def __init__(
+        self,
+        client: BlockingClient,
+        ledger: str,
+        *,
+        autocommit: bool = False,
+        query_timeout_s: float | None = None,
+    ) -> None:
         self._client = client
         self._autocommit = autocommit
         self._transaction: ImplicitTransaction | None = None
         self.ledger = client.ledger(ledger)
+        self.query_timeout_s = query_timeout_s
         self.closed = False
 
     def __enter__(self) -> Self:
@@ -115,12 +128,13 @@ class Connection:
         defines = first_word(statement) in DEFINING
         if defines:
             self._end_reads("CREATE, ALTER and DROP cannot run")
+        timeout_s = None if may_change(statement) else self.query_timeout_s
         with translated(defines=defines):
             if not defines and not self._autocommit:
                 self._transaction = self._transaction or ImplicitTransaction(self.ledger)
-                return self._transaction.run(statement, parameters, has_rows=has_rows)
+                return self._transaction.run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
             if has_rows:
-                return self.ledger.tabulate(statement, *parameters)
+                return self.ledger.tabulate(statement, *parameters, timeout_s=timeout_s)
             return ResultTable({}, self.ledger.query(statement, *parameters))
 
     def _end_reads(self, refusal: str) -> None:

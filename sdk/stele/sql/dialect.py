@@ -21,7 +21,7 @@ from stele.wire.ledgers import TableInfo
 
 PORT_DEFAULT = 7400
 
-_OPTIONS = ("host", "tls", "ca_file", "timeout_s", "only_these")
+_OPTIONS = ("host", "tls", "ca_file", "timeout_s", "query_timeout_s", "only_these")
 _TYPES: dict[str, types.TypeEngine[Any]] = {
     "STRING": types.String(),
     "INT": types.BigInteger(),
@@ -80,8 +80,7 @@ class SteleDialect(DefaultDialect):
             )
         last = {name: values[-1] for name, values in given.items()}
         options: dict[str, Any] = {"token": url.password, "only_these": asbool(last.get("only_these", False))}
-        if "timeout_s" in last:
-            options["timeout_s"] = float(last["timeout_s"])
+        options |= {name: float(last[name]) for name in ("timeout_s", "query_timeout_s") if name in last}
         if "ca_file" in last:
             options["tls"] = ssl.create_default_context(cafile=last["ca_file"])
         scheme = "https" if asbool(last.get("tls", "ca_file" in last)) else "http"

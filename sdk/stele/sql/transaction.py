@@ -28,8 +28,10 @@ class ImplicitTransaction:
 
         self.has_writes = False
 
-    def run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
-        """Run a statement. `has_rows`: the caller needs its columns."""
+    def run(
+        self, statement: str, parameters: Sequence[object], *, has_rows: bool, timeout_s: float | None = None
+    ) -> ResultTable:
+        """Run a statement. `has_rows`: the caller needs its columns. `timeout_s` is for the snapshot."""
         writes = may_change(statement)
         self.has_writes |= writes
         if self._refusal is None:
@@ -43,7 +45,9 @@ class ImplicitTransaction:
                 self._open.abort()
         if self.has_writes:
             raise self._refusal
-        return self._ledger.tabulate(statement, *parameters, as_of_seq=self._open.read_seq)
+        return self._ledger.tabulate(
+            statement, *parameters, as_of_seq=self._open.read_seq, timeout_s=timeout_s
+        )
 
     def _refusal_after(self, error: SteleError, *, writes: bool) -> Exception | None:
         """Why the transaction can no longer write after a failed statement; None if it can."""

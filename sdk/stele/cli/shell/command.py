@@ -11,6 +11,7 @@ from cyclopts import Parameter
 from stele.cli.connection import SESSION, Session, Unverified
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.failures import describe, exit_of
+from stele.cli.queries import QueryTimeout
 from stele.cli.shell.script import steps_of
 from stele.cli.shell.shell import Leave, Shell
 from stele.cli.signing_keys import AUTHOR, Author
@@ -24,6 +25,7 @@ def shell(
     *,
     file: Annotated[str | None, Parameter(name=["--file", "-f"])] = None,
     unverified: Unverified = False,
+    query_timeout_s: QueryTimeout = None,
     author: Author = AUTHOR,
     session: Session = SESSION,
 ) -> int:
@@ -48,6 +50,7 @@ def shell(
             verifies=verifies,
             signs=signer is not None,
             is_interactive=is_interactive,
+            query_timeout_s=query_timeout_s,
         )
         code = _typed(found) if is_interactive else _script(found, file or STANDARD_INPUT)
         if found.transaction is not None:

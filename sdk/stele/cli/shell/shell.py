@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 from collections import Counter
@@ -23,8 +24,10 @@ from stele.cli.queries import (
     report_completeness,
     report_erased,
     showing_warnings,
+    timeout_for,
     warn_of_unproved_rows,
 )
+from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
 from stele.cli.shell.script import Step
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
@@ -33,6 +36,7 @@ from stele.format.wording import plural
 from stele.query.syntax.tokens import first_word, spans
 from stele.rules.declaration import Declaration
 from stele.wire.ledgers import IndexInfo
+from stele.wire.query_time import TIMEOUT_S_MAX
 
 SAMPLE_DOCUMENTS = 100
 """Documents that `\\d` reads to find their fields."""
@@ -72,6 +76,7 @@ class Shell:
         verifies: bool,
         signs: bool = False,
         is_interactive: bool,
+        query_timeout_s: float | None = None,
     ) -> None:
         """`client` has a trust policy.
 
@@ -92,6 +97,7 @@ class Shell:
         self._signs = signs
         self._is_interactive = is_interactive
         self._shows_time = False
+        self._query_timeout_s = query_timeout_s
         self._last_statement = ""
         self.tables = self._active_tables()
         self.commands = {
@@ -105,6 +111,7 @@ class Shell:
             ),
             "quit": Command("", "leave, as Ctrl-D does", self._leave),
             "tables": Command("", "list the tables, as \\dt does", self._list_tables),
+            "timeout": Command("[SECONDS]", "give queries this time, or 30 seconds again", self._set_timeout),
             "timing": Command("", "show how long each query takes, or stop that", self._toggle_timing),
             "verify": Command("[TABLE] KEY", "verify a document, and show it", self._verify),
         }
@@ -170,23 +177,29 @@ class Shell:
         count = 0
         rows = StreamedRows(iter(()))
 
-        def counted() -> Iterator[Any]:
+        def counted(progress: QueryProgress) -> Iterator[Any]:
             nonlocal count, rows
+            options = self._moment() | {"on_progress": progress.on_progress}
+            options["timeout_s"] = timeout_for(statement, self._query_timeout_s)
             if self.transaction is not None:
-                rows = StreamedRows(iter([self.transaction.query(statement)]))
+                rows = StreamedRows(progress.before(iter([self.transaction.query(statement)])))
             elif self._verifies and can_be_proved(statement):
-                parts = self._ledger.rows_together(statement, verify=True, **self._moment())
-                rows = VerifiedRows(parts)
+                parts = self._ledger.rows_together(statement, verify=True, **options)
+                rows = VerifiedRows(progress.before(parts))
             else:
                 if self._verifies and not self._signs:
                     warn_of_unproved_rows(statement)
-                rows = StreamedRows(self._ledger.rows_together(statement, **self._moment()))
+                rows = StreamedRows(progress.before(self._ledger.rows_together(statement, **options)))
             for row in rows:
                 count += 1
                 yield row
 
-        with showing_warnings(), paged() if self._is_interactive else nullcontext():
-            self._printer().rows(counted(), columns_of(statement))
+        with (
+            showing_warnings(),
+            paged() if self._is_interactive else nullcontext(),
+            QueryProgress() as progress,
+        ):
+            self._printer().rows(counted(progress), columns_of(statement))
             if self._is_interactive and self._format == "table":
                 sys.stdout.write(f"({plural(count, 'row')})\n")
         if isinstance(rows, VerifiedRows):
@@ -273,6 +286,11 @@ class Shell:
     def _list_tables(self) -> None:
         self.tables = self._active_tables()
         self._printer().items(self._ledger.tables(), TABLE_COLUMNS)
+
+    def _set_timeout(self, seconds: str = "") -> None:
+        if seconds and not (re.fullmatch(r"[0-9]+(\.[0-9]+)?", seconds) and float(seconds) <= TIMEOUT_S_MAX):
+            raise UsageError(f"a timeout is 0 to {TIMEOUT_S_MAX} seconds, not {seconds!r}")
+        self._query_timeout_s = float(seconds) if seconds else None
 
     def _toggle_timing(self) -> None:
         self._shows_time = not self._shows_time

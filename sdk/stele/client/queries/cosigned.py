@@ -41,6 +41,7 @@ class CosignedQuery:
     strict: bool = False
     members: dict[str, Any] | None = None
     """The request's body, for a statement in another dialect."""
+    timeout_s: float | None = None
 
     async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, CosignedAnswer]:
         """The receipt and its verified contents. Raises NotTrusted, Invalid and VerificationFailed."""
@@ -61,10 +62,9 @@ class CosignedQuery:
                 raise NotTrusted("a cosigned answer does not show the signatures that the policy requires")
             query = view_query(self.moment, self.consistency, None) | floor.query() | guard.wait_query()
             request = Request("POST", f"{session.path}/query/cosigned", query | {"signers": signers}, body)
+            request = replace(request, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
             try:
-                response = await session.call(
-                    replace(request, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
-                )
+                response = await session.call(request.with_timeout(self.timeout_s))
             except NotFound as error:
                 if error.slug in UNPROVED and (error.slug != "block-unknown" or self._names_block(floor.seq)):
                     await reads.check_unproved(error.slug, self.moment, floor)

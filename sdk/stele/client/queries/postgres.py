@@ -47,8 +47,7 @@ from stele.wire.postgres import (
     TextRows,
     sqlstate_of_problem,
 )
-
-_IN_LINES = {"Accept": "application/x-ndjson"}
+from stele.wire.query_time import stream_headers
 
 
 class Statement(NamedTuple):
@@ -85,7 +84,7 @@ class Part(NamedTuple):
 
 
 class _Line(msgspec.Struct):
-    """A line of a streamed result: its columns, a row, its end, or an error."""
+    """A line of a streamed result: its columns, a row, progress, its end, or an error."""
 
     row: list[str | None] | None = None
     columns: tuple[Column, ...] | None = None
@@ -130,37 +129,39 @@ class PostgresStatements:
             request = Request("POST", path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
             return await self._session.fetch(request, Description)
 
-    async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:
+    async def run(
+        self, statement: Statement, *, timeout_s: float | None = None
+    ) -> AsyncGenerator[Part, None]:
         """Run a statement as a transaction of its own, and yield at least one part of its result.
 
         A query has any number of rows, and waits while the caller does not read them. Closing the generator,
         or cancelling its task, cancels the query. A write is committed at most once, also across changes of
-        the leader; cancelling it leaves its outcome unknown.
+        the leader; cancelling it leaves its outcome unknown. `timeout_s` is as for Ledger.query.
         """
         path, body = f"{self._session.path}/query", encode_json(statement.members())
         with _explaining_older_nodes():
             if statement.writes:
-                yield await self._write(statement, path, body)
+                yield await self._write(statement, path, body, timeout_s)
                 return
-            async with aclosing(_streamed(self._session, path, body, repeat=True)) as parts:
+            async with aclosing(_streamed(self._session, path, body, timeout_s, repeat=True)) as parts:
                 async for part in parts:
                     yield part
 
-    async def _write(self, statement: Statement, path: str, body: bytes) -> Part:
+    async def _write(self, statement: Statement, path: str, body: bytes, timeout_s: float | None) -> Part:
         _check_unsigned(self._session)
         defines = first_word(statement.text) in DEFINING  # A repeated DROP could drop a new table.
         key = None if defines else idempotency_key_of(None)
         request = Request(
             "POST", path, body=body, idempotency_key=key, once=defines, attempt_timeout_s=QUERY_TIMEOUT_S
-        )
+        ).with_timeout(timeout_s)
         with _doubting():
             found = await self._session.fetch(request, TextRows)
         self._session.note_written(found.read_seq)
         return _whole(found)
 
-    async def cosigned(self, statement: Statement) -> Part:
+    async def cosigned(self, statement: Statement, *, timeout_s: float | None = None) -> Part:
         """Run a query on the policy's replicas, and verify their signatures. It has at most 10,000 rows."""
-        query = CosignedQuery(statement.text, (), None, members=statement.members())
+        query = CosignedQuery(statement.text, (), None, members=statement.members(), timeout_s=timeout_s)
         with _explaining_older_nodes():
             _, answer = await query.ask(self._session, self._reads)
         receipt = answer.receipt
@@ -300,11 +301,12 @@ async def _opened(session: LedgerSession, request: Request, stack: AsyncExitStac
 
 
 async def _streamed(
-    session: LedgerSession, path: str, body: bytes, *, repeat: bool
+    session: LedgerSession, path: str, body: bytes, timeout_s: float | None = None, *, repeat: bool
 ) -> AsyncGenerator[Part, None]:
+    headers = stream_headers(reports=timeout_s is not None)
     request = Request(
-        "POST", path, None, body, _IN_LINES, repeat=repeat, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True
-    )
+        "POST", path, None, body, headers, repeat=repeat, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True
+    ).with_timeout(timeout_s)
     columns: tuple[Column, ...] = ()
     count = 0
     try:
@@ -312,13 +314,14 @@ async def _streamed(
             response = await _opened(session, session.of_this_ledger(request), stack)
             session.note_ledger(response.headers.get(LEDGER_ID))
             async for lines in await stack.enter_async_context(
-                aclosing(lines_together(response, QUERY_TIMEOUT_S))
+                aclosing(lines_together(response, request.attempt_timeout_s))
             ):
                 try:
                     found = _decode_lines(b"\n".join(lines))
                 except (msgspec.DecodeError, UnicodeDecodeError) as error:
                     raise ServerFailed(f"a line of the answer cannot be read: {error}") from error
-                columns, end = found[0].columns or columns, found[-1]
+                columns = columns or next((each.columns for each in found if each.columns), ())
+                end = found[-1]
                 rows = [each.row for each in found if each.row is not None]
                 count += len(rows)
                 if end.tag is not None:

@@ -45,15 +45,16 @@ from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.rules.declaration import Declaration, Field
 from stele.rules.value_types import Types, with_types
 from stele.verify.entry import Moment
+from stele.wire.query_time import stream_headers
 
 QUERY_RESTARTS_MAX = 3
-"""How often a query begins again after its node has failed in the middle of the rows."""
+"""How often a query without `timeout_s` begins again after its node has failed amid the rows."""
 
 
 class _Line(msgspec.Struct):
     """A line of a streamed answer.
 
-    It has a row, the final number of rows, or an error that ends the stream. `types` hold until a later
+    It has a row, progress, the final number of rows, or an error that ends the stream. `types` hold until a later
     line has others.
     """
 
@@ -64,8 +65,10 @@ class _Line(msgspec.Struct):
     read_seq: int | None = None
     erased: int | None = None
     problem: Problem | UnsetType = UNSET
+    documents_read: int | None = None
 
 
+OnProgress = Callable[[int], None]
 _Emit = Callable[[Rows], Awaitable[None]]
 
 _decode_line = msgspec.json.Decoder(_Line).decode
@@ -96,6 +99,7 @@ class Queries:
         complete: bool = False,
         idempotency_key: str | None = None,
         cosigned: bool = False,
+        timeout_s: float | None = None,
     ) -> Rows:
         """Run a PartiQL statement and return its rows, at most 10,000 unless they are verified.
 
@@ -109,6 +113,10 @@ class Queries:
         the query's tables.
 
         `strict`: a wrong type or a missing field is an error instead of MISSING.
+
+        `timeout_s`: the seconds that the node gives the statement, instead of 30. Only a query can have more,
+        up to the node's setting `query_timeout_max_s`; 0 asks for as much as the node allows. The call waits
+        accordingly, and repeats no query that has outlasted the client's own `timeout_s`.
 
         `idempotency_key`: a repeated call with it writes only once, as after OutcomeUnknown, whose member of
         this name has the key. Only for unsigned INSERT, UPDATE and DELETE.
@@ -131,16 +139,27 @@ class Queries:
 
             if complete:
                 raise Invalid("complete and cosigned are different proofs: choose one")
-            asked = CosignedQuery(statement, parameters, moment, consistency, min_seq, strict)
+            asked = CosignedQuery(
+                statement, parameters, moment, consistency, min_seq, strict, timeout_s=timeout_s
+            )
             _, answer = await asked.ask(self._session, self._reads)
             return cosigned_rows(answer, typed=self._session.typed)
         if verify or complete:
             return await self._verified_query(
-                statement, parameters, moment, consistency, min_seq, strict=strict, complete=complete
+                statement,
+                parameters,
+                moment,
+                consistency,
+                min_seq,
+                strict=strict,
+                complete=complete,
+                timeout_s=timeout_s,
             )
         if self._session.signer is not None and writes:
             if moment is not None or strict:
                 raise Invalid("a signed statement that writes takes neither a time nor `strict`")
+            if timeout_s is not None:
+                raise Invalid("a signed statement that writes takes no `timeout_s`")
 
             async def change(transaction: Transaction) -> Rows:
                 transaction.commit_again = partial(self._commit_signed, statement, parameters)
@@ -149,6 +168,7 @@ class Queries:
             return await self._transactions.transact(change)
         view = view_query(moment, consistency, min_seq)
         request = self.query_request(statement, parameters, view, strict=strict, repeat_key=idempotency_key)
+        request = request.with_timeout(timeout_s)
         found = decode_exactly((await self._session.call(request)).body, QueryRows)
         if request.writes:
             self._session.note_written(found.read_seq)
@@ -170,6 +190,7 @@ class Queries:
         cosigned: bool = False,
         as_of_seq: int | None = None,
         as_of: datetime | str | None = None,
+        timeout_s: float | None = None,
     ) -> bytes:
         """A receipt of a query's complete answer, as JSON text, for `verify_query_receipt`.
 
@@ -177,13 +198,15 @@ class Queries:
         total, subtotals, neighbouring keys and amounts, and all fields of the documents that the query reads.
         Raises NotProvable, Invalid and VerificationFailed.
 
-        `cosigned`: as for `query`. The receipt discloses only its rows, and may be about the past.
+        `cosigned`, `timeout_s`: as for `query`. A cosigned receipt discloses only its rows, and may be about
+        the past.
         """
         moment = moment_of(as_of_seq, as_of)
         if cosigned:
             from stele.client.queries.cosigned import CosignedQuery
 
-            text, answer = await CosignedQuery(statement, parameters, moment).ask(self._session, self._reads)
+            query = CosignedQuery(statement, parameters, moment, timeout_s=timeout_s)
+            text, answer = await query.ask(self._session, self._reads)
             warn(answer.receipt.warnings)
             return text
         if moment is not None:
@@ -212,6 +235,7 @@ class Queries:
         *,
         strict: bool,
         complete: bool,
+        timeout_s: float | None,
     ) -> Rows:
         """The verified rows, without those that it has passed to `emit`."""
         # Importing the evaluator takes a tenth of a second, so only verified queries do it.
@@ -219,7 +243,9 @@ class Queries:
         from stele.client.queries.complete.choice import current_rows, past_rows
 
         query = statement, parameters, moment, consistency, min_seq
-        by_documents = partial(self._proved_query, *query, strict=strict, complete=complete)
+        by_documents = partial(
+            self._proved_query, *query, strict=strict, complete=complete, timeout_s=timeout_s
+        )
         if moment is not None:
             return await past_rows(by_documents, complete=complete)
         asked = Asked(statement, parameters, consistency, min_seq, strict)
@@ -249,6 +275,7 @@ class Queries:
         *,
         strict: bool,
         complete: bool,
+        timeout_s: float | None,
     ) -> Rows:
         """Prove each document that the server names."""
         from stele.client.queries.proved_rows import provable_names, proved_rows
@@ -256,7 +283,7 @@ class Queries:
         names = provable_names(statement)
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
         view = view_query(moment, consistency, None) | floor.query() | {"reads": "true"}
-        request = self.query_request(statement, parameters, view, strict=strict)
+        request = self.query_request(statement, parameters, view, strict=strict).with_timeout(timeout_s)
         try:
             found = decode_exactly((await self._session.call(request)).body, QueryRows)
         except NotFound as error:
@@ -318,12 +345,17 @@ class Queries:
         strict: bool = False,
         verify: bool = False,
         complete: bool = False,
+        timeout_s: float | None = None,
+        on_progress: OnProgress | None = None,
     ) -> AsyncGenerator[Any, None]:
         """As `query`, but yields each row as soon as the node finds it.
 
         Their number is not limited. The node pauses the query while the caller does not read, and aborts it
         after 30 seconds without progress. Closing the generator cancels it. An error after some rows means
         that they are incomplete: Invalid, or Unavailable when the connection broke. Warnings come at the end.
+
+        `timeout_s` limits the whole query, including its pauses. `on_progress` gets the number of documents
+        that the node has read, about once a second. It must not block. A verified query reports nothing.
         """
         together = self.rows_together(
             statement,
@@ -335,6 +367,8 @@ class Queries:
             strict=strict,
             verify=verify,
             complete=complete,
+            timeout_s=timeout_s,
+            on_progress=on_progress,
         )
         async with aclosing(together) as found:
             async for rows in found:
@@ -352,6 +386,8 @@ class Queries:
         strict: bool = False,
         verify: bool = False,
         complete: bool = False,
+        timeout_s: float | None = None,
+        on_progress: OnProgress | None = None,
     ) -> AsyncGenerator[Rows, None]:
         """As `rows`, but yields lists of rows as they arrive. The last list has `erased`.
 
@@ -360,17 +396,23 @@ class Queries:
         """
         if verify or complete:
             query = statement, parameters, moment_of(as_of_seq, as_of), consistency, min_seq
-            verified = partial(self._verified_query, *query, strict=strict, complete=complete)
+            verified = partial(
+                self._verified_query, *query, strict=strict, complete=complete, timeout_s=timeout_s
+            )
             async with aclosing(_emitted(verified)) as parts:
                 async for part in parts:
                     yield part
             return
         if may_change(statement):
-            yield await self.query(statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, strict=strict)
+            yield await self.query(
+                statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, strict=strict, timeout_s=timeout_s
+            )
             return
         view = view_query(moment_of(as_of_seq, as_of), consistency, min_seq)
-        headers = {"Accept": "application/x-ndjson"}
-        request = self.query_request(statement, parameters, view, headers, strict=strict)
+        headers = stream_headers(reports=on_progress is not None or timeout_s is not None)
+        request = self.query_request(statement, parameters, view, headers, strict=strict).with_timeout(
+            timeout_s
+        )
         count = 0
         types: Types = None
         try:
@@ -379,9 +421,11 @@ class Queries:
                     self._session.transport, self._session.of_this_ledger(request), stack
                 )
                 self._session.note_ledger(response.headers.get(LEDGER_ID))
-                pieces = await stack.enter_async_context(aclosing(lines_together(response, QUERY_TIMEOUT_S)))
-                async for lines in pieces:
-                    found = _parsed(lines)
+                pieces = lines_together(response, request.attempt_timeout_s)
+                async for lines in await stack.enter_async_context(aclosing(pieces)):
+                    found = _without_progress(_parsed(lines), on_progress)
+                    if not found:
+                        continue
                     end = None if found[-1].row is not UNSET else found.pop()
                     count += len(found)
                     rows = Rows()
@@ -438,13 +482,20 @@ class Queries:
         as_of: datetime | str | None = None,
         consistency: ReadConsistency = "strong",
         min_seq: int | None = None,
+        timeout_s: float | None = None,
     ) -> Any:
         """As `tabulate`, but returns a DataFrame of pandas or polars.
 
         Raises ImportError without the library.
         """
         table = await self.tabulate(
-            statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, consistency=consistency, min_seq=min_seq
+            statement,
+            *parameters,
+            as_of_seq=as_of_seq,
+            as_of=as_of,
+            consistency=consistency,
+            min_seq=min_seq,
+            timeout_s=timeout_s,
         )
         return await asyncio.to_thread(frame_of, table, library)
 
@@ -456,6 +507,7 @@ class Queries:
         as_of: datetime | str | None = None,
         consistency: ReadConsistency = "strong",
         min_seq: int | None = None,
+        timeout_s: float | None = None,
     ) -> Any:
         """As `tabulate`, but returns a pyarrow.RecordBatchReader, which holds one batch in memory.
 
@@ -464,7 +516,13 @@ class Queries:
         from stele.client.results.arrow import arrow_reader
 
         table = await self.tabulate(
-            statement, *parameters, as_of_seq=as_of_seq, as_of=as_of, consistency=consistency, min_seq=min_seq
+            statement,
+            *parameters,
+            as_of_seq=as_of_seq,
+            as_of=as_of,
+            consistency=consistency,
+            min_seq=min_seq,
+            timeout_s=timeout_s,
         )
         return arrow_reader(table)
 
@@ -502,6 +560,8 @@ class Queries:
         strict: bool = False,
         verify: bool = False,
         complete: bool = False,
+        timeout_s: float | None = None,
+        on_progress: OnProgress | None = None,
     ) -> ResultTable:
         """As `query`, but returns any number of rows, with columns and their types even if there is no row.
 
@@ -513,6 +573,7 @@ class Queries:
         options: dict[str, Any] = {"as_of_seq": as_of_seq, "as_of": as_of, "strict": strict}
         options |= {"consistency": consistency, "min_seq": min_seq}
         options |= {"verify": verify, "complete": complete}
+        options |= {"timeout_s": timeout_s, "on_progress": on_progress}
         restarts = 0
         while True:
             table = ResultTable(columns)
@@ -523,7 +584,7 @@ class Queries:
                 return table
             except Unavailable:
                 # Before the first row, the request itself was retried. A write has its rows all at once.
-                if not len(table) or restarts == QUERY_RESTARTS_MAX:
+                if not len(table) or restarts == QUERY_RESTARTS_MAX or timeout_s is not None:
                     raise
                 restarts += 1
 
@@ -554,6 +615,15 @@ def _check_end(end: _Line, count: int) -> None:
         raise error_of(end.problem)
     if end.rows != count:
         raise ServerFailed(f"the answer has {counted(count, 'row')}, and should have {end.rows}")
+
+
+def _without_progress(lines: list[_Line], on_progress: OnProgress | None) -> list[_Line]:
+    """The other lines. Passes the reports to `on_progress`."""
+    if on_progress is not None:
+        for each in lines:
+            if each.documents_read is not None:
+                on_progress(each.documents_read)
+    return [each for each in lines if each.documents_read is None]
 
 
 def _parsed(lines: list[bytes]) -> list[_Line]:

@@ -41,6 +41,7 @@ from stele.client.transport.response import Answer, read_body
 from stele.client.transport.route import Route
 from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
 from stele.wire.cluster import ClusterStatus
+from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
 
 LEDGER_ID = "Stele-Ledger-Id"
 """The header with the id of the ledger that answered: names of deleted ledgers can be reused."""
@@ -111,6 +112,8 @@ class Request:
     """The parameters for a node of the first release, which lacks the parameter `cosigners`."""
     documents: Collection[DocumentName] = ()
     """The documents that it writes. It commits after this client's earlier writes of them."""
+    extra_wait_s: float = 0.0
+    """How long an attempt may outlast the call's deadline. No attempt begins after the deadline."""
 
     @property
     def writes(self) -> bool:
@@ -124,10 +127,32 @@ class Request:
             headers.setdefault("Content-Type", "application/json")
         return headers
 
+    def with_timeout(self, timeout_s: float | None) -> Request:
+        """The request of a statement that asks the node for this time. Raises Invalid."""
+        if timeout_s is None:
+            return self
+        if (
+            type(timeout_s) is bool
+            or not isinstance(timeout_s, int | float)
+            or not 0 <= timeout_s <= TIMEOUT_S_MAX
+        ):
+            raise Invalid(f"a query's timeout must be 0 to {TIMEOUT_S_MAX} seconds, not {timeout_s!r}")
+        extra_s = 0.0 if self.writes else extra_wait_s(timeout_s)
+        return replace(
+            self,
+            query={**(self.query or {}), TIMEOUT: str(timeout_s or LONGEST)},
+            attempt_timeout_s=self.attempt_timeout_s + extra_s,
+            extra_wait_s=extra_s,
+        )
+
     def for_older_node(self, error: SteleError) -> Request | None:
-        """The request without `cosigners`, if that was refused. It only says what the node waits for."""
+        """The request without a refused parameter that only says how long the node waits."""
         query, problem = dict(self.query or {}), error.problem
-        if problem is None or problem.slug != "unknown-parameter" or query.pop("cosigners", None) is None:
+        if problem is None or problem.slug != "unknown-parameter":
+            return None
+        if problem.field == TIMEOUT:
+            return replace(self, query=query) if query.pop(TIMEOUT, None) == str(LONGEST) else None
+        if query.pop("cosigners", None) is None:
             return None
         return replace(self, query={**self.instead_of_cosigners(), **query})
 
@@ -317,7 +342,7 @@ class Transport:
         failures = 0
         deadline_s = asyncio.get_running_loop().time() + self.timeout_s
         try:
-            async with asyncio.timeout_at(deadline_s):
+            async with asyncio.timeout_at(deadline_s + request.extra_wait_s):
                 # Not retry.attempts: tenacity would take a fifth of the processor time of a read.
                 while True:
                     try:

@@ -8,7 +8,7 @@ import { encode, isPlainObject } from "./encoding.js";
 import { invalid } from "./errors.js";
 import type { QueryOptions, RowsOptions } from "./options.js";
 import type { Prover } from "./prover.js";
-import { checkStatement, decimalsIn, QUERY_TIMEOUT_MS } from "./queries.js";
+import { checkStatement, decimalsIn, QUERY_TIMEOUT_MS, withTimeout } from "./queries.js";
 import { momentOf, viewQuery } from "./reads.js";
 import type { QueryResult } from "./results.js";
 
@@ -27,13 +27,17 @@ export async function cosignedQuery<T>(
   const asked = { statement, ...exact, strict: options.strict };
   const [moment, query, body] = [momentOf(options), viewQuery(options), JSON.stringify(asked)];
   const { receipt, signers, replicas } = await prover.ask(
-    ({ policy, origin }) => ({
-      method: "POST",
-      path: "/query/cosigned",
-      query: { ...query, signers: quorumOf(policy, origin) },
-      body,
-      attemptTimeoutMs: QUERY_TIMEOUT_MS,
-    }),
+    ({ policy, origin }) =>
+      withTimeout(
+        {
+          method: "POST",
+          path: "/query/cosigned",
+          query: { ...query, signers: quorumOf(policy, origin) },
+          body,
+          attemptTimeoutMs: QUERY_TIMEOUT_MS,
+        },
+        options,
+      ),
     options,
     async (response, verifier) => {
       const answer = await verifyAnswer(response, verifier);

@@ -55,6 +55,14 @@ import { type Transaction, transact } from "./transaction.js";
 import type { Query, Request } from "./transport.js";
 
 const READ_OPTIONS = ["asOf", "asOfSeq", "consistency", "minSeq"] as const;
+const QUERY_OPTIONS = [
+  ...READ_OPTIONS,
+  "strict",
+  "idempotencyKey",
+  "complete",
+  "cosigned",
+  "queryTimeoutMs",
+] as const;
 
 /** One ledger, from `Client.ledger`. The type `T` of a read is the caller's claim, and is not checked. */
 export class Ledger {
@@ -241,7 +249,7 @@ export class Ledger {
     parameters: readonly unknown[] = [],
     options: QueryOptions = {},
   ): Promise<QueryResult<T>> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "cosigned");
+    checkOptions(options, ...QUERY_OPTIONS);
     if (options.cosigned) return cosignedQuery(this.#channel, this.#prover(), statement, parameters, options);
     if (options.complete) return completeQuery(this.#channel, this.#prover(), statement, parameters, options);
     return query(this.#channel, statement, parameters, options);
@@ -253,7 +261,7 @@ export class Ledger {
     parameters: readonly unknown[] = [],
     options: RowsOptions = {},
   ): AsyncGenerator<T> {
-    checkOptions(options, ...READ_OPTIONS, "strict", "idempotencyKey", "complete", "cosigned", "onErased");
+    checkOptions(options, ...QUERY_OPTIONS, "onErased");
     if (options.cosigned) return cosignedRows(this.#channel, this.#prover(), statement, parameters, options);
     if (!options.complete) return rows(this.#channel, statement, parameters, options);
     return completeRows(this.#channel, this.#prover(), statement, parameters, options, ({ erased }) => {

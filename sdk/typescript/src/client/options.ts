@@ -94,6 +94,8 @@ export interface QueryOptions extends ReadOptions, WriteOptions {
   complete?: boolean | undefined;
   /** Have the policy's quorum of replicas run the statement and sign the answer. Needs no index. */
   cosigned?: boolean | undefined;
+  /** The node's time for the statement, instead of 30 s. Only a query can have more; 0 asks for the most. */
+  queryTimeoutMs?: number | undefined;
 }
 
 export interface RowsOptions extends QueryOptions {

@@ -11,6 +11,7 @@ import type { QueryResult } from "./results.js";
 import type { Request } from "./transport.js";
 
 export const QUERY_TIMEOUT_MS = 40_000;
+const ASKED_TIMEOUT_MS_MAX = 86_400_000;
 const TOKEN = /--[^\r\n]*|\/\*.*?(?:\*\/|$)|('[^']*'|"[^"]*"|`[^`]*`|[\p{L}\p{N}_$]+|\S)/gsu;
 
 interface ServedRows {
@@ -26,6 +27,8 @@ interface Line {
   row?: unknown;
   types?: Types;
   rows?: number;
+  read_seq: number;
+  documents_read?: number;
   erased?: number;
   warnings?: string[];
   problem?: unknown;
@@ -69,6 +72,21 @@ export function statementRequest(
   return { method: "POST", path: "/query", body, attemptTimeoutMs: QUERY_TIMEOUT_MS };
 }
 
+/** The request of a statement that asks the node for time. A cosigned query may run twice. */
+export function withTimeout(request: Request, { queryTimeoutMs }: QueryOptions): Request {
+  if (queryTimeoutMs === undefined) return request;
+  if (typeof queryTimeoutMs !== "number" || !(queryTimeoutMs >= 0 && queryTimeoutMs <= ASKED_TIMEOUT_MS_MAX))
+    throw invalid(`queryTimeoutMs must be 0 to ${ASKED_TIMEOUT_MS_MAX}, not ${queryTimeoutMs}`);
+  const query = { ...request.query, timeout_s: queryTimeoutMs / 1000 };
+  return { ...request, query, extraWaitMs: 2 * (queryTimeoutMs || ASKED_TIMEOUT_MS_MAX) };
+}
+
+function queryRequest(statement: string, parameters: readonly unknown[], options: QueryOptions): Request {
+  const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
+  const timed = withTimeout(request, options);
+  return effectOf(statement) === "nothing" ? timed : { ...timed, extraWaitMs: 0 };
+}
+
 /** A Decimal is a number alone or in an array. In an object, it is a string, as in `put`. */
 export function decimalsIn(value: unknown): Types {
   if (value instanceof Decimal) return "decimal";
@@ -100,7 +118,7 @@ export async function query<T>(
   parameters: readonly unknown[],
   options: QueryOptions,
 ): Promise<QueryResult<T>> {
-  const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
+  const request = queryRequest(statement, parameters, options);
   const effect = effectOf(statement);
   if (effect === "documents") {
     const idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
@@ -108,8 +126,16 @@ export async function query<T>(
   }
   if (options.idempotencyKey !== undefined)
     throw invalid("idempotencyKey is only for statements that write documents");
-  if (effect === "nothing") return queryResult(channel, await channel.call(request, options));
-  return queryResult(channel, await channel.writeAtMostOnce(request, options));
+  if (effect !== "nothing") return queryResult(channel, await channel.writeAtMostOnce(request, options));
+  if (!request.extraWaitMs) return queryResult(channel, await channel.call(request, options));
+  // The fetch of Node.js gives up after five silent minutes, and a stream reports its progress.
+  const found: T[] = [];
+  for await (const line of linesOf(channel, request, options)) {
+    if (line.row === undefined)
+      return { ...queryResult(channel, { ...line, rows: [] } as ServedRows), rows: found };
+    found.push(line.row as T);
+  }
+  throw malformed("the response has no last line");
 }
 
 export async function* rows<T>(
@@ -118,28 +144,39 @@ export async function* rows<T>(
   parameters: readonly unknown[],
   options: RowsOptions,
 ): AsyncGenerator<T> {
-  const request = { ...statementRequest(statement, parameters, options.strict), query: viewQuery(options) };
+  const request = queryRequest(statement, parameters, options);
   if (effectOf(statement) !== "nothing") {
     yield* (await query<T>(channel, statement, parameters, options)).rows;
     return;
   }
-  const headers = { Accept: "application/x-ndjson" };
-  const stream = await channel.open({ ...request, headers }, options, QUERY_TIMEOUT_MS);
+  for await (const line of linesOf(channel, request, options)) {
+    if (line.row !== undefined) yield line.row as T;
+    if (line.erased !== undefined) options.onErased?.(line.erased);
+    for (const warning of line.warnings ?? []) channel.binding.warn(warning);
+  }
+}
+
+/** The lines of a streamed answer: those with a row, which has its types, and then the last line. */
+async function* linesOf(channel: Channel, request: Request, options: QueryOptions): AsyncGenerator<Line> {
+  const { extraWaitMs = 0 } = request;
+  const headers = { Accept: "application/x-ndjson", ...(extraWaitMs ? { "Stele-Progress": "true" } : {}) };
+  const stream = await channel.open({ ...request, headers }, options, QUERY_TIMEOUT_MS + extraWaitMs);
   try {
     let count = 0;
     let types: Types;
     for await (const text of stream.lines) {
       const line = decode<Line>(text);
       if (line.problem) throw errorOf(line.problem);
+      if (line.documents_read !== undefined) continue;
       if (line.row === undefined) {
         if (line.rows !== count) throw malformed(`the response has ${count} rows of ${line.rows}`);
-        if (line.erased !== undefined) options.onErased?.(line.erased);
-        for (const warning of line.warnings ?? []) channel.binding.warn(warning);
+        yield line;
         return;
       }
       if (line.types !== undefined) types = line.types;
       count++;
-      yield withTypes(line.row, types) as T;
+      line.row = withTypes(line.row, types);
+      yield line;
     }
   } finally {
     stream.close();

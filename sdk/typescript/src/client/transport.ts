@@ -51,6 +51,8 @@ export interface Request {
   /** Whether to repeat after a temporary error; by default, always. */
   repeats?: (error: SteleError, mayHaveHappened: boolean) => boolean;
   attemptTimeoutMs?: number;
+  /** How long an attempt may outlast its timeout and the call's deadline, after which none begins. */
+  extraWaitMs?: number;
   /** Whether its stream has no line that marks the end. */
   mayEnd?: boolean;
   onHeaders?: (headers: Headers) => void;
@@ -127,7 +129,7 @@ export class Transport {
   async #send<T>(request: Request, options: CallOptions, read: Reader<T>): Promise<T> {
     const { signal } = options;
     const timeoutMs = this.timeoutMs(options);
-    const deadline = new Deadline(timeoutMs, signal);
+    const deadline = new Deadline(Math.min(timeoutMs + (request.extraWaitMs ?? 0), TIMEOUT_MS_MAX), signal);
     const untilMs = performance.now() + timeoutMs;
     const turn = request.documents && this.#order.join(request.documents);
     const call = { request, signal, deadline, untilMs, turn, mayHaveHappened: false, retryAfterMs: 0 };
@@ -183,7 +185,8 @@ export class Transport {
     const headers = await abortable(this.#headers(request), call.deadline.signal);
     const path = request.path + queryText(request.query ?? {});
     const leftMs = Math.max(0, call.untilMs - performance.now());
-    const deadline = new Deadline(Math.min(timeoutMs, leftMs), call.signal);
+    const waitMs = Math.min(timeoutMs, leftMs) + (request.extraWaitMs ?? 0);
+    const deadline = new Deadline(Math.min(waitMs, TIMEOUT_MS_MAX), call.signal);
     const { method = "GET", body } = request;
     call.retryAfterMs = 0;
     return [{ method, path, headers, body, turn, signal: deadline.signal }, deadline];

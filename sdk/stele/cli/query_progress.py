@@ -1,0 +1,79 @@
+"""Shows how long a statement has run, and how many documents it has read."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+import threading
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
+from time import monotonic
+from typing import Self
+
+from stele.client import Rows
+
+REDRAW_S = 1.0
+
+_CLEAR_LINE = "\r\x1b[K"
+
+
+class QueryProgress:
+    """Context manager: a line on standard error, if that is a terminal. A quick statement shows none."""
+
+    def __init__(self) -> None:
+        self._is_shown = sys.stderr.isatty()
+        self._documents_read = 0
+        self._closing = ExitStack()
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._draw, daemon=True)
+
+    def __enter__(self) -> Self:
+        if self._is_shown:
+            self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._closing:
+            self._end()
+
+    @property
+    def on_progress(self) -> Callable[[int], None] | None:
+        """The client's argument of this name."""
+        return self._note if self._is_shown else None
+
+    def before(self, parts: Iterator[Rows]) -> Iterator[Rows]:
+        """The parts of an answer. The line is cleared first, unless they go to a file.
+
+        The end of the context cancels their query, as after Ctrl-C.
+        """
+        if isinstance(parts, Generator):
+            self._closing.callback(parts.close)
+        is_file = self._is_shown and stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
+        for part in parts:
+            if not is_file:
+                self._end()
+            yield part
+        self._end()
+
+    def _note(self, documents_read: int) -> None:
+        self._documents_read = documents_read
+
+    def _end(self) -> None:
+        self._ended.set()
+        if self._is_shown:
+            self._thread.join()
+
+    def _draw(self) -> None:
+        began_s, is_drawn = monotonic(), False
+        while not self._ended.wait(REDRAW_S):
+            read = f", {self._documents_read:,} documents read" if self._documents_read else ""
+            _write(f"{_CLEAR_LINE}running for {monotonic() - began_s:.0f} s{read}")
+            is_drawn = True
+        if is_drawn:
+            _write(_CLEAR_LINE)
+
+
+def _write(text: str) -> None:
+    sys.stderr.write(text)
+    sys.stderr.flush()
