@@ -152,6 +152,8 @@ class StoredFiles:
         """When the last part of a file left this node's files, in microseconds; None until then."""
         if self.parts_left(file):
             return None
+        if any(self._table.number in each.keys for each in self._state.erasures.summaries):
+            return None
         for pending in self._state.erasures.values():
             if pending.table == self._table.number and FileKeys.of(pending.key) == file:
                 return None

@@ -8,20 +8,21 @@ leaves the row of its progress.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
-from storage import directory, keys, limits, rows
+from storage import directory, erased_ranges, keys, rows
 from storage.apply.machine import LedgerMachine
-from storage.engine import Engine
-from storage.errors import InvariantBroken
-from storage.ledger_state import idempotency_key_of, stored_block
-
-_Range = tuple[bytes, bytes]
+from storage.engine import Batch, Engine
+from storage.erased_ranges import IndexPlaces, Range, stem_of, under
+from storage.ledger_state import LedgerState, declarations_of
+from storage.uncleared import Summary
 
 
 class PendingErasure(NamedTuple):
@@ -35,6 +36,18 @@ class PendingErasure(NamedTuple):
     @property
     def raft_index(self) -> int:
         return self.row.raft_index
+
+
+class PendingSummary(NamedTuple):
+    """Many erasures that this node has not completed."""
+
+    ledger: str
+    number: int
+    summary: Summary
+
+    @property
+    def raft_index(self) -> int:
+        return self.summary.raft_index
 
 
 class PendingDeletion(NamedTuple):
@@ -65,7 +78,18 @@ class PendingIndex(NamedTuple):
         return 0
 
 
-Pending = PendingErasure | PendingDeletion | PendingIndex
+Pending = PendingErasure | PendingSummary | PendingDeletion | PendingIndex
+
+
+@dataclass(slots=True)
+class _Pass:
+    """What one pass rewrites. The thread that rewrites finds the ranges of `stems` and `entries`."""
+
+    ranges: set[Range] = field(default_factory=set)
+    stems: defaultdict[int, set[bytes]] = field(default_factory=lambda: defaultdict(set))
+    """By ledger: prefixes of the revisions of documents."""
+    entries: list[tuple[IndexPlaces, str, list[Any]]] = field(default_factory=list)
+    """Documents' keys, with their values in an index."""
 
 
 class Clearing:
@@ -77,8 +101,13 @@ class Clearing:
         self._lock = lock
 
     def pending(self) -> list[Pending]:
-        """All that is not cleared yet."""
+        """All that is not cleared yet. A ledger's older erasures come first."""
         found: list[Pending] = [
+            PendingSummary(state.name, state.number, each)
+            for state in self._machine.ledgers.values()
+            for each in state.erasures.summaries
+        ]
+        found += [
             PendingErasure(state.name, state.number, seq, row)
             for state in self._machine.ledgers.values()
             for seq, row in state.erasures.items()
@@ -93,6 +122,14 @@ class Clearing:
         ]
         return found
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether more is pending than erasures of expired contents. A move waits for those, too."""
+        for state in self._machine.ledgers.values():
+            if state.erasures.is_awaited or state.dropped_indexes or (state.row.move and state.erasures):
+                return True
+        return next(self._engine.scan(*under(keys.DELETIONS)), None) is not None
+
     def rewriting(self, pending: Sequence[Pending]) -> Callable[[], None]:
         """A function that clears all of this from the node's files.
 
@@ -100,47 +137,62 @@ class Clearing:
         `StorageFailed`, and `FilesRemain` while there is a snapshot in the data directory, or as
         `Engine.rewrite` does.
         """
-        documents = [
-            (
-                each.number,
-                keys.revisions_of_table(each.number, each.row.table) + each.row.key.encode() + b"\0",
-            )
-            for each in pending
-            if isinstance(each, PendingErasure)
-        ]
         deleted = {each.number for each in pending if isinstance(each, PendingDeletion)}
-        tables = {
-            (each.number, each.row.table if isinstance(each, PendingErasure) else each.table)
-            for each in pending
-            if not isinstance(each, PendingDeletion)
-        }
-        ranges = self._ranges_of(deleted) + self._ranges_of_indexes(tables)
-        return partial(self._rewrite, list(dict.fromkeys(documents)), ranges)
+        work = _Pass(set(self._ranges_of(deleted)))
+        tables: defaultdict[tuple[int, int], list[Pending]] = defaultdict(list)
+        for each in pending:
+            if isinstance(each, PendingErasure):
+                work.stems[each.number].add(stem_of(each.number, each.row.table, each.row.key))
+                tables[each.number, each.row.table].append(each)
+            elif isinstance(each, PendingSummary):
+                work.ranges.update(erased_ranges.of_all_requests(each.number))
+                for table, bounds in each.summary.keys.items():
+                    first, last = (stem_of(each.number, table, key) for key in bounds)
+                    work.ranges.add((first, keys.end_of(last)))
+                    tables[each.number, table].append(each)
+            elif isinstance(each, PendingIndex):
+                tables[each.number, each.table].append(each)
+        ledgers = {state.number: state for state in self._machine.ledgers.values()}
+        for (number, table), of_table in tables.items():
+            # Without such a row, there is no index, and none that was dropped is left in the files.
+            if next(self._engine.scan(*under(keys.index_progress_of_table(number, table))), None):
+                self._add_indexes(work, ledgers[number], table, of_table)
+        return partial(self._rewrite, work)
 
-    def complete(self, cleared: Sequence[Pending], at: int) -> None:
+    def complete(self, cleared: Sequence[Pending], at: int, *, sync: bool = True) -> None:
         """Records that all of these were cleared here, at `at` microseconds since the epoch."""
         batch = self._engine.batch()
         ledgers = {state.number: state for state in self._machine.ledgers.values()}
         for each in cleared:
+            state = ledgers.get(each.number)
             if isinstance(each, PendingDeletion):
                 batch.delete(keys.deletion(each.number))
             elif isinstance(each, PendingIndex):
                 batch.delete(keys.index_progress(*each))
-                if each.number in ledgers:
-                    ledgers[each.number].dropped_indexes.discard((each.table, each.created_seq))
-            else:
-                state = ledgers.get(each.number)
-                # If the ledger was deleted meanwhile, its own row covers this erasure, too.
                 if state is not None:
-                    row = msgspec.structs.replace(each.row, completed_at=at)
-                    batch.put(keys.erasure(each.number, each.seq), rows.encode(row))
-                    state.erasures.pop(each.seq, None)
-        self._engine.write(batch, sync=True)
+                    state.dropped_indexes.discard((each.table, each.created_seq))
+            elif state is None:
+                continue  # The ledger was deleted meanwhile, and its own row covers its erasures.
+            elif isinstance(each, PendingSummary):
+                for key, row in self._rows_of(each):
+                    _put_completed(batch, key, row, at)
+                state.erasures.summaries.remove(each.summary)
+            else:
+                _put_completed(batch, keys.erasure(each.number, each.seq), each.row, at)
+                state.erasures.discard(each.seq)
+        self._engine.write(batch, sync=sync)
 
-    def _ranges_of(self, deleted: set[int]) -> list[_Range]:
+    def _rows_of(self, pending: PendingSummary) -> Iterator[tuple[bytes, rows.ErasureRow]]:
+        number, summary = pending.number, pending.summary
+        start, end = keys.erasure(number, summary.first_seq), keys.erasure(number, summary.last_seq + 1)
+        for key, stored in self._engine.scan(start, end):
+            if not (row := rows.decode_erasure(stored)).completed_at:
+                yield key, row
+
+    def _ranges_of(self, deleted: set[int]) -> list[Range]:
         """Key ranges of deleted ledgers: one per kind for each run of numbers without a living ledger."""
         living = {state.number for state in self._machine.ledgers.values()}
-        ranges: list[_Range] = []
+        ranges: list[Range] = []
         for lives, numbers in groupby(sorted(deleted | living), key=living.__contains__):
             if lives:
                 continue
@@ -150,55 +202,37 @@ class Clearing:
                 ranges.append((first, keys.end_of(last)))
         return ranges
 
-    def _ranges_of_indexes(self, tables: set[tuple[int, int]]) -> list[_Range]:
-        """Key ranges of the indexes that these tables have or had."""
-        ranges: list[_Range] = []
-        for place in sorted(tables):
-            progress = keys.index_progress_of_table(*place)
-            if next(self._engine.scan(progress, keys.end_of(progress)), None) is None:
-                continue  # There is no index, and none that was dropped is left in the files.
-            for rows_of in (
-                keys.index_entries_of_table,
-                keys.index_trees_of_table,
-                keys.index_changes_of_table,
-            ):
-                prefix = rows_of(*place)
-                ranges.append((prefix, keys.end_of(prefix)))
-        return ranges
+    def _add_indexes(self, work: _Pass, state: LedgerState, number: int, pending: list[Pending]) -> None:
+        """Add the rows of the indexes of table `number` that can have what is pending for it."""
+        work.ranges.add(under(keys.index_changes_of_table(state.number, number)))  # Its size is bounded.
+        for dropped in (each for each in state.dropped_indexes if each[0] == number):
+            work.ranges.update(erased_ranges.of_index(state.number, *dropped))
+        table = next((each for each in state.tables.values() if each.number == number), None)
+        if table is None or not table.indexes:
+            return
+        declarations = declarations_of(self._engine, state, table)
+        places = {each.number: IndexPlaces.of(each, declarations) for each in table.indexes.values()}
+        entries: list[tuple[IndexPlaces, str, list[Any]]] = []
+        for each in pending:
+            if isinstance(each, PendingIndex):
+                continue
+            if not isinstance(each, PendingErasure) or (noted := state.erasures.values_of(each.seq)) is None:
+                work.ranges.update(erased_ranges.of_all_indexes(state.number, number))
+                return
+            entries += [(places[index], each.row.key, values) for index, values in noted if index in places]
+        work.entries += entries
 
-    def _rewrite(self, documents: list[tuple[int, bytes]], ranges: list[_Range]) -> None:
+    def _rewrite(self, work: _Pass) -> None:
         # Older copies still have the data. Check first, because that costs less than rewriting.
         self._lock.check_no_copies()
-        for number, stem in documents:
-            ranges += [(stem, keys.end_of(stem)), *self._requests(number, stem)]
-        self._engine.rewrite(ranges)
+        ranges = work.ranges
+        for number, stems in work.stems.items():
+            ranges.update(map(under, stems), erased_ranges.of_requests(self._engine, number, stems))
+        for places, key, values in work.entries:
+            ranges.update(places.ranges(key, values))
+        self._engine.rewrite([*ranges])
         self._lock.check_no_copies()
 
-    def _requests(self, number: int, stem: bytes) -> list[_Range]:
-        """Key ranges of the requests that may have had a document's erased contents.
 
-        These are all that waited for approvals, and idempotency keys, whose rows have digests of the
-        requests. If there are many keys, the range is all of the ledger's, because each range costs the files
-        around it.
-        """
-        answers, waiting = keys.of_ledger(b"I", number), keys.of_ledger(b"A", number)
-        ranges: list[_Range] = [(waiting, keys.end_of(waiting))]
-        found: dict[bytes, None] = {}
-        for key, row in self._engine.scan(stem, keys.end_of(stem)):
-            revision = rows.decode_revision(row)
-            if revision.erased_by is None:
-                continue
-            seq, _ = keys.place_of(key[len(stem) :])
-            try:
-                information = stored_block(self._engine, number, seq).information
-            except InvariantBroken:
-                if self._engine.get(keys.journal_end(number)) is not None:
-                    raise
-                return []  # The ledger was deleted meanwhile, and is cleared as a whole.
-            idempotency_key = idempotency_key_of(information)
-            if idempotency_key is not None:
-                found[keys.idempotency(number, keys.request_hash(idempotency_key))] = None
-            if len(found) > limits.ERASURE_ANSWERS_APART_MAX:
-                return [*ranges, (answers, keys.end_of(answers))]
-        # Format 5 had longer keys, whose deleted rows may still be in the files.
-        return [*ranges, *((row, keys.end_of(row)) for row in found)]
+def _put_completed(batch: Batch, key: bytes, row: rows.ErasureRow, at: int) -> None:
+    batch.put(key, rows.encode(msgspec.structs.replace(row, completed_at=at)))

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import os
 import re
+import resource
 import stat
 import threading
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import accumulate
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -46,12 +48,15 @@ RAFT_FAMILY = "raft"
 _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
 """No row has this key. It lies next to the applied index, so its tombstone widens no file's range of keys."""
+_NO_ROW = b"\0\0no row"
+"""No row's key ends with this."""
 _FIRST_MANIFEST = "MANIFEST-000001"
 _ROCKSDICT_SETTINGS = "rocksdict-config.json"
 _OPTIONS_FOLDER = Path(__file__).with_name("rocksdb")
 _LOSS_ACCEPTED = "000001.log"
 """An operator creates this file to open a database without its lost logs. RocksDB then deletes it."""
-_LOGGED_KEY = re.compile(rb"(?<=')[0-9A-F]+(?=' seq:)")
+_LOGGED_KEY = re.compile(rb"'([0-9A-F]+)(?:'|$)", re.MULTILINE)
+"""RocksDB cuts long lines short, also within a key."""
 _CHECK_CACHE_SIZE_BYTES = 1 << 20
 _WINDOW_BITS_DEFAULT = -14
 
@@ -82,12 +87,11 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     options.set_write_buffer_size(write_buffer_size_bytes)
     options.set_max_write_buffer_number(limits.WRITE_BUFFERS_MAX)
     options.set_max_total_wal_size(limits.WAL_SIZE_BYTES_MAX)
-    options.set_max_open_files(limits.OPEN_FILES_MAX)
+    options.set_max_open_files(_open_files_max())
     options.set_max_background_jobs(2)
     options.set_level_zero_file_num_compaction_trigger(limits.LEVEL_ZERO_FILES)
     options.set_level_zero_slowdown_writes_trigger(limits.LEVEL_ZERO_FILES_SLOW)
     options.set_level_zero_stop_writes_trigger(limits.LEVEL_ZERO_FILES_MAX)
-    options.set_max_compaction_bytes(limits.COMPACTION_SIZE_BYTES_MAX)
     options.set_compression_type(DBCompressionType.lz4())
     options.set_level_compaction_dynamic_level_bytes(True)
     # The MANIFEST names the first and last key of each file, and keys of indexes have contents. So replace it
@@ -113,6 +117,19 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     return options
 
 
+def _open_files_max() -> int:
+    allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if allowed == resource.RLIM_INFINITY:
+        return limits.OPEN_FILES_MAX
+    return max(limits.OPEN_FILES_MIN, min(limits.OPEN_FILES_MAX, int(allowed * limits.OPEN_FILES_SHARE)))
+
+
+def _file_size_bytes(path: Path) -> int:
+    """The size of new files. Their number needs a bound, because each change rewrites the list of all."""
+    size_bytes = sum(_status_of(file).size_bytes for file in path.glob("*.sst"))
+    return max(limits.FILE_SIZE_BYTES, size_bytes // limits.FILES_WANTED_MAX)
+
+
 class Engine:
     """One RocksDB, opened. Every method raises `StorageFailed` when RocksDB reports an error."""
 
@@ -135,6 +152,7 @@ class Engine:
         # With a filter, most lookups need not search the memtables.
         self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
         self._options.set_memtable_whole_key_filtering(True)
+        self._options.set_max_bytes_for_level_base(limits.BASE_LEVEL_SIZE_BYTES)
         families = {RAFT_FAMILY: _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)}
         access = AccessType.read_only() if read_only else AccessType.read_write()
         try:
@@ -143,6 +161,10 @@ class Engine:
                 _make_private(path)
             elif not path.is_dir():
                 raise FileNotFoundError(f"there is no directory {path}")
+            file_size_bytes = _file_size_bytes(path)
+            self._compaction_size_bytes = limits.COMPACTION_FILES_MAX * file_size_bytes
+            self._options.set_target_file_size_base(file_size_bytes)
+            self._options.set_max_compaction_bytes(self._compaction_size_bytes)
             _check_current(path)
             if tracks_logs:
                 _check_log_exists(path)
@@ -173,6 +195,16 @@ class Engine:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order, as they are when the scan begins."""
         return self.frozen().scan(start, end)
+
+    def walk(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """As `scan`, in half the time. It may also show later writes."""
+        row: Any = None
+        for row in self._database.items(from_key=start):
+            if row[0] >= end:
+                return
+            yield row
+        # That iterator also ends at a bad block, and does not say so.
+        yield from self.scan(start if row is None else row[0] + b"\0", end)
 
     def cursor(self, end: bytes) -> Cursor:
         """A cursor over the rows below `end`."""
@@ -241,15 +273,20 @@ class Engine:
         `FilesRemain`: at once while a copy (hard links) exists, when a file stays, and after
         `stop_rewriting`.
         """
-        # A write-ahead log without a byte, as after a start, holds nothing, and flushing does not end it.
-        files = [path for path in self._path.iterdir() if path.suffix in (".log", ".sst")]
-        old_files = [path for path in files if _status_of(path).size_bytes]
-        if any(_status_of(path).links > 1 for path in old_files):
+        if any(_status_of(path).links > 1 for path in self._files(".log", ".sst")):
             raise RewriteDeferred("a copy of the database shares its files")
+        ranges = self._merged(ranges)
+        self._mark(ranges)
+        old_files = self._files(".log", ".sst")
         self.flush()
-        self._compact(ranges)
+        flushed = self._files(".sst")
+        # The lowest level too: by default RocksDB leaves its files alone when nothing above them overlaps.
+        self._compact(ranges, BottommostLevelCompaction.force_optimized())
+        # That mode skips the files that it has just written, but stops if they fill a whole compaction.
+        if skipped := self._not_rewritten(old_files, ranges):
+            self._compact(self._merged([part for _, part in skipped]), BottommostLevelCompaction.force())
         self._check_rewritten(old_files, ranges)
-        old_files += self._replace_manifest()
+        old_files = [*{*old_files, *flushed, *self._replace_manifest()}]
         deadline = time.monotonic() + limits.ERASURE_FILES_TIMEOUT_S
         while left := self._left_over(old_files):
             if time.monotonic() > deadline:
@@ -264,6 +301,22 @@ class Engine:
         _blank_logged_keys(self._path)
         with self._copying:
             pass  # Wait for a checkpoint in progress: it gets the name by which it is found only at the end.
+
+    def _files(self, *suffixes: str) -> list[Path]:
+        # A write-ahead log without a byte, as after a start, holds nothing, and flushing does not end it.
+        files = [path for path in self._path.iterdir() if path.suffix in suffixes]
+        return [path for path in files if _status_of(path).size_bytes]
+
+    def _mark(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+        """Puts a tombstone without effect into each range, which takes its compaction through all levels.
+
+        RocksDB skips the upper files that span a range but have no key in it. `_check_rewritten` could not
+        tell that from a failure.
+        """
+        batch = Batch()
+        for start, _ in ranges:
+            batch.delete(start + _NO_ROW)
+        self.write(batch)
 
     def _replace_manifest(self) -> list[Path]:
         """Flushes a change without effect, and returns the former MANIFEST, which names the old files."""
@@ -285,13 +338,12 @@ class Engine:
             self._database.cancel_all_background(False)
             self._is_cancelled = True
 
-    def _compact(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+    def _compact(self, ranges: Sequence[tuple[bytes, bytes]], mode: BottommostLevelCompaction) -> None:
         options = CompactOptions()
-        # The lowest level too: by default RocksDB leaves its files alone when nothing above them overlaps.
-        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        options.set_bottommost_level_compaction(mode)
         options.set_exclusive_manual_compaction(False)
         try:
-            for start, end in self._merged(ranges):
+            for start, end in ranges:
                 if self._is_closing.is_set():
                     break
                 self._database.compact_range(start, end, options)
@@ -303,26 +355,39 @@ class Engine:
         """Raises FilesRemain if a compaction failed or was cancelled: rocksdict does not say so."""
         if self._is_closing.is_set():
             raise RewriteDeferred("the store is being closed before its files are rewritten")
+        for name, _ in self._not_rewritten(old_files, ranges):
+            raise FilesRemain(f"{name} was not rewritten")
+
+    def _not_rewritten(
+        self, old_files: list[Path], ranges: Sequence[tuple[bytes, bytes]]
+    ) -> list[tuple[str, tuple[bytes, bytes]]]:
+        """The names of old files that are still in use, each with its part of a range."""
         old = {path.name for path in old_files}
-        for file in self._database.live_files():
-            name, first, last = file["name"].lstrip("/"), file["start_key"], file["end_key"]
-            if name in old and any(first < end and start <= last for start, end in ranges):
-                raise FilesRemain(f"{name} was not rewritten")
+        return [
+            (name, (max(start, file["start_key"]), min(end, file["end_key"] + b"\0")))
+            for file in self._database.live_files()
+            if (name := file["name"].lstrip("/")) in old
+            for start, end in ranges
+            if file["start_key"] < end and start <= file["end_key"]
+        ]
 
     def _merged(self, ranges: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Merges ranges in the same or in adjacent files of the lowest level.
+        """Merges ranges if the files of the lowest level between them are smaller than one compaction.
 
-        A compaction rewrites whole files, so such ranges share their work. Merging ranges that are further
-        apart would rewrite the files between them, whose number grows with the ledger.
+        Such ranges would rewrite the same files twice. Merging ranges that are further apart would rewrite
+        the files between them, whose number grows with the ledger.
         """
         files = self._database.live_files()
         lowest = max((file["level"] for file in files), default=0)
-        ends = sorted(file["end_key"] for file in files if file["level"] == lowest)
+        bottom = sorted((file["end_key"], file["size"]) for file in files if file["level"] == lowest)
+        ends = [end for end, _ in bottom]
+        offsets = [0, *accumulate(size_bytes for _, size_bytes in bottom)]
         merged: list[tuple[bytes, bytes]] = []
         for start, end in sorted(ranges):
             if merged:
                 before, reached = merged[-1]
-                if bisect_left(ends, start) - bisect_left(ends, reached) <= 1:
+                behind = min(bisect_left(ends, reached) + 1, len(ends))
+                if offsets[bisect_left(ends, start)] - offsets[behind] < self._compaction_size_bytes:
                     merged[-1] = before, max(end, reached)
                     continue
             merged.append((start, end))
@@ -384,7 +449,7 @@ def check_table_file(file: Path) -> None:
 
 
 def _blank_logged_keys(path: Path) -> None:
-    """Overwrites the keys at which RocksDB has split compactions, in its info log. Raises StorageFailed."""
+    """Overwrites the bounds of compactions in RocksDB's info log. Raises StorageFailed."""
     try:
         _blank_keys_in(path / "LOG")
         for file in path.glob("LOG.old.*"):  # Listed afterwards: the log may have been rotated meanwhile.
@@ -396,7 +461,7 @@ def _blank_logged_keys(path: Path) -> None:
 def _blank_keys_in(file: Path) -> None:
     with suppress(FileNotFoundError), file.open("r+b", buffering=0) as log:
         for found in _LOGGED_KEY.finditer(log.read()):
-            os.pwrite(log.fileno(), b"-" * len(found[0]), found.start())
+            os.pwrite(log.fileno(), b"-" * len(found[1]), found.start(1))
 
 
 def _make_private(path: Path) -> None:

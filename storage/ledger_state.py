@@ -27,6 +27,7 @@ from storage.journal.tree import TILE_SIZE_BYTES, JournalTree
 from storage.lifecycle import Phase
 from storage.outcomes import Committed
 from storage.statemap.state_map import StateMap
+from storage.uncleared import Uncleared
 
 CATALOGUE_TABLE = "$tables"
 CATALOGUE_NUMBER = 0
@@ -169,8 +170,8 @@ class LedgerState:
     tables: dict[str, TableState] = field(default_factory=dict)
     replaced: dict[str, TableState] = field(default_factory=dict)
     """Dropped tables, by id, whose contents expire and whose names are reused."""
-    erasures: dict[int, rows.ErasureRow] = field(default_factory=dict)
-    """Erasures that this node has not completed, by their blocks."""
+    erasures: Uncleared = field(default_factory=Uncleared)
+    """Erasures that this node has not completed."""
     erased_seq: int = -1
     """The newest erasure since this node started: revisions that were read before it may be erased now."""
     approval_requests: dict[bytes, Pending] = field(default_factory=dict)

@@ -52,6 +52,12 @@ ERASURE_ANSWERS_APART_MAX = 16
 """Rows of idempotency keys that are rewritten one by one after an erasure; if there are more, all of the
 ledger's are rewritten at once."""
 
+ERASURES_APART_MAX = 1_024
+"""Pending erasures of a ledger that a node keeps one by one, before it replaces them by a summary."""
+
+ERASED_VALUES_SIZE_BYTES_MAX = 2 << 20
+"""Memory for the places of a ledger's pending erasures in indexes. Beyond it, whole indexes are cleared."""
+
 ERASURE_FILES_TIMEOUT_S = 60.0
 """How long files that RocksDB no longer needs may take to disappear after a compaction."""
 
@@ -138,11 +144,21 @@ some hundred MB were rewritten for every 64 MiB of new data. Each waiting file c
 LEVEL_ZERO_FILES_SLOW = 24
 LEVEL_ZERO_FILES_MAX = 40
 """Level-0 files at which writes are slowed down, and stopped, until some are compacted."""
-COMPACTION_SIZE_BYTES_MAX = 128 << 20
-"""Input of one compaction below level 0, which needs as much free space. RocksDB's default is 1.6 GiB."""
+BASE_LEVEL_SIZE_BYTES = 32 << 20
+"""The level below level 0. Each erasure rewrites it whole, because a flushed file spans all kinds of rows."""
+FILE_SIZE_BYTES = 4 << 20
+"""Files below level 0. An erasure rewrites whole files."""
+FILES_WANTED_MAX = 2_048
+"""A database that would need more files than this gets larger ones from its next start on."""
+COMPACTION_FILES_MAX = 4
+"""Input of one compaction below level 0, in files of full size. RocksDB cuts a file short if it would overlap
+more of the next level, so this bounds what one erased row costs in each level."""
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
-OPEN_FILES_MAX = 256
+OPEN_FILES_MIN = 256
+OPEN_FILES_SHARE = 1 / 16
+"""A database keeps this share of the process's limit of files open, and at least OPEN_FILES_MIN."""
+OPEN_FILES_MAX = 4_096
 
 TILE_CACHE_ENTRIES = 256
 """Full tiles of one ledger (about 40 KiB each with the nodes inside) kept in memory for proofs."""

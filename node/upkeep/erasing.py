@@ -20,7 +20,7 @@ from consensus.config import ReplicaStatus
 from consensus.errors import ConsensusError
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
-from storage.clearing import Pending, PendingDeletion, PendingErasure
+from storage.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
 
@@ -31,6 +31,11 @@ _log = structlog.get_logger("node.erasing")
 
 REWRITING_SHARE_MAX = 0.2
 """Rewrite files for at most this share of the time. Erasures that arrive meanwhile share the next pass."""
+
+EXPIRED_SHARE_MAX = 0.03
+"""The same while only expired contents are pending. No client waits, and a pass may rewrite whole tables."""
+
+EXPIRED_PAUSE_S_MAX = 3600.0
 
 ERASURE_RETRY_S = 10.0
 """The pause after RocksDB has kept files that it no longer needs."""
@@ -63,6 +68,8 @@ class Erasing:
         self._stamps = stamps
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
+        self._awaited_due_s = self._expired_due_s = 0.0
+        """When the next pass may begin, in the event loop's time."""
 
     async def close(self) -> None:
         """Wait for the thread that rewrites files.
@@ -77,17 +84,17 @@ class Erasing:
         return "log" if self._log.status().first_index <= index else "files"
 
     async def run(self) -> None:
+        clearing, loop = self._store.clearing, asyncio.get_running_loop()
         while True:
-            pause_s = await self._advance(self._store.clearing.pending())
-            await asyncio.sleep(max(ERASURE_POLL_S, pause_s))
+            now_s = loop.time()
+            if now_s >= self._expired_due_s or (now_s >= self._awaited_due_s and clearing.is_awaited):
+                await self._advance(clearing.pending())
+            await asyncio.sleep(ERASURE_POLL_S)
 
-    async def _advance(self, pending: Sequence[Pending]) -> float:
-        """Advance all pending work, without waiting for other nodes.
-
-        Returns how many seconds to wait before the next step.
-        """
+    async def _advance(self, pending: Sequence[Pending]) -> None:
+        """Advance all pending work, without waiting for other nodes."""
         if not pending:
-            return 0.0
+            return
         index = max(each.raft_index for each in pending)
         self._log.compact_to(index)
         # The log can only be compacted up to an entry that another one follows, and only a leader can append
@@ -95,10 +102,14 @@ class Erasing:
         if self._log.is_leader and self._store.machine.applied_index <= index:
             with contextlib.suppress(ConsensusError, CommitError):
                 await self._committer.settle()
-        ready = [each for each in pending if self.waiting_for(each.raft_index) == "files"]
-        return await self._clear_files(ready) if ready else 0.0
+        if min(each.raft_index for each in pending) < self._log.status().first_index <= index:
+            # Without this moment for the log, the newest would wait for another pass and its pause.
+            await asyncio.sleep(ERASURE_POLL_S)
+        first_index = self._log.status().first_index
+        if ready := [each for each in self._store.clearing.pending() if each.raft_index < first_index]:
+            await self._clear_files(ready)
 
-    async def _clear_files(self, pending: Sequence[Pending]) -> float:
+    async def _clear_files(self, pending: Sequence[Pending]) -> None:
         # This may take seconds, so it runs on a thread: an election timeout is shorter.
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
         began_s = loop.time()
@@ -113,16 +124,32 @@ class Erasing:
                 _log.info("erased contents stay in this node's files for now; retrying", reason=str(error))
             else:
                 _log.error("could not erase all files; retrying", reason=str(error))
-            return ERASURE_RETRY_S
+            self._awaited_due_s = self._expired_due_s = loop.time() + ERASURE_RETRY_S
+            return
         self._retries = 0
         took_s = loop.time() - began_s
-        clearing.complete(pending, self._stamps.now_us())
-        for each in pending:
-            if isinstance(each, PendingErasure):
-                _log.info("erased contents cleared from this node's files", ledger=each.ledger, seq=each.seq)
-            elif isinstance(each, PendingDeletion):
+        self._awaited_due_s = began_s + took_s / REWRITING_SHARE_MAX
+        expired_due_s = began_s + min(took_s / EXPIRED_SHARE_MAX, EXPIRED_PAUSE_S_MAX)
+        self._expired_due_s = max(self._awaited_due_s, expired_due_s)
+        await self._complete(pending)
+
+    async def _complete(self, cleared: Sequence[Pending]) -> None:
+        clearing, at_us = self._store.clearing, self._stamps.now_us()
+        newest: dict[str, int] = {}
+        for each in cleared:
+            if isinstance(each, PendingSummary):
+                # There may be thousands. A completion that a power cut undoes only repeats the work.
+                clearing.complete([each], at_us, sync=False)
+                newest[each.ledger] = each.summary.last_seq
+                await asyncio.sleep(0)
+            elif isinstance(each, PendingErasure):
+                newest[each.ledger] = each.seq
+        clearing.complete([each for each in cleared if not isinstance(each, PendingSummary)], at_us)
+        for ledger, seq in newest.items():
+            _log.info("erased contents cleared from this node's files", ledger=ledger, seq=seq)
+        for each in cleared:
+            if isinstance(each, PendingDeletion):
                 _log.info("a deleted ledger was removed from this node's files", ledger=each.ledger)
-        return took_s * (1 / REWRITING_SHARE_MAX - 1)
 
 
 def _retrieved(rewriting: asyncio.Future[None]) -> None:

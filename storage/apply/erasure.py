@@ -78,7 +78,9 @@ def _erase_context(
     """Commits the erasure of a context, in a block whose id follows from that of its cause."""
     table = state.tables[CONTEXTS_TABLE]
     tx = hashlib.sha256(cause.tx + key.encode()).digest()[: len(cause.tx)]
-    command = Erase(cause.ledger, table.id, key, None, CONTEXT_REASON, tx, cause.at, cause.by)
+    command = Erase(
+        cause.ledger, table.id, key, None, CONTEXT_REASON, tx, cause.at, cause.by, expiry=cause.expiry
+    )
     erasure = Erasure(key, command.reason, table.id, ((0, 0),))
     outcome = commit_erasure(state, transition, command, index, erasure, table.number, [row], [])
     transition.record_commit(state, outcome)
@@ -98,7 +100,7 @@ def commit_erasure(
     at = state.next_at(transition.at)
     information = erasure_information_bytes(command.by, erasure, command.idempotency_key, command.signed)
     append_record(state, transition, "erasure", command.tx, at, information)
-    erase_rows(state, transition, index, seq, erasure, number, chosen)
+    erase_rows(state, transition, index, seq, erasure, number, chosen, is_expiry=command.expiry is not None)
     for key_hash in request_keys:
         transition.forget_request(state, key_hash)
     return Committed(seq, at, command.tx, tuple(erasure))
@@ -112,6 +114,8 @@ def erase_rows(
     erasure: Erasure,
     number: int,
     chosen: list[tuple[bytes, bytes]],
+    *,
+    is_expiry: bool = False,
 ) -> None:
     """Delete salt and payload from the rows `chosen`, for the erasure in block `seq`."""
     indexed = state.indexed.get(table_name(erasure.table))
@@ -126,7 +130,11 @@ def erase_rows(
     transition.note_erased(state, erasure.table, number, seq, documents=was_live, size_bytes=size_bytes)
     pending = rows.ErasureRow(index, number, erasure.key)
     transition.put(keys.erasure(state.number, seq), rows.encode(pending))
-    state.erasures[seq] = pending
+    state.erasures.add(seq, pending, is_expiry=is_expiry)
+    table = state.tables.get(table_name(erasure.table))
+    if table is not None and table.number == number and table.indexes:
+        # Also indexes that have failed: the files may still have their entries.
+        state.erasures.note_values(seq, table.indexes.values(), [row for _, row in chosen])
     state.erased_seq = seq
 
 

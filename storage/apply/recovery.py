@@ -95,7 +95,7 @@ def _load_erasures(disk: Disk, state: LedgerState) -> None:
     for key, value in disk.scan(prefix, keys.end_of(prefix)):
         row = rows.decode_erasure(value)
         if not row.completed_at:
-            state.erasures[rows.U64.unpack(key[len(prefix) :])[0]] = row
+            state.erasures.add(rows.U64.unpack(key[len(prefix) :])[0], row)
 
 
 def _load_approval_requests(disk: Disk, state: LedgerState) -> None:

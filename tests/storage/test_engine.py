@@ -12,16 +12,13 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
-from rocksdict import Options
 
 from chaos.checkers.traces import files_with
-from storage import directory, keys
-from storage import engine as engine_module
+from storage import directory, keys, limits
 from storage.check import fsck
-from storage.engine import Batch, Engine, _options
+from storage.engine import Batch, Engine
 from storage.errors import FormatUnknown, StorageFailed, StoreDamaged, StoreInUse
 from storage.store import Store
 
@@ -207,14 +204,10 @@ def test_a_data_directory_has_one_owner_and_one_format(tmp_path: Path) -> None:
 def test_ranges_near_to_each_other_are_rewritten_together(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ranges in adjacent files share a compaction; others must not drag in the files between them."""
-
-    def small_files(*arguments: Any) -> Options:
-        options = _options(*arguments)
-        options.set_target_file_size_base(1 << 10)
-        return options
-
-    monkeypatch.setattr(engine_module, "_options", small_files)
+    """Ranges with few files between them share a compaction; others must not drag in those files."""
+    monkeypatch.setattr(limits, "FILE_SIZE_BYTES", 1 << 10)
+    monkeypatch.setattr(limits, "COMPACTION_FILES_MAX", 30)
+    monkeypatch.setattr(limits, "BASE_LEVEL_SIZE_BYTES", 100_000)
     engine = Engine(tmp_path)
     batch = Batch()
     for n in range(80):
@@ -230,20 +223,57 @@ def test_ranges_near_to_each_other_are_rewritten_together(
     engine.close()
 
 
+def test_a_range_without_rows_is_rewritten_like_any_other(tmp_path: Path) -> None:
+    """RocksDB would skip the file that spans it, which looks like a failed compaction."""
+    engine = Engine(tmp_path)
+    batch = Batch()
+    for key in (b"a", b"z"):
+        batch.put(key, b"")
+    engine.write(batch)
+    engine.flush()
+    engine.rewrite([(b"n", b"o")])
+    assert [key for key, _ in engine.scan(*keys.EVERYTHING)] == [b"a", b"z"]
+    engine.close()
+
+
+@pytest.mark.parametrize("size_bytes", [20, 100, 1_000])
+def test_the_bounds_of_a_range_are_in_no_file_after_its_rewrite(tmp_path: Path, size_bytes: int) -> None:
+    """RocksDB logs them in hex, and cuts long lines short."""
+    secret = random.Random(1).randbytes(size_bytes)
+    engine = Engine(tmp_path)
+    engine.rewrite([(b"P" + secret, b"P" + secret + b"\1")])
+    engine.close()
+    assert b"Manual compaction from" in (tmp_path / "LOG").read_bytes()
+    assert files_with(tmp_path, secret[:16]) + files_with(tmp_path, secret[:16].hex().upper().encode()) == []
+
+
+def test_a_large_database_gets_larger_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "FILE_SIZE_BYTES", 1 << 10)
+    monkeypatch.setattr(limits, "FILES_WANTED_MAX", 5)
+    counts = []
+    for _ in range(2):
+        engine = Engine(tmp_path)
+        batch = Batch()
+        for n in range(80):
+            batch.put(b"%02d" % n, random.Random(n).randbytes(20_000))
+        engine.write(batch)
+        engine.rewrite([keys.EVERYTHING])
+        engine.close()
+        counts.append(len(list(tmp_path.glob("*.sst"))))
+    assert counts[0] >= 40
+    assert counts[1] <= 10
+
+
 def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Keys of indexes have contents. RocksDB notes those at the ends of its files, also in hex."""
-
-    def small_files(*arguments: Any) -> Options:
-        options = _options(*arguments)
-        options.set_target_file_size_base(1 << 10)
-        options.set_max_compaction_bytes(100_000)
-        return options
 
     def files_with_a_key() -> set[str]:
         forms = b"@example.com", b"@example.com".hex().upper().encode()
         return {name[:3] for each in forms for name in files_with(tmp_path, each)}
 
-    monkeypatch.setattr(engine_module, "_options", small_files)
+    monkeypatch.setattr(limits, "FILE_SIZE_BYTES", 1 << 10)
+    monkeypatch.setattr(limits, "COMPACTION_FILES_MAX", 100)
+    monkeypatch.setattr(limits, "BASE_LEVEL_SIZE_BYTES", 100_000)
     engine = Engine(tmp_path)
     emails = [b"%02d@example.com" % n for n in range(80)]
     puts, deletes = Batch(), Batch()
@@ -262,11 +292,6 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
 def test_a_rewrite_does_not_need_space_for_a_second_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def with_small_files(*arguments: Any) -> Options:
-        options = _options(*arguments)
-        options.set_target_file_size_base(1 << 20)
-        return options
-
     def size_bytes() -> int:
         total = 0
         for file in tmp_path.glob("*.sst"):
@@ -274,8 +299,8 @@ def test_a_rewrite_does_not_need_space_for_a_second_database(
                 total += file.stat().st_size
         return total
 
-    monkeypatch.setattr("storage.engine._options", with_small_files)
-    monkeypatch.setattr("storage.limits.COMPACTION_SIZE_BYTES_MAX", 2 << 20)
+    monkeypatch.setattr(limits, "FILE_SIZE_BYTES", 1 << 20)
+    monkeypatch.setattr(limits, "COMPACTION_FILES_MAX", 2)
     engine = Engine(tmp_path)
     batch = engine.batch()
     for number in range(4_096):
