@@ -35,6 +35,23 @@ SESSION = [
     *("SHOW TRANSACTION ISOLATION LEVEL; SHOW transaction_read_only", "DISCARD ALL", "SHOW my.x", "END"),
     *("BEGIN; SAVEPOINT a; SET my.x = 4; SAVEPOINT b", "RELEASE c", "ROLLBACK TO a; SHOW my.x", "RELEASE b"),
     *("ABORT", "SET statement_timeout = 60000; SHOW statement_timeout", "SET statement_timeout = 'x'"),
+    *[
+        f"SET statement_timeout = '{each}'; SHOW statement_timeout"
+        for each in (
+            "5min",
+            "1.5 h",
+            "1.51min",
+            ".5d",
+            "1e4",
+            "+9s",
+            "2500000us",
+            "24d",
+            "25d",
+            "5S",
+            "-1",
+            "0s",
+        )
+    ],
     *("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;", "SET server_version = 1"),
     *(
         "SELECT current_schema(), current_setting('my.y', true), set_config('my.x', 'z', false) AS s",

@@ -18,7 +18,9 @@ from aiohttp import ClientResponse
 from consensus.replica import Replica
 from consensus.wire.handshake import PROTOCOL_VERSION_MIN
 from node import limits
+from node.api.edge import forward
 from node.config import Peer
+from node.service import cosigned_answers
 from node.service.query_workers import QueryWorkers
 from node.service.statements import Done, Statements
 from tests.cluster.members import Members
@@ -209,6 +211,34 @@ def test_a_query_that_was_passed_on_ends_when_its_client_leaves(cluster: list[Se
         )
     leader.until_idle()
     follower.until_idle()
+
+
+@pytest.mark.parametrize(("route", "workers"), [("query", 1), ("query/cosigned", 3)])
+def test_a_long_query_outlasts_its_leaders_term_and_ends_everywhere_with_its_client(
+    cluster: list[ServedNode], monkeypatch: pytest.MonkeyPatch, route: str, workers: int
+) -> None:
+    leader, follower = leader_and_follower(cluster)
+    monkeypatch.setattr(forward, "FORWARD_LEADER_POLL_S", 0.01)
+    monkeypatch.setattr(cosigned_answers, "UNNEEDED_REPLICA_S", 0.0)
+    probed, get = [], forward.Forwarder.get
+    monkeypatch.setattr(forward.Forwarder, "get", lambda *given: probed.append(given[2]) or get(*given))
+
+    def running() -> list[Any]:
+        return [each for node in cluster for each in node.node.services.workers._running]
+
+    digits = ", ".join(f"[0, 1, 2, 3, 4, 5, 6, 7, 8, 9] AS d{number}" for number in range(12))
+    body = json.dumps({"statement": f"SELECT COUNT(*) FROM {digits}"})  # noqa: S608
+    head = f"POST /v1/ledgers/books/{route}?timeout_s=500 HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}"
+    with socket.create_connection(("127.0.0.1", follower.port)) as connection:
+        connection.sendall(f"{head}\r\n\r\n{body}".encode())
+        eventually(lambda: len(running()) == workers, "the query runs")
+        begun = running()
+        assert {each.timeout_s for each in begun} == {500}
+        until_known(cluster, leader.ask("POST", "/v1/cluster/transfer").json["leader"])
+        eventually(lambda: probed.count("/livez") > 3, "the follower probes the former leader")
+        assert running() == begun
+    eventually(lambda: all(each.process.returncode is not None for each in begun), "the workers have ended")
+    assert not any(each.deadline.expired() for each in begun)
 
 
 def test_a_half_closed_client_learns_how_to_settle_a_statement_that_was_passed_on(

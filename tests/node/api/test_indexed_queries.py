@@ -87,7 +87,7 @@ def test_indexes_change_no_answer(node: ServedNode, ledger: str, monkeypatch: py
     check(node, f"{path}/query?as_of_seq={past}", dice, before)
 
 
-def test_a_table_is_not_looked_through_for_want_of_an_index(
+def test_a_long_scan_warns_a_reader_and_refuses_a_writer(
     node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = f"/v1/ledgers/{ledger}"
@@ -99,14 +99,19 @@ def test_a_table_is_not_looked_through_for_want_of_an_index(
         answer = node.ask("POST", f"{path}/query", {"statement": statement})
         return answer.json["rows"] if answer.status == 200 else (answer.slug, answer.json["detail"])
 
-    for statement in ("SELECT * FROM cars WHERE n = 3", "UPDATE cars SET x = 1 WHERE n = 3"):
-        refused = ask(statement)
-        assert refused[0] == "query-too-large"
-        assert refused[1].endswith("without an index: CREATE INDEX ON cars (n)")
+    scanning = {"statement": "SELECT * FROM cars WHERE n = 3"}
+    alone = node.ask("POST", f"{path}/query", scanning).json
+    in_transaction = node.ask("POST", f"{path}/sessions", scanning).json["result"]
+    for answer in (alone, in_transaction):
+        assert answer["rows"] == [{"n": 3}]
+        assert answer["warnings"][0].endswith("would avoid: CREATE INDEX ON cars (n)")
+    refused = ask("UPDATE cars SET x = 1 WHERE n = 3")
+    assert refused[0] == "query-too-large"
+    assert refused[1].endswith("without an index: CREATE INDEX ON cars (n)")
     assert ask("SELECT COUNT(*) AS n FROM cars") == [{"n": 30}]
     ask(refused[1].partition(": ")[2])
     assert ask("SELECT * FROM cars WHERE n = 3") == [{"n": 3}]
 
     found = node.ask("GET", f"{path}/query-statistics").json["observed"]
     seen = [(each["conditions"], each["index"], each["missing"], each["statements"]) for each in found]
-    assert seen == [("n=?", None, ["n"], 2), ("", None, [], 1), ("n=?", "by_n", [], 1)]
+    assert seen == [("n=?", None, ["n"], 3), ("", None, [], 1), ("n=?", "by_n", [], 1)]

@@ -45,6 +45,18 @@ test("all pages of a scan show one block", async () => {
   assert.equal((await all(ledger.rows("SELECT VALUE n FROM t, [1,2,3,4,5,6,7,8,9,10] AS n"))).length, 11_990);
 });
 
+test("a query asks for time, and outlasts the call's deadline", async () => {
+  const ledger = await newLedger();
+  await ledger.put("t", "k", { n: null, list: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9] });
+  const statement = "SELECT VALUE n FROM t";
+  assert.deepEqual(await ledger.query(statement, [], { queryTimeoutMs: 0 }), await ledger.query(statement));
+  const endless = `SELECT COUNT(*) FROM t, ${[..."abcdefghij"].map((each) => `t.list AS ${each}`)}`;
+  await assert.rejects(ledger.query(endless, [], { queryTimeoutMs: 1200, timeoutMs: 200 }), /longer than 1.2 s/);
+  await assert.rejects(all(ledger.rows(statement, [], { queryTimeoutMs: 4e6 })), /query_timeout_max_s/);
+  await assert.rejects(ledger.query("DELETE FROM t", [], { queryTimeoutMs: 31_000 }), /writes has 30 s/);
+  await assert.rejects(ledger.query(statement, [], { queryTimeoutMs: -1 }), Invalid);
+});
+
 test("warnings are shown", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const ledger = await newLedger();

@@ -54,8 +54,8 @@ QUERY_RESTARTS_MAX = 3
 class _Line(msgspec.Struct):
     """A line of a streamed answer.
 
-    It has a row, progress, the final number of rows, or an error that ends the stream. `types` hold until a later
-    line has others.
+    It has a row, progress, the final number of rows, or an error that ends the stream. `types` hold until
+    a later line has others.
     """
 
     row: Any = UNSET
