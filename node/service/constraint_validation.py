@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from node import limits
+from stele.format.index_keys import encode
 from stele.format.names import table_name
-from stele.rules.declaration import Declaration
+from stele.rules.conditions import terms_of
+from stele.rules.declaration import Check, Declaration, Reference, folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from stele.rules.index_layout import Document, is_rekeyed, key_of, parse_field
+from stele.rules.index_layout import Document, is_rekeyed, key_in, layout_of
 from stele.rules.keys import check_key
 from stele.rules.references import new_targets
 from stele.rules.table import TableEntry
@@ -20,9 +25,14 @@ from storage.journal.blocks import Journal, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.view import View
 
-UNIQUE_VALUES_MAX = 500_000
-"""Values of unique indexes that a check keeps in memory, to find those that become equal."""
+UNIQUE_VALUES_MAX = 2_000_000
+"""Values of unique indexes that a check keeps in memory, to find those that become equal: about 100 MB."""
 
+_KEY_UNIT_SIZE_BYTES = 48
+"""A value counts once more for each of these in its document's key."""
+_HOLDER_BUCKETS = 1 << 15
+_TARGETS_KEPT_MAX = 50_000
+_PAGE_DOCUMENTS = 500
 _BLOCKS_AT_ONCE = 100
 _decode = msgspec.json.Decoder().decode
 
@@ -47,6 +57,25 @@ class TooManyValues(Exception):
     """A unique index has more than UNIQUE_VALUES_MAX entries. The argument is its name."""
 
 
+class _Holders:
+    """Keys of documents by hashes of their values, in a third of the memory of a dictionary."""
+
+    def __init__(self) -> None:
+        self._buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
+        self.count = 0
+
+    def add(self, values: object, key: str) -> list[str]:
+        """Note a document. Returns the others that may have had these values."""
+        rest, number = divmod(hash(values), _HOLDER_BUCKETS)
+        # Keys have no control characters.
+        bucket, mark, own = self._buckets[number], b"\n%x\t" % rest, key.encode()
+        known = [each.partition(b"\n")[0] for each in bucket.split(mark)[1:]] if mark in bucket else []
+        if own not in known:
+            bucket += mark + own
+            self.count += 1 + len(own) // _KEY_UNIT_SIZE_BYTES
+        return [each.decode() for each in known if each != own]
+
+
 class Validation:
     """Reads a table once, and then the blocks that were written meanwhile."""
 
@@ -61,19 +90,20 @@ class Validation:
         """`dropped`: for a dropped table, the last view that has it. Only its references are checked."""
         self._table = table
         self._wanted = wanted
-        self._entry = TableEntry(table, "active", declaration=wanted)
+        unproven = _unproven(before, wanted or Declaration())
+        self._entry = TableEntry(table, "active", declaration=unproven)
         self.targets = new_targets(before, wanted)
         """The newly referenced tables, which can still lose keys."""
         self.restarts = 0
         self._dropped = dropped
-        self._rules = rules_of(wanted or Declaration())
+        self._rules = rules_of(unproven)
         self.unique = [
             each
             for each in ([] if dropped else unique_indexes(view, table))
             if is_rekeyed(each.fields, before, wanted)
         ]
-        self._holders: dict[int, str] = {}
-        """Keys of documents, by the hash of an index's name and their values in it."""
+        self._holders = _Holders()
+        self._found_targets: set[tuple[str, str]] = set()
         self._after: str | None = ""
         self.seq = view.seq
         """Once the table is read, all documents as of this block are valid."""
@@ -85,7 +115,7 @@ class Validation:
         """Check more documents of the newest view. Raises InvalidDocument, Duplicate or TooManyValues."""
         if self._after is not None:
             documents, after = (self._dropped or view).contents(
-                self._table, "", self._after, limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
+                self._table, "", self._after, _PAGE_DOCUMENTS, limits.QUERY_PAGE_SIZE_BYTES
             )
             self._check(view, documents)
             self._after = after
@@ -98,6 +128,7 @@ class Validation:
             if self.targets and any(map(self._changes_target, leaves)):
                 # A document that was checked may have lost its target.
                 self._after, self.seq, self.restarts = "", view.seq, self.restarts + 1
+                self._found_targets.clear()
                 return
         self._check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
         self.seq = seq
@@ -114,35 +145,66 @@ class Validation:
         return b"" if found is None or found.erased_by is not None else found.payload
 
     def _check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
-        def exists(table: str, key: str) -> bool:
-            source = self._dropped if self._dropped and table == self._table else view
-            return (found := source.get(table, key)) is not None and found.op == "put"
-
+        rules, exists = self._rules, partial(self._exists, view)
         for key, payload in documents:
             try:
-                self._rules.check(document := self._rules.stored(_decode(payload)))
-                check_key(self._rules.declaration, key, document)
-                if put := view.references.referring(self._entry, key, document):
+                rules.check(document := rules.stored(_decode(payload)))
+                check_key(rules.declaration, key, document)
+                if rules.declaration.references and (
+                    put := view.references.referring(self._entry, key, document)
+                ):
                     put.check(exists)
             except ConstraintViolated as error:
                 raise InvalidDocument(key, error) from None
             for index in self.unique:
                 self._check_unique(view, index, key, payload)
 
+    def _exists(self, view: View, table: str, key: str) -> bool:
+        if (table, key) in self._found_targets:
+            return True
+        source = self._dropped if self._dropped and table == self._table else view
+        if (found := source.get(table, key)) is None or found.op != "put":
+            return False
+        if len(self._found_targets) < _TARGETS_KEPT_MAX:
+            self._found_targets.add((table, key))
+        return True
+
     def _check_unique(self, view: View, index: IndexInfo, key: str, payload: bytes) -> None:
-        document = Document(payload)
-        if any(document.value_at(parse_field(each)) is None for each in index.fields):
+        document, layout = Document(payload), layout_of(index.fields, self._wanted)
+        values = [document.value_at(path) for path in layout.paths]
+        if None in values:
             return
-        values = key_of(index.fields, payload, self._wanted)
-        place = hash((index.name, values))
-        other = self._holders.get(place, key)
-        # The other document may have changed since.
-        now = b"" if other == key else self._content(view, other)
-        if now and key_of(index.fields, now, self._wanted) == values:
-            raise Duplicate(index.name, (other, key))
-        self._holders[place] = key
-        if len(self._holders) > UNIQUE_VALUES_MAX:
+        encoded = encode(layout.typed(values))
+        for other in self._holders.add((index.name, encoded), key):
+            # The other document may have changed since.
+            if (now := self._content(view, other)) and key_in(layout, now) == encoded:
+                raise Duplicate(index.name, (other, key))
+        if self._holders.count > UNIQUE_VALUES_MAX:
             raise TooManyValues(index.name)
+
+
+def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
+    """The part of `wanted` that a document may break although it obeys `before`."""
+    if before is None or wanted.primary_key != before.primary_key:
+        return wanted
+    changed = {folded(each.name) for each in wanted.fields if each not in before.fields}
+    is_stricter = wanted.closed and not (before.closed and {*before.fields} <= {*wanted.fields})
+    needed = {*map(folded, wanted.primary_key)}
+    if is_stricter or needed & changed:
+        return wanted
+    checks = [each for each in wanted.checks if each not in before.checks or _names(each) & changed]
+    references = [
+        each for each in wanted.references if each not in before.references or _names(each) & changed
+    ]
+    needed = needed.union(changed, *map(_names, checks), *map(_names, references))
+    fields = tuple([each for each in wanted.fields if folded(each.name) in needed])
+    return replace(wanted, fields=fields, closed=False, checks=tuple(checks), references=tuple(references))
+
+
+def _names(rule: Check | Reference) -> set[str]:
+    """The top-level fields that a rule reads."""
+    paths = [each.path for each in terms_of(rule.condition)] if isinstance(rule, Check) else rule.fields
+    return {folded(path[0]) for path in paths if path}
 
 
 def unique_indexes(view: View, table: str) -> list[IndexInfo]:

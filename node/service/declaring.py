@@ -192,6 +192,7 @@ def _explained(sender: Sender, ledger: str, table: str) -> Iterator[None]:
     except TooManyValues as error:
         detail = (
             f"{unchanged}: unique index {error.args[0]!r} would get other keys, which can be checked for "
-            f"up to {UNIQUE_VALUES_MAX} documents. Drop the index, and create it again afterwards"
+            f"up to {UNIQUE_VALUES_MAX} documents, or fewer with long keys. Drop the index, and create it "
+            "again afterwards"
         )
         raise Problem("rule-refused", detail, limit=UNIQUE_VALUES_MAX) from error

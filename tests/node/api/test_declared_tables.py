@@ -8,6 +8,7 @@ import pytest
 from node.service import constraint_validation, declaring
 from stele.client import BlockingClient, ConstraintViolation
 from storage import limits
+from storage.view import View
 from tests.node.api.test_bulk import load
 from tests.node.api.test_sessions import Open
 from tests.waiting import eventually
@@ -168,6 +169,46 @@ def test_a_long_check_continues_and_sees_later_writes(node, ledger, monkeypatch)
             client.ledger(ledger).declare_table("cars", FIELDS)
         by_put(node, ledger, "k000", '{"amount": 0}')
         assert client.ledger(ledger).declare_table("cars", FIELDS).declaration is not None
+
+
+@pytest.mark.parametrize(
+    ("change", "rule"),
+    [
+        ("ADD CONSTRAINT small CHECK (a < b)", "small"),
+        ("ALTER b SET NOT NULL", None),
+        ("ALTER c SET NOT NULL", "not-null"),
+        ("ALTER a TYPE DECIMAL(3, 0)", "type"),
+        ("ADD free INT", "type"),
+        ("ADD FREE STRING", "closed"),
+        ("SET (closed = TRUE)", "closed"),
+        ("ADD PRIMARY KEY (b)", "primary-key"),
+        ("ADD FOREIGN KEY (b) REFERENCES cars", "references"),
+        ("DROP CONSTRAINT positive", None),
+    ],
+)
+def test_a_declared_table_is_checked_against_each_new_rule(node, ledger, change, rule):
+    node.ask("PUT", path_of(ledger, "k"), {"a": 9.5, "b": 2, "free": "x"})
+    first = (
+        "ALTER TABLE cars ADD a DECIMAL(9, 2), ADD b INT, ADD c INT, ADD CONSTRAINT positive CHECK (a > 0)"
+    )
+    assert sql(node, ledger, first).status == 200
+    answer = sql(node, ledger, f"ALTER TABLE cars {change}")
+    assert (answer.status == 200, answer.json.get("rule")) == (rule is None, rule), answer.json
+
+
+def test_a_closed_table_cannot_lose_a_field_that_documents_have(node, ledger):
+    node.ask("PUT", path_of(ledger, "k"), {"a": 1, "b": 2})
+    assert patch(node, ledger, fields=["a INT", "b INT"], closed=True).status == 200
+    assert sql(node, ledger, "ALTER TABLE cars DROP b").json["rule"] == "closed"
+
+
+def test_a_check_reads_each_target_once(node, ledger, monkeypatch):
+    load(node, ledger, [{"key": f"k{n:03}", "data": {"parent": f"k00{n % 3}"}} for n in range(200)])
+    assert patch(node, ledger, fields=["parent STRING"]).status == 200
+    read, get = [], View.get
+    monkeypatch.setattr(View, "get", lambda view, table, key: read.append(key) or get(view, table, key))
+    assert sql(node, ledger, "ALTER TABLE cars ADD FOREIGN KEY (parent) REFERENCES cars").status == 200
+    assert [each for each in read if each.startswith("k")] == ["k000", "k001", "k002"]
 
 
 def test_writes_go_on_while_a_table_is_altered(node, ledger):
