@@ -24,6 +24,7 @@ from stele.client import (
 )
 from stele.client.erasure import search
 from stele.client.erasure.versions import Erasures
+from stele.client.session import LedgerSession
 from stele.verify.erasure_list import verify_erasure_list
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
@@ -93,6 +94,37 @@ def test_a_condition_finds_old_revisions_deleted_documents_and_former_tables(boo
     journal = b"".join(books.export())
     assert b"Erika" not in result.proof + plan.encode()
     assert journal.count(b"Erika") == 2
+
+
+def requests_of_searches(monkeypatch, *, has_spans):
+    """The paths that the client gets from now on. Without `has_spans`, the node answers like 0.3.0."""
+    paths, get = [], LedgerSession.get
+
+    async def noting(self, path, *rest, **options):
+        paths.append(path)
+        return await get(self, path if has_spans else path.replace("/spans", "/unknown"), *rest, **options)
+
+    monkeypatch.setattr(LedgerSession, "get", noting)
+    return paths
+
+
+@pytest.mark.parametrize("has_spans", [True, False])
+def test_a_search_lists_only_the_matches_if_the_node_has_spans(plain, monkeypatch, has_spans):
+    plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(1500)])
+    plain.put("cars", "k0999", {"n": -1})
+    paths = requests_of_searches(monkeypatch, has_spans=has_spans)
+    plan = plain.plan_erasure(where="n IN ?", parameters=[[999, 1000]], tables=["cars"], reason="r")
+    assert keys(plan.documents) == ["k0999", "k1000"]
+    assert paths.count("/inventory/cars") == (2 if has_spans else 4)
+
+
+def test_a_search_ends_once_it_has_too_many_documents(plain, monkeypatch):
+    plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(2100)])
+    monkeypatch.setattr(search, "PLAN_DOCUMENTS_MAX", 5)
+    paths = requests_of_searches(monkeypatch, has_spans=False)
+    with pytest.raises(Invalid, match="more than 5 documents"):
+        plain.plan_erasure(where="n > 0", tables=["cars"], reason="r")
+    assert paths.count("/inventory/cars") == 1
 
 
 def test_pages_lose_nothing_and_long_histories_are_split(plain):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from itertools import groupby
+import sys
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import aclosing
 from typing import NamedTuple, TypeVar
 
 from stele.client.errors import Forbidden, Invalid, ServerFailed, counted
@@ -17,10 +18,13 @@ from stele.query.errors import QueryInvalid
 from stele.query.syntax.tokens import tokenize
 from stele.wire.inventory import (
     Inventory,
+    RevisionSpan,
+    RevisionSpans,
     StoredRevision,
     StoredRevisions,
     UnfinishedUpload,
     UnfinishedUploads,
+    spans_of,
 )
 
 T = TypeVar("T")
@@ -81,13 +85,9 @@ def check_condition(condition: str, parameters: Sequence[object]) -> None:
 
 
 class Matches(NamedTuple):
-    """The keys in a table that a condition matches, of `searched` documents with contents.
-
-    Each key has the last version that matches.
-    """
+    """The keys in a table that a condition matches, each with the last version that does."""
 
     keys: dict[str, int]
-    searched: int
     warnings: list[str]
 
 
@@ -148,32 +148,74 @@ class Inventories:
         return bool((await self._evaluated(statement, parameters, {}, "the condition")).rows)
 
     async def matches(
-        self, table: str, condition: str, parameters: Sequence[object], read_seq: int, query: dict[str, str]
+        self,
+        table: str,
+        condition: str,
+        parameters: Sequence[object],
+        read_seq: int,
+        query: dict[str, str],
+        keys_max: int = sys.maxsize,
     ) -> Matches:
-        """Evaluate a condition on each revision that `query` lists, one page in each statement."""
+        """Evaluate a condition on each revision that `query` lists, one span in each statement.
+
+        Ends early once more than `keys_max` documents match.
+        """
         if not _is_table_id(table):
             raise ServerFailed(f"the server names a table {table!r}")
         matches = _MATCHES.format(document='"a revision".data', condition=condition)
+        if from_seq := int(query.get("from_seq", 0)):
+            matches = f'"a revision".blockAddress.sequenceNo >= {from_seq} AND {matches}'
+        view = {"as_of_seq": str(read_seq)}
         keys: dict[str, int] = {}
         warnings: dict[str, None] = {}
-        searched, last_key = 0, None
-        async for page in self.stored_pages(table, read_seq, query):
-            page = [each for each in page if each.erased is None and not each.is_delete]
-            listed = {each.key for each in page}
-            searched += len(listed - {last_key})
-            last_key = page[-1].key if page else last_key
-            for span in _spans(page):
-                seqs = [each.seq for each in span]
+        async with aclosing(self._spans(table, read_seq, query)) as spans:
+            async for span in spans:
                 # A history begins with the last revision of its first block, so it starts one block earlier.
-                statement = _KEYS.format(table=table, start=min(seqs) - 1, end=max(seqs), matches=matches)
-                values = span[0].key, span[-1].key, *parameters
-                view = {"as_of_seq": str(read_seq)}
+                statement = _KEYS.format(
+                    table=table, start=span.first_seq - 1, end=span.last_seq, matches=matches
+                )
+                values = span.first_key, span.last_key, *parameters
                 found = await self._evaluated(statement, values, view, f"the condition, in table {table}")
                 for key, version in found.rows:
-                    if key in listed:
-                        keys[key] = max(version, keys.get(key, 0))
+                    keys[key] = max(version, keys.get(key, 0))
                 warnings.update(dict.fromkeys(_position.sub("", each) for each in found.warnings))
-        return Matches(keys, searched, list(warnings))
+                if len(keys) > keys_max:
+                    break
+        return Matches(keys, list(warnings))
+
+    async def are_all(self, table: str, keys: Collection[str], read_seq: int) -> bool:
+        """Whether no other document of a table has a revision with contents."""
+        async with aclosing(self.stored_pages(table, read_seq, {})) as pages:
+            async for page in pages:
+                if any(key not in keys for key, _ in _with_contents(page)):
+                    return False
+        return True
+
+    async def _spans(
+        self, table: str, read_seq: int, query: dict[str, str]
+    ) -> AsyncGenerator[RevisionSpan, None]:
+        """Spans that cover the revisions with contents that `query` lists."""
+        name, by_id = name_and_id(table)
+        query = query | by_id | {"as_of_seq": str(read_seq)}
+        while True:
+            try:
+                page = await self._session.get(f"/inventory/{name}/spans", RevisionSpans, query)
+            except ServerFailed as error:
+                if error.slug != "route-unknown":
+                    raise
+                break
+            for span in page.spans:
+                yield span
+            if page.next is None:
+                return
+            if page.next == query.get("after"):
+                raise ServerFailed(f"the server repeats a page of table {table}")
+            query["after"] = page.next
+        # Nodes of version 0.3.0 can only list each revision.
+        async with aclosing(self.stored_pages(table, read_seq, query)) as pages:
+            async for listed in pages:
+                for span in spans_of(_with_contents(listed), (listed[0].key, listed[-1].key)):
+                    yield span
 
     async def _evaluated(
         self, statement: str, parameters: Sequence[object], view: dict[str, str], what: str
@@ -187,12 +229,6 @@ class Inventories:
             raise
 
 
-def _spans(page: list[StoredRevision]) -> list[list[StoredRevision]]:
-    """A page's first document, its last one, and those between.
-
-    The outer two may have any number of revisions in other pages, which their own range of blocks excludes.
-    """
-    if not page:
-        return []
-    outer = page[0].key, page[-1].key
-    return [list(span) for _, span in groupby(page, key=lambda each: each.key if each.key in outer else None)]
+def _with_contents(page: list[StoredRevision]) -> list[tuple[str, int]]:
+    """Key and block of the revisions that are neither deletes nor erased."""
+    return [(each.key, each.seq) for each in page if each.erased is None and not each.is_delete]

@@ -290,11 +290,16 @@ class Survey:
     async def _match(self, table: str, condition: str, from_seq: int) -> set[Place]:
         prefix, parameters = self.selection.prefix, self.selection.parameters
         query = {"prefix": prefix, "from_seq": str(from_seq)}
-        found = await self.search.inventories.matches(table, condition, parameters, self.read_seq, query)
+        inventories = self.search.inventories
+        found = await inventories.matches(
+            table, condition, parameters, self.read_seq, query, PLAN_DOCUMENTS_MAX
+        )
         self.warnings += [f"the condition may miss documents of {table}: {each}" for each in found.warnings]
-        if len(found.keys) == found.searched >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq):
-            fact = f"the condition matches all {found.searched} documents of {table}"
-            if found.searched >= WHOLE_TABLE_REFUSED_DOCUMENTS and not self.selection.everything:
+        _check_size(count := len(found.keys))
+        may_be_all = count >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq)
+        if may_be_all and await inventories.are_all(table, found.keys, self.read_seq):
+            fact = f"the condition matches all {count} documents of {table}"
+            if count >= WHOLE_TABLE_REFUSED_DOCUMENTS and not self.selection.everything:
                 raise Invalid(f"{fact}; if you mean that, add `everything`")
             self.warnings.append(fact)
         self._last_matches |= {(table, key): version for key, version in found.keys.items()}
