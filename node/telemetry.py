@@ -342,6 +342,16 @@ def expiry_reading(waiting: Sized) -> Measurement:
     )
 
 
+def overdue_reading(overdue_s: dict[str, float]) -> Measurement:
+    """The gauge of how far expiry is behind in each ledger."""
+    return Measurement(
+        "stele_expiry_overdue_seconds",
+        "Time since the oldest document that is not erased yet has expired. Held documents do not count.",
+        ("ledger",),
+        [((ledger,), age_s) for ledger, age_s in overdue_s.items()],
+    )
+
+
 def health_readings(alarms: Sized, expiry: CertificateExpiry) -> list[Measurement]:
     """Gauges of alarms, dropped log lines and certificate expiry."""
     return [

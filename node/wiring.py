@@ -86,6 +86,7 @@ from node.telemetry import (
     expiry_reading,
     health_readings,
     node_readings,
+    overdue_reading,
     standby_reading,
     store_readings,
 )
@@ -380,6 +381,7 @@ class Services:
         yield standby_reading(self.standby_lag.lags_s())
         yield from store_readings(self.store, self.signing.cosigning)
         yield expiry_reading(self.expiry_pause.waiting())
+        yield overdue_reading(self.expiring.overdue_s())
         yield from health_readings(self.health.alarms(), self.expiry)
 
 

@@ -43,6 +43,7 @@ from hashlib import sha256
 APPLIED_INDEX = b"Mapplied"
 COSIGNER = b"Mcosigner"
 MEMBERS_VERSION = b"Mmembers-version"
+EXPIRY_CURSORS = b"Mexpiry-cursors"
 FORMAT = b"Mformat"
 NEXT_LEDGER = b"Mnext-ledger"
 PASSED_TIME = b"Mpassed-time"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from stele.format.erasure import Erasure, parse_erasure
 from stele.format.expiring_key import is_expiring
 from stele.format.limits import HASH_SIZE_BYTES
-from stele.format.names import is_table_id, split_table_id, table_name
+from stele.format.names import is_table_id, split_table_id
 from stele.format.state_map import StateProof, key_hash
 from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
@@ -108,13 +108,6 @@ class ErasureInfo:
     erasure: Erasure
     raft_index: int
     completed_at: int
-
-
-class ExpirySearch(NamedTuple):
-    """Where a search for expired contents continues: at this document, and this suffix of its revisions."""
-
-    key: str = ""
-    revision: bytes = b""
 
 
 class Store:
@@ -410,48 +403,6 @@ class Store:
             for table in (*state.tables.values(), *state.replaced.values())
             if table.entry.erase_after_days is not None and state.row.takes_erasures
         ]
-
-    def expired(
-        self, table: ExpiringTable, start: ExpirySearch, end_seq: int
-    ) -> tuple[list[tuple[str, int]], ExpirySearch | None]:
-        """Documents whose contents have expired, as (key, newest version).
-
-        These are documents without a hold and without a revision after block `end_seq`, whose contents are
-        not all erased. Also returns the `start` of the next call, None at the end. Reads at most about
-        `limits.EXPIRY_ROWS_MAX` rows, and finds none if the table is gone.
-        """
-        state = self.machine.ledgers.get(table.ledger)
-        if state is None or state.row.id != table.ledger_id:
-            return [], None
-        named = state.tables[table_name(table.id)]
-        found = named if named.id == table.id else state.replaced.get(table.id)
-        if found is None:
-            return [], None
-        holds = self.machine.protection_of(state, found.id).holds
-        prefix, expired, rows_read = found.current_prefix, list[tuple[str, int]](), 0
-        for row_key, row in self.engine.scan(prefix + start.key.encode(), keys.end_of(prefix)):
-            key = row_key[len(prefix) :].decode()
-            if rows_read >= limits.EXPIRY_ROWS_MAX:
-                return expired, ExpirySearch(key)
-            rows_read += 1
-            current = rows.decode_current(row)
-            if current.seq > end_seq or any(hold.covers(key) for hold in holds):
-                continue
-            has_content = current.op == rows.OP_NUMBERS["put"]
-            # Erasures may have left out any version.
-            stem = found.revisions_prefix + key.encode() + b"\0"
-            first = stem + (start.revision if key == start.key else b"")
-            for revision_key, stored in () if has_content else self.engine.scan(first, keys.end_of(stem)):
-                # Also of a deletion: its salt lets readers confirm a guess at the statement.
-                has_content = rows.decode_revision(stored).erased_by is None
-                if has_content:
-                    break
-                rows_read += 1
-                if rows_read >= limits.EXPIRY_ROWS_MAX:
-                    return expired, ExpirySearch(key, revision_key[len(stem) :] + b"\0")
-            if has_content:
-                expired.append((key, current.version))
-        return expired, None
 
     def check_identity(self, ledger: str, wanted: bytes) -> None:
         """Raises `LedgerUnknown`, and `LedgerReplaced` when the ledger of this name has another id."""

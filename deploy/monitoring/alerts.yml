@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: "Expiry waits in {{ $value }} ledgers after a restore, recovery or import"
           action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
+      - alert: SteleExpiryOverdue
+        # A follower that lags behind does not count.
+        expr: min by (job, ledger) (stele_expiry_overdue_seconds) > 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A document of {{ $labels.ledger }} expired {{ $value | humanizeDuration }} ago, and is not erased"
+          action: "Find the cause in the leader's log (docs/runbooks/expiry.md)"
       - alert: SteleDiskFull
         expr: stele_disk_free_bytes < stele_disk_reserve_bytes
         for: 1m

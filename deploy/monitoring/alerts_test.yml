@@ -237,3 +237,18 @@ tests:
               summary: "Expiry waits in 2 ledgers after a restore, recovery or import"
               action: "Place the lost holds, then run stele retention resume (docs/runbooks/recovery.md, Afterwards)"
       - {alertname: SteleExpiryPaused, eval_time: 12m, exp_alerts: []}
+  - interval: 1m
+    input_series:
+      - {series: 'stele_expiry_overdue_seconds{job="stele", instance="n0", ledger="stalled"}', values: "3660+60x40 0x9"}
+      - {series: 'stele_expiry_overdue_seconds{job="stele", instance="n1", ledger="stalled"}', values: "3660+60x50"}
+      - {series: 'stele_expiry_overdue_seconds{job="stele", instance="n0", ledger="released"}', values: "9000000x10 600x40"}
+    alert_rule_test:
+      - {alertname: SteleExpiryOverdue, eval_time: 29m, exp_alerts: []}
+      - alertname: SteleExpiryOverdue
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, ledger: stalled}
+            exp_annotations:
+              summary: "A document of stalled expired 1h 32m 0s ago, and is not erased"
+              action: "Find the cause in the leader's log (docs/runbooks/expiry.md)"
+      - {alertname: SteleExpiryOverdue, eval_time: 43m, exp_alerts: []}

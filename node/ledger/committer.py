@@ -444,7 +444,7 @@ class Committer:
     ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self._loop.create_future()
         now_s = self._loop.time()
-        if queue is self._single:
+        if queue is self._single and encoded:
             self.single_queued_s = now_s
         item = _Pending(
             encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key
@@ -550,8 +550,10 @@ class Committer:
         self._progress_s = self._loop.time()
         if group[-1].streamed:
             self._adapt(self._progress_s - proposed_s)
-        delayed = self._delay_s > 0 and len(group) >= _DELAYED_AFTER_COMMANDS_MIN
-        self._expected = int(len(group) * _EXPECTED_SHARE) if delayed else 0
+        # A stream, such as that of expiry, may pause after its commands: clients must not wait for it.
+        answered = sum(not item.streamed for item in group) if group[-1].streamed else len(group)
+        delayed = self._delay_s > 0 and answered >= _DELAYED_AFTER_COMMANDS_MIN
+        self._expected = int(answered * _EXPECTED_SHARE) if delayed else 0
         error = asyncio.CancelledError() if proposed.cancelled() else proposed.exception()
         if error is None:
             self._resolve(group, cast("Sequence[Outcome]", proposed.result()))

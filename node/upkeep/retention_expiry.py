@@ -1,10 +1,12 @@
-"""Erases contents whose retention has ended (storage/retention.py), and ends expired approval requests."""
+"""Erases contents whose retention has ended, and ends expired approval requests."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from functools import partial
+from collections.abc import Collection
+from dataclasses import dataclass
 
 import structlog
 
@@ -13,28 +15,43 @@ from consensus.replica import Replica
 from node import limits
 from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import WRITTEN_BY
+from node.ledger.pacing import RECENT_S
 from node.stamps import Stamps
+from node.upkeep.attachment_cleanup import paced
+from node.upkeep.expiry_batches import BATCH_DOCUMENTS_MAX, ExpiryBatches
 from node.upkeep.expiry_pause import ExpiryPause
+from stele.format.deprecation import moved
+from stele.format.names import table_number
 from stele.format.times import format_time
 from stele.rules.erasure import DAY_US
-from storage.commands import EndApproval, Erase, Expiry
-from storage.errors import ClockBehind, LedgerUnknown
-from storage.limits import ERASURE_REVISIONS_MAX
-from storage.outcomes import Refused
-from storage.store import ExpiringTable, ExpirySearch, Store
+from storage.commands import EndApproval
+from storage.errors import ClockBehind
+from storage.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
+from storage.expiry_search import Expired, SearchStep
+from storage.store import ExpiringTable, Store
 
 REQUEST_EXPIRY_POLL_S = 1.0
 """How often the leader looks for expired requests for approvals."""
 
 EXPIRY_INTERVAL_S = 600.0
-"""How often the leader looks for contents whose retention has ended."""
+"""The least time between two runs in a table. After each run, all nodes rewrite files."""
+
+EXPIRY_POLL_S = 1.0
+EXPIRY_POLL_S_PER_TABLE = 0.01
+"""How often each node looks for expired contents: less often if there are many tables."""
+
+CURSORS_SAVED_S = 10.0
+STEPS_PER_TURN_MAX = 200
+"""After so many searches and batches in one table, the other tables get their turn."""
 
 _log = structlog.get_logger("node.expiring")
 
 SEARCHING_SHARE_MAX = 0.2
-"""Search for expired contents for at most this share of the time. A table may have millions of documents."""
+"""Search without finding anything for at most this share of the time."""
 
-REASON = "retention: not changed for {days} days"
+YIELDING_SHARE_MAX = 0.33
+YIELDING_DOCUMENTS_MAX = 24
+"""While clients send single writes, expiry takes this share of the time, in batches of this size."""
 
 
 def check_time(at_us: int, accepted_until_us: int = 0) -> None:
@@ -58,8 +75,36 @@ def check_time(at_us: int, accepted_until_us: int = 0) -> None:
         )
 
 
+@dataclass
+class _Progress:
+    """This node's progress with one table. A run erases all that had expired when it began."""
+
+    cursor: ExpiryCursor
+    oldest_due_us: int | None = None
+    run_at_us: int | None = None
+    """When the present run began, if there is one."""
+    next_run_s: float = -math.inf
+    """On the event loop's clock."""
+    retry_s: float = EXPIRY_POLL_S
+    batch_size: int = BATCH_DOCUMENTS_MAX
+    refused: Collection[Expired] = ()
+    """Documents of the last batch."""
+    erased: int = 0
+    """Documents since the last log line."""
+
+    def begin_run(self, at_us: int) -> None:
+        self.run_at_us, self.refused = at_us, ()
+        self.cursor.retry()
+
+    def end_run(self, next_run_s: float) -> None:
+        self.run_at_us, self.next_run_s = None, next_run_s
+
+
 class RetentionExpiry:
-    """Erases expired contents and ends expired requests, as background tasks of the leader."""
+    """Erases expired contents and ends expired requests, as background tasks.
+
+    Only the leader erases. All nodes search, so that a new leader continues at the same place.
+    """
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
@@ -69,21 +114,33 @@ class RetentionExpiry:
         self._committer = committer
         self._stamps = stamps
         self._pause = pause
+        self._batches = ExpiryBatches(committer, stamps, pause)
+        self._progress = {
+            (each.ledger_id, each.table_id): _Progress(each) for each in load_cursors(store.engine)
+        }
+
+    def overdue_s(self) -> dict[str, float]:
+        """For each ledger whose contents expire, the time since its oldest erasable document has expired."""
+        now_us, found = self._stamps.now_us(), dict[str, float]()
+        for table in self._store.tables_that_expire():
+            progress = self._progress.get((table.ledger_id, table.id))
+            due_us = now_us if progress is None or progress.oldest_due_us is None else progress.oldest_due_us
+            found[table.ledger] = max(found.get(table.ledger, 0.0), (now_us - due_us) / 1_000_000)
+        return found
 
     async def run(self) -> None:
+        clock = asyncio.get_running_loop().time
+        saved_s = clock()
         while True:
-            if self._replica.is_leader:
-                for table in self._store.tables_that_expire():
-                    try:
-                        await self._expire(table)
-                    except (NotLeader, CommitError, LedgerUnknown) as error:
-                        _log.info(
-                            "contents not expired yet; retrying later",
-                            ledger=table.ledger,
-                            table=table.id,
-                            reason=str(error),
-                        )
-            await asyncio.sleep(EXPIRY_INTERVAL_S)
+            tables, is_busy = self._store.tables_that_expire(), False
+            async for table in paced(tables):
+                is_busy |= await self._expire(table)
+            if clock() >= saved_s + min(CURSORS_SAVED_S, EXPIRY_INTERVAL_S):
+                self._save_cursors()
+                saved_s = clock()
+            if not is_busy:
+                poll_s = max(EXPIRY_POLL_S, len(tables) * EXPIRY_POLL_S_PER_TABLE)
+                await asyncio.sleep(min(poll_s, EXPIRY_INTERVAL_S))
 
     async def run_requests(self) -> None:
         """End requests for approvals soon after they expire, as another background task."""
@@ -101,55 +158,77 @@ class RetentionExpiry:
         except (NotLeader, CommitError) as error:
             _log.info("requests for approvals not ended yet; retrying later", reason=str(error))
 
-    async def _expire(self, table: ExpiringTable) -> None:
-        end_seq = self._store.seq_at(table.ledger, self._stamps.now_us() - table.erase_after_days * DAY_US)
-        start: ExpirySearch | None = ExpirySearch()
-        while end_seq is not None and start is not None and self._pause.may_expire(table.ledger_id):
-            began_s = time.perf_counter()
-            found, start = self._store.expired(table, start, end_seq)
-            # Apply would refuse these, after each search and for years.
-            is_kept = partial(self._store.machine.is_context_kept, table.ledger, table.id)
-            found = [each for each in found if not is_kept(each[0], self._stamps.now_us())]
-            took_s = time.perf_counter() - began_s
-            for key, newest in found:
-                await self._erase(table, key, newest)
-            await asyncio.sleep(took_s * (1 / SEARCHING_SHARE_MAX - 1))
+    def _progress_of(self, table: ExpiringTable) -> _Progress:
+        key = table.ledger_id, table.id
+        if key not in self._progress:
+            self._progress[key] = _Progress(ExpiryCursor.at(*key, table_number(table.id)))
+        return self._progress[key]
 
-    async def _erase(self, table: ExpiringTable, key: str, newest: int) -> None:
-        """Erase all versions of a document, in as many commands as necessary.
+    def _save_cursors(self) -> None:
+        """Store the cursors, and forget those of tables whose contents no longer expire."""
+        tables = {(each.ledger_id, each.id) for each in self._store.tables_that_expire()}
+        self._progress = {key: each for key, each in self._progress.items() if key in tables}
+        save_cursors(self._store.engine, [each.cursor for each in self._progress.values()])
 
-        Ledger and table are named by id, because others may have their names by now. Searching takes long, so
-        `apply` checks again that neither the document nor the table's retention has changed.
-        """
-        first, count = 0, ERASURE_REVISIONS_MAX
-        while first <= newest and self._pause.may_expire(table.ledger_id):
-            end = min(first + count, newest + 1)
-            at = self._stamps.now_us()
-            outcome = await self._committer.submit(
-                Erase(
-                    table.ledger,
-                    table.id,
-                    key,
-                    tuple(range(first, end)),
-                    REASON.format(days=table.erase_after_days),
-                    self._stamps.transaction_id(at),
-                    at,
-                    WRITTEN_BY,
-                    ledger_id=table.ledger_id,
-                    ignores_deletions=True,
-                    expiry=Expiry(table.erase_after_days, newest),
-                )
+    async def _expire(self, table: ExpiringTable) -> bool:
+        """Give a table its turn. Returns whether it has more work."""
+        progress, steps = self._progress_of(table), 0
+        try:
+            while steps < STEPS_PER_TURN_MAX and await self._step(table, progress):
+                steps += 1
+        except (NotLeader, CommitError) as error:
+            progress.retry_s = min(2 * progress.retry_s, EXPIRY_INTERVAL_S)
+            progress.end_run(asyncio.get_running_loop().time() + progress.retry_s)
+            event = "contents not expired yet; retrying later"
+            _log.info(event, ledger=table.ledger, table=table.id, reason=str(error))
+        if progress.erased:
+            _log.info(
+                "expired contents erased", ledger=table.ledger, table=table.id, documents=progress.erased
             )
-            if isinstance(outcome, Refused) and outcome.reason == "erasure-too-large" and end - first > 1:
-                count = (end - first) // 2
-                continue
-            if isinstance(outcome, Refused) and outcome.reason != "already-erased":
-                _log.info(
-                    "expired contents not erased",
-                    ledger=table.ledger,
-                    table=table.id,
-                    key=key,
-                    reason=outcome.detail,
-                )
-                return
-            first = end
+            progress.erased = 0
+        return steps == STEPS_PER_TURN_MAX
+
+    async def _step(self, table: ExpiringTable, progress: _Progress) -> bool:
+        """Search, and during a run erase one batch. Returns whether another step must follow."""
+        state = self._store.machine.ledgers.get(table.ledger)
+        if state is None or state.row.id != table.ledger_id or state.phase != "live":
+            return False
+        now_s, now_us, began_s = asyncio.get_running_loop().time(), self._stamps.now_us(), time.perf_counter()
+        is_allowed = state.row.takes_erasures and self._pause.may_expire(table.ledger_id)
+        if not is_allowed:
+            progress.end_run(-math.inf)
+        is_yielding = now_s < self._committer.single_queued_s + RECENT_S
+        count_max = min(progress.batch_size, YIELDING_DOCUMENTS_MAX) if is_yielding else progress.batch_size
+        age_us, at_us = table.erase_after_days * DAY_US, min(now_us, progress.run_at_us or now_us)
+        search = SearchStep(self._store.engine, state, progress.cursor, age_us, at_us)
+        found = search.find(count_max if progress.run_at_us else 0, progress.refused)
+        if found.is_complete or found.oldest_due_us:
+            progress.oldest_due_us = found.oldest_due_us
+        if found.documents:
+            await self._erase(table, progress, found.documents)
+            await _rest(began_s, YIELDING_SHARE_MAX if is_yielding else 1.0)
+        elif found.oldest_due_us and is_allowed and not progress.run_at_us and now_s >= progress.next_run_s:
+            progress.begin_run(now_us)
+        elif not found.is_complete:
+            await _rest(began_s, SEARCHING_SHARE_MAX)
+        else:
+            if progress.run_at_us:
+                progress.end_run(now_s + EXPIRY_INTERVAL_S)
+            return False
+        return True
+
+    async def _erase(self, table: ExpiringTable, progress: _Progress, documents: list[Expired]) -> None:
+        done = await self._batches.erase(table, documents)
+        progress.erased += done.erased
+        progress.refused, progress.retry_s = done.refused, EXPIRY_POLL_S
+        # An entry reads only so much, which depends on the documents' sizes and histories.
+        fitting = len(documents) - done.left_over if done.left_over else progress.batch_size + 1
+        progress.batch_size = min(max(fitting, 1), BATCH_DOCUMENTS_MAX)
+
+
+async def _rest(began_s: float, share: float) -> None:
+    """Pause, so that the work since `began_s` takes this share of the time."""
+    await asyncio.sleep(min((time.perf_counter() - began_s) * (1 / share - 1), EXPIRY_POLL_S))
+
+
+moved(__name__, "node.upkeep.expiry_batches")

@@ -30,7 +30,6 @@ from storage.apply.replayed import replay
 from storage.apply.request_expiry import forget_requests
 from storage.apply.retention_checks import (
     deletion_protected,
-    is_context_kept,
     ledger_kept,
     protection_of,
     tables_kept,
@@ -158,11 +157,6 @@ class LedgerMachine:
     def protection_of(self, state: LedgerState, table_id: str) -> Protection:
         """As `retained.protection_of`. Call between entries."""
         return protection_of(state, Transition(self.disk, self._current_rows, 0), table_id)
-
-    def is_context_kept(self, ledger: str, table_id: str, key: str, at_us: int) -> bool:
-        """As `retained.is_context_kept`, at a time. Call between entries."""
-        transition = Transition(self.disk, self._current_rows, at_us)
-        return is_context_kept(self.ledgers[ledger], transition, table_id, key)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
         """As `Transition.line_runs`. Call between entries."""

@@ -60,16 +60,6 @@ def contents_kept(
     return None
 
 
-def is_context_kept(state: LedgerState, transition: Transition, table_id: str, key: str) -> bool:
-    """Whether a document is a context that the rules of its transaction keep."""
-    facts = _facts(state, transition)
-    try:
-        check_context_free(table_id, key, facts, transition.at, may_be_older=False)
-    except RuleBroken:
-        return True
-    return False
-
-
 def _facts(state: LedgerState, transition: Transition, going: Container[bytes] = ()) -> StoredFacts:
     return StoredFacts(state, transition, state.size, partial(protection_of, state, transition), going)
 

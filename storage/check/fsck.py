@@ -211,6 +211,7 @@ def _check_strays(found: Iterator[tuple[bytes, bytes]], report: FsckReport, numb
     known_meta = {
         keys.APPLIED_INDEX,
         keys.COSIGNER,
+        keys.EXPIRY_CURSORS,
         keys.FORMAT,
         keys.MEMBERS_VERSION,
         keys.NEXT_LEDGER,

@@ -146,7 +146,7 @@ def _ids(row: bytes) -> list[bytes]:
 
 def _copy_own_values(source: Engine, received: Engine) -> None:
     batch = received.batch()
-    for key in (keys.COSIGNER, keys.MEMBERS_VERSION, keys.PASSED_TIME):
+    for key in (keys.COSIGNER, keys.EXPIRY_CURSORS, keys.MEMBERS_VERSION, keys.PASSED_TIME):
         value = source.get(key)
         if value is None:
             batch.delete(key)

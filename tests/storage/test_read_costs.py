@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from storage import limits
-from storage.store import ExpiringTable, ExpirySearch
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
 
@@ -109,24 +108,6 @@ def test_positions_that_no_key_can_have_are_positions_all_the_same(driver: Drive
     assert view.scan("cars", text).revisions == []
     after = [revision.key for revision in view.scan("cars", "", text).revisions]
     assert after == [name for name in names if name > text]
-
-
-def test_expired_contents_are_searched_for_in_pieces(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other work of the node waits for each piece."""
-    monkeypatch.setattr(limits, "EXPIRY_ROWS_MAX", 10)
-    names = [f"k{n:02}" for n in range(45)]
-    driver.apply(driver.transact(*(driver.put("cars", name, {}) for name in names)))
-    driver.apply(driver.transact(*(driver.delete("cars", name) for name in names)))
-    table = ExpiringTable(LEDGER, driver.store.id_of(LEDGER), "cars@1", 1)
-    counted = CountedReads(driver.store.engine, monkeypatch)
-    found: list[tuple[str, int]] = []
-    start: ExpirySearch | None = ExpirySearch()
-    while start is not None:
-        counted.reset()
-        expired, start = driver.store.expired(table, start, 100)
-        found += expired
-        assert counted.rows < 40
-    assert found == [(name, 1) for name in names]
 
 
 def test_indexes_cost_nothing_while_there_is_nothing_to_clear(

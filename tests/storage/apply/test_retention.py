@@ -42,8 +42,8 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.outcomes import Committed, LedgerChanged, Outcome
-from storage.store import ExpirySearch
 from tests.storage.driver import LEDGER, Driver, committed, refused
+from tests.storage.test_expiry_search import Searcher
 
 
 @pytest.fixture
@@ -168,9 +168,7 @@ def test_a_hold_by_id_reaches_a_dropped_table_whose_name_is_reused(driver: Drive
     driver.apply(driver.drop_table("cars"), driver.create_table("cars"))
     for step in (driver.reopen, lambda: None):
         assert refused(erase(driver, table="cars@1")).reason == "held"
-        (expiring,) = driver.store.tables_that_expire()
-        expired, _ = driver.store.expired(expiring, ExpirySearch(), driver.store.journal(LEDGER).size)
-        assert [each for each, _ in expired] == ["b"]
+        assert Searcher(driver).due(days_later=2) == ["b"]
         step()
     driver.one(SetLedger(LEDGER, deletion_protection=False))
     assert refused(driver.one(DropLedger(LEDGER))).reason == "held"
@@ -330,13 +328,8 @@ def test_a_document_expires_whichever_versions_were_erased_before(
         committed(driver.one(driver.transact(driver.delete("cars", "a"))))
     versions = tuple([each for each in range(5 + is_deleted) if each not in left])
     committed(driver.one(Erase(LEDGER, "cars", "a", versions, "wrong", b"e" * 16, driver.tick(), "tester")))
-    (table,) = driver.store.tables_that_expire()
-    found: list[str] = []
-    start: ExpirySearch | None = ExpirySearch()
-    while start is not None:
-        expired, start = driver.store.expired(table, start, driver.store.journal(LEDGER).size)
-        found += [key for key, _ in expired]
-    assert found == (["a", "b"] if len(versions) < 5 + is_deleted else ["b"])
+    driver.now += 2 * DAY_US
+    assert sorted(Searcher(driver).expire()) == (["a", "b"] if len(versions) < 5 + is_deleted else ["b"])
 
 
 def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
@@ -346,8 +339,7 @@ def test_contents_of_dropped_tables_expire_too(driver: Driver) -> None:
     for step in (lambda: driver.one(driver.create_table("cars")), driver.reopen, driver.reopen):
         (table,) = driver.store.tables_that_expire()
         assert table.id == "cars@1"
-        expired, _ = driver.store.expired(table, ExpirySearch(), driver.store.journal(LEDGER).size)
-        assert [key for key, _ in expired] == ["a", "b"]
+        assert Searcher(driver).due(days_later=2) == ["a", "b"]
         step()
 
 

@@ -1,0 +1,98 @@
+"""Where the search for expired contents stands in the journal (storage/expiry_search.py).
+
+A cursor states a fact about the journal: each document of its table that has contents has its newest revision
+in one of the cursor's stretches. That depends neither on the table's rules nor on a clock. Every node keeps
+its own cursors, and an outdated one only costs a longer search.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from storage import keys, rows
+from storage.disk import Disk
+from storage.errors import InvariantBroken
+
+_ENDLESS_SEQ = 1 << 62
+
+
+class Wait(NamedTuple):
+    """What the documents of a stretch wait for, besides their expiry.
+
+    `value` is the id of a "hold", or the "age" in microseconds at which a retention ends. Documents whose
+    erasure was "refused" wait for the next run of expiry, and are then "retried".
+    """
+
+    kind: Literal["new", "hold", "age", "refused", "retried"]
+    value: int = 0
+
+
+NEW: Final = Wait("new")
+REFUSED: Final = Wait("refused")
+_RETRIED: Final = Wait("retried")
+
+
+class Place(NamedTuple):
+    """A leaf of the journal. `older` is the suffix of a revision of its document: newer ones are erased."""
+
+    seq: int
+    leaf_index: int = 0
+    older: bytes = b""
+
+
+class Stretch(msgspec.Struct, array_like=True):
+    """The journal from `start` to the end of block `last_seq`."""
+
+    wait: Wait
+    start: Place
+    last_seq: int
+
+
+class ExpiryCursor(msgspec.Struct, array_like=True):
+    """The stretches of one table, at most one for each `Wait`."""
+
+    ledger_id: bytes
+    table_id: str
+    stretches: list[Stretch]
+
+    @classmethod
+    def at(cls, ledger_id: bytes, table_id: str, seq: int) -> ExpiryCursor:
+        """A cursor before block `seq` and all later ones."""
+        return cls(ledger_id, table_id, [Stretch(NEW, Place(seq), _ENDLESS_SEQ)])
+
+    def add(self, wait: Wait, start: Place, last_seq: int) -> None:
+        """Come back to these blocks after a wait."""
+        known = next((each for each in self.stretches if each.wait == wait), None)
+        if known is None:
+            self.stretches.append(Stretch(wait, start, last_seq))
+        else:
+            known.start, known.last_seq = min(known.start, start), max(known.last_seq, last_seq)
+
+    def retry(self) -> None:
+        """End the wait of refused documents."""
+        for each in [each for each in self.stretches if each.wait == REFUSED]:
+            self.stretches.remove(each)
+            self.add(_RETRIED, each.start, each.last_seq)
+
+
+def load_cursors(disk: Disk) -> list[ExpiryCursor]:
+    """Raises InvariantBroken if the row is damaged."""
+    row = disk.get(keys.EXPIRY_CURSORS)
+    try:
+        return [] if row is None else msgspec.msgpack.decode(row, type=list[ExpiryCursor])
+    except msgspec.MsgspecError as error:
+        raise InvariantBroken(f"the cursors of expiry are unreadable: {error}") from error
+
+
+def save_cursors(disk: Disk, cursors: list[ExpiryCursor]) -> None:
+    """Write the row if it has changed. A power cut that loses an earlier erasure loses this write, too."""
+    row = rows.encode(cursors) if cursors else None
+    if row != disk.get(keys.EXPIRY_CURSORS):
+        batch = disk.batch()
+        if row is None:
+            batch.delete(keys.EXPIRY_CURSORS)
+        else:
+            batch.put(keys.EXPIRY_CURSORS, row)
+        disk.write(batch)
